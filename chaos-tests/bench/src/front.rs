@@ -6,7 +6,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use local_cluster::Lifetime;
 use local_cluster::figures::Figures;
 use local_cluster::mail::Pool;
+use testkit::process::TestProcess;
 use tokio::sync::Mutex;
 use tokio_rustls::TlsConnector;
 
@@ -88,7 +89,7 @@ struct Bench {
 
 /// A `holdfast-front` that creates the mailbox of any user. It ends with this value.
 pub struct Gateway {
-    process: Child,
+    process: TestProcess,
     /// Its LMTP address.
     pub lmtp: SocketAddr,
     /// Its IMAP address.
@@ -130,7 +131,7 @@ impl Gateway {
         let mut command =
             Command::new(testkit::scratch::bins()?.canonicalize()?.join("holdfast-front"));
         command.args(["--config", "front.toml"]).current_dir(folder);
-        let process = local_cluster::process::start(command, Lifetime::WithParent)?;
+        let process = TestProcess::start(command)?;
         let gateway = Self { process, lmtp, imap, imaps };
         wait_listening(gateway.lmtp).await.context("holdfast-front did not start")?;
         wait_listening(gateway.imap).await.context("holdfast-front did not start")?;
@@ -140,13 +141,6 @@ impl Gateway {
     /// Its process ID.
     pub fn pid(&self) -> i32 {
         self.process.id() as i32
-    }
-}
-
-impl Drop for Gateway {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

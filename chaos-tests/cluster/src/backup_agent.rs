@@ -5,15 +5,15 @@
 use std::fs::{self, OpenOptions};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
 use certificates::authority::TlsFiles;
-use local_cluster::process::{Lifetime, start};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tempfile::TempDir;
-use testkit::scratch::{KEEP, ScratchCluster};
+use testkit::process::TestProcess;
+use testkit::scratch::{self, ScratchCluster};
 
 use crate::ask::{self, Ending};
 use crate::wait;
@@ -24,10 +24,10 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// A repository with its key, its configuration file and at most one agent.
 #[derive(Debug)]
 pub struct Backup {
-    folder: Option<TempDir>,
+    process: Option<TestProcess>,
+    folder: TempDir,
     bins: PathBuf,
     metrics: SocketAddr,
-    process: Option<Child>,
 }
 
 impl Backup {
@@ -48,7 +48,7 @@ impl Backup {
     pub fn prepare(cluster: &ScratchCluster) -> anyhow::Result<Self> {
         let host = cluster.nodes().first().context("a cluster has nodes")?.admin.ip();
         Ok(Self {
-            folder: Some(tempfile::Builder::new().prefix("holdfast-backup-").tempdir()?),
+            folder: scratch::folder("holdfast-backup-")?,
             bins: cluster.bins().to_path_buf(),
             metrics: TcpListener::bind((host, 0))?.local_addr()?,
             process: None,
@@ -109,7 +109,7 @@ impl Backup {
 
     /// The temporary directory.
     pub fn folder(&self) -> &Path {
-        self.folder.as_ref().expect("it is taken only on drop").path()
+        self.folder.path()
     }
 
     /// The configuration file.
@@ -159,24 +159,23 @@ impl Backup {
         ensure!(self.process.is_none(), "the agent is already running");
         let log = self.folder().join("agent.log");
         command.stderr(OpenOptions::new().create(true).append(true).open(log)?);
-        self.process = Some(start(command, Lifetime::WithParent)?);
+        self.process = Some(TestProcess::start(command)?);
         Ok(())
     }
 
     /// The process id of the running agent.
     pub fn pid(&self) -> Option<u32> {
-        self.process.as_ref().map(Child::id)
+        self.process.as_ref().map(|process| process.id())
     }
 
     /// Kills the agent with SIGKILL, if it runs.
     pub fn kill(&mut self) {
-        drop(self.process.take().map(|mut process| process.kill().and(process.wait())));
+        self.process = None;
     }
 
     /// Sends the running agent a signal.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let process = self.process.as_ref().context("the agent is not running")?;
-        Ok(kill_process(Pid::from_child(process), signal)?)
+        self.process.as_ref().context("the agent is not running")?.signal(signal)
     }
 
     /// Stops the agent with SIGTERM, and fails unless it exits with code 0.
@@ -265,17 +264,6 @@ impl Backup {
     /// Runs [`Self::command_on`], which must succeed, and returns its standard output.
     pub fn dagctl_on(&self, cluster: &ScratchCluster, words: &str) -> anyhow::Result<String> {
         succeeded(self.command_on(cluster, words))
-    }
-}
-
-impl Drop for Backup {
-    fn drop(&mut self) {
-        self.kill();
-        if std::env::var_os(KEEP).is_some()
-            && let Some(folder) = self.folder.take()
-        {
-            eprintln!("--- the backup's directory is kept at {}", folder.keep().display());
-        }
     }
 }
 

@@ -7,16 +7,16 @@ use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
 use certificates::authority::{AUTHORITY, Authority, TlsFiles};
-use local_cluster::process::{Lifetime, start};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
-use testkit::scratch::{KEEP, ScratchCluster};
+use testkit::process::TestProcess;
+use testkit::scratch::{self, ScratchCluster};
 
 pub use self::http::{Browser, Page, Stream};
 pub use self::probed::{Firewall, Gateway, Probed};
@@ -28,16 +28,16 @@ const MONTH: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// A console with a temporary directory of its own. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Console {
+    process: Option<TestProcess>,
     /// From its next start, it runs through this command, such as [`cuts::own_user`].
     pub through: Vec<OsString>,
-    folder: Option<TempDir>,
+    folder: TempDir,
     program: PathBuf,
     arguments: Vec<String>,
     address: SocketAddr,
     /// The random path of a personal console.
     root: String,
     service: Option<Service>,
-    process: Option<Child>,
 }
 
 #[derive(Debug)]
@@ -118,7 +118,7 @@ impl Console {
         let host = cluster.nodes().first().context("a cluster has nodes")?.admin.ip();
         Ok(Self {
             through: Vec::new(),
-            folder: Some(tempfile::Builder::new().prefix("holdfast-console-").tempdir()?),
+            folder: scratch::folder("holdfast-console-")?,
             program: cluster.bins().join("holdfast-console"),
             arguments: Vec::new(),
             address: (host, 0).into(),
@@ -154,14 +154,13 @@ impl Console {
         let (mut command, log) = (self.command(), self.folder().join("console.log"));
         command.stdout(File::create(self.folder().join("links"))?);
         command.stderr(OpenOptions::new().create(true).append(true).open(log)?);
-        let mut process = start(command, Lifetime::WithParent)?;
+        let mut process = TestProcess::start(command)?;
         let end = Instant::now() + CALM;
         while !self.is_serving() {
             if let Some(status) = process.try_wait()? {
                 bail!("the console ended with {status}:\n{}", self.log());
             }
             if Instant::now() >= end {
-                process.kill().and(process.wait())?;
                 bail!("the console does not serve:\n{}", self.log());
             }
             std::thread::sleep(Duration::from_millis(20));
@@ -190,13 +189,12 @@ impl Console {
 
     /// Kills it with SIGKILL, if it runs.
     pub fn kill(&mut self) {
-        drop(self.process.take().map(|mut process| process.kill().and(process.wait())));
+        self.process = None;
     }
 
     /// Sends it a signal.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let process = self.process.as_ref().context("the console is not running")?;
-        Ok(kill_process(Pid::from_child(process), signal)?)
+        self.process.as_ref().context("the console is not running")?.signal(signal)
     }
 
     /// Stops it with SIGTERM, and fails unless it exits with code 0.
@@ -212,7 +210,7 @@ impl Console {
 
     /// The process id while it runs.
     pub fn pid(&self) -> Option<u32> {
-        self.process.as_ref().map(Child::id)
+        self.process.as_ref().map(|process| process.id())
     }
 
     /// Everything that it has logged.
@@ -222,7 +220,7 @@ impl Console {
 
     /// The temporary directory.
     pub fn folder(&self) -> &Path {
-        self.folder.as_ref().expect("it is taken only on drop").path()
+        self.folder.path()
     }
 
     /// A service's configuration file.
@@ -289,17 +287,6 @@ impl Console {
         let cookie = page.header("set-cookie").and_then(|cookie| cookie.split(';').next());
         let cookie = cookie.with_context(|| format!("{name} is not signed in: {}", page.text()))?;
         Ok(self.browser().with_header("Cookie", cookie))
-    }
-}
-
-impl Drop for Console {
-    fn drop(&mut self) {
-        self.kill();
-        if std::env::var_os(KEEP).is_some()
-            && let Some(folder) = self.folder.take()
-        {
-            eprintln!("--- the console's directory is kept at {}", folder.keep().display());
-        }
     }
 }
 

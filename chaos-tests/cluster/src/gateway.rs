@@ -4,11 +4,10 @@ use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 use std::net::{IpAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::Child;
 
 use anyhow::{Context as _, ensure};
-use local_cluster::process::{Lifetime, start};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
+use testkit::process::TestProcess;
 
 use crate::front::{IMAP, PROBE_PASSWORD, WEB, Wire};
 use crate::secured::CALM;
@@ -23,7 +22,7 @@ pub struct GatewayProcess {
     /// From its next start, it runs through this command, such as [`cuts::own_user`].
     pub through: Vec<OsString>,
     program: PathBuf,
-    process: Option<Child>,
+    process: Option<TestProcess>,
 }
 
 impl GatewayProcess {
@@ -49,7 +48,7 @@ impl GatewayProcess {
         let mut command = cuts::command_through(&self.through, &self.program);
         command.args(["--config", "front.toml"]).current_dir(&self.folder);
         command.stderr(OpenOptions::new().create(true).append(true).open(&log)?);
-        let process = self.process.insert(start(command, Lifetime::WithParent)?);
+        let process = self.process.insert(TestProcess::start(command)?);
         let listens = || {
             ensure!(process.try_wait()?.is_none(), "the gateway has exited");
             Ok(TcpStream::connect((self.host, WEB)).is_ok())
@@ -60,24 +59,17 @@ impl GatewayProcess {
 
     /// Kills it with SIGKILL, if it runs.
     pub fn kill(&mut self) {
-        drop(self.process.take().map(|mut process| process.kill().and(process.wait())));
+        self.process = None;
     }
 
     /// Sends it a signal.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let process = self.process.as_ref().context("the gateway is not running")?;
-        Ok(kill_process(Pid::from_child(process), signal)?)
+        self.process.as_ref().context("the gateway is not running")?.signal(signal)
     }
 
     /// An IMAP session that has logged in.
     pub fn login(&self, user: &str) -> anyhow::Result<Wire> {
         let mut wire = Wire::connect(self.host, IMAP)?;
         wire.ok(&format!("LOGIN {user} secret")).map(|_| wire)
-    }
-}
-
-impl Drop for GatewayProcess {
-    fn drop(&mut self) {
-        self.kill();
     }
 }

@@ -4,13 +4,14 @@
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use local_cluster::cluster::LocalCluster;
 use serde_json::Value;
 use testkit::http;
+use testkit::process::TestProcess;
 
 use crate::wait;
 
@@ -20,7 +21,7 @@ pub const RULES: &str = include_str!("../../../crates/dag-server/monitoring/aler
 /// The server; it ends with this value.
 #[derive(Debug)]
 pub struct Prometheus {
-    process: Child,
+    _process: TestProcess,
     address: SocketAddr,
 }
 
@@ -80,16 +81,16 @@ impl Prometheus {
         fs::write(&file, settings)?;
         check(&["check", "config"], &file)?;
         let log = fs::File::create(folder.join("prometheus.log"))?;
-        let process = Command::new("prometheus")
+        let mut command = Command::new("prometheus");
+        command
             .arg(format!("--config.file={}", file.display()))
             .arg(format!("--storage.tsdb.path={}", folder.join("data").display()))
             .arg(format!("--web.listen-address={address}"))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .context("prometheus")?;
-        let prometheus = Self { process, address };
+            .stderr(log);
+        let prometheus =
+            Self { _process: TestProcess::start(command).context("prometheus")?, address };
         wait::until(Duration::from_secs(30), || {
             let log = || fs::read_to_string(folder.join("prometheus.log")).unwrap_or_default();
             prometheus
@@ -139,12 +140,5 @@ impl Prometheus {
             wait::not_yet(format!("{alert}: it should fire: {fires}, and these do: {firing:?}"))
         })
         .await
-    }
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

@@ -3,10 +3,10 @@
 use std::fs::{self, File};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 
 use anyhow::Context as _;
-use local_cluster::process::{Lifetime, start};
+use testkit::process::TestProcess;
 
 use crate::ask;
 use crate::console::Browser;
@@ -17,7 +17,7 @@ pub struct PublicServer {
     /// Where it listens.
     pub address: SocketAddr,
     log: PathBuf,
-    process: Child,
+    _process: TestProcess,
 }
 
 impl PublicServer {
@@ -28,7 +28,7 @@ impl PublicServer {
         let log = folder.join("public.log");
         let mut command = Self::command(folder)?;
         command.stderr(File::create(&log)?);
-        let server = Self { address, log, process: start(command, Lifetime::WithParent)? };
+        let server = Self { address, log, _process: TestProcess::start(command)? };
         ask::eventually("the public server listens", CALM, || {
             Ok(TcpStream::connect(address).is_ok())
         })
@@ -51,11 +51,5 @@ impl PublicServer {
     /// What it has logged.
     pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
-    }
-}
-
-impl Drop for PublicServer {
-    fn drop(&mut self) {
-        drop(self.process.kill().and(self.process.wait()));
     }
 }

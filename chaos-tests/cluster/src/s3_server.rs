@@ -4,14 +4,14 @@
 use std::fs::{self, File, OpenOptions};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use local_cluster::process::{Lifetime, start};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::json;
 use tempfile::TempDir;
+use testkit::process::TestProcess;
 
 use crate::ask;
 
@@ -50,10 +50,10 @@ impl User {
 /// A server; it ends with this value.
 #[derive(Debug)]
 pub struct S3Server {
+    process: Option<TestProcess>,
     folder: TempDir,
     host: Ipv4Addr,
     is_garage: bool,
-    process: Option<Child>,
     /// SeaweedFS names Unix sockets in /tmp by their ports alone, so two servers would answer each other's calls.
     turn: Option<File>,
 }
@@ -154,7 +154,7 @@ impl S3Server {
         let log = OpenOptions::new().create(true).append(true).open(self.path("log"))?;
         let mut command = self.command(words[0]);
         command.args(&words[1..]).stdout(log.try_clone()?).stderr(log);
-        let started = start(command, Lifetime::WithParent);
+        let started = TestProcess::start(command);
         let process = self.process.insert(started.with_context(|| format!("start {}", words[0]))?);
         let listening = ask::eventually("the S3 server listens", PATIENCE, || {
             ensure!(process.try_wait()?.is_none(), "the S3 server has exited");
@@ -165,13 +165,12 @@ impl S3Server {
 
     /// Kills the server. Its data stays.
     pub fn kill(&mut self) {
-        drop(self.process.take().map(|mut process| process.kill().and(process.wait())));
+        self.process = None;
     }
 
     /// Sends the server a signal, such as one that freezes it.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let process = self.process.as_ref().context("the S3 server is not running")?;
-        Ok(kill_process(Pid::from_child(process), signal)?)
+        self.process.as_ref().context("the S3 server is not running")?.signal(signal)
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -219,11 +218,5 @@ impl S3Server {
         // A test would take this for a refusal by the lock or the policy.
         ensure!(!body.contains("SignatureDoesNotMatch"), "{method} {path}: {body}");
         Ok((std::str::from_utf8(status)?.parse()?, body))
-    }
-}
-
-impl Drop for S3Server {
-    fn drop(&mut self) {
-        self.kill();
     }
 }

@@ -91,7 +91,7 @@ impl Scratch {
 
     /// Starts the nodes; every one answers, and none belongs to a DAG.
     pub async fn up(self) -> anyhow::Result<ScratchCluster> {
-        let folder = tempfile::Builder::new().prefix("holdfast-").tempdir()?;
+        let folder = folder("holdfast-")?;
         let bins = bins()?;
         let is_earlier = self.daemons.is_some();
         let mut cluster = LocalCluster::make(&UpOptions {
@@ -108,7 +108,7 @@ impl Scratch {
         }
         let names = cluster.names();
         cluster.start_all(&names, Lifetime::WithParent).await?;
-        Ok(ScratchCluster { cluster, bins, folder: Some(folder) })
+        Ok(ScratchCluster { cluster, bins, _folder: folder })
     }
 
     /// Starts the nodes and makes the DAG.
@@ -138,13 +138,13 @@ pub fn take_out_what_is_new(cluster: &LocalCluster) -> anyhow::Result<()> {
 pub struct ScratchCluster {
     cluster: LocalCluster,
     bins: PathBuf,
-    folder: Option<TempDir>,
+    _folder: TempDir,
 }
 
 impl ScratchCluster {
     /// A cluster that is there already, somewhere in this folder.
     pub fn over(cluster: LocalCluster, folder: TempDir) -> anyhow::Result<Self> {
-        Ok(Self { cluster, bins: bins()?, folder: Some(folder) })
+        Ok(Self { cluster, bins: bins()?, _folder: folder })
     }
 
     /// Runs `dagctl` against this cluster and gives what it wrote to standard output; an error
@@ -210,15 +210,21 @@ impl DerefMut for ScratchCluster {
 /// cannot be told from one that passed, so the variable alone decides whether its folder stays.
 impl Drop for ScratchCluster {
     fn drop(&mut self) {
-        let keep = std::env::var_os(KEEP).is_some();
-        if std::thread::panicking() || keep {
+        if std::thread::panicking() || std::env::var_os(KEEP).is_some() {
             for name in self.cluster.names() {
                 let tail = self.cluster.log_tail(&name).unwrap_or_default();
                 eprintln!("--- the last lines of node {name}:\n{tail}");
             }
         }
-        if keep && let Some(folder) = self.folder.take() {
-            eprintln!("--- the cluster's directory is kept at {}", folder.keep().display());
-        }
     }
+}
+
+/// A temporary directory, which stays after the test if [`KEEP`] is set.
+pub fn folder(prefix: &str) -> std::io::Result<TempDir> {
+    let keep = std::env::var_os(KEEP).is_some();
+    let folder = tempfile::Builder::new().prefix(prefix).disable_cleanup(keep).tempdir()?;
+    if keep {
+        eprintln!("--- this directory is kept: {}", folder.path().display());
+    }
+    Ok(folder)
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use certificates::authority::{Authority, TlsFiles};
 use dag_api::admin::v1 as admin;
 use dag_client::tls::Trouble;
 use dag_client::{Client, Options, Tls};
+use testkit::process::TestProcess;
 use tonic::transport::Endpoint;
 
 use crate::cluster::{Admin, Nodes, eventually, until};
@@ -160,16 +161,6 @@ async fn a_front_ends_certificate_opens_the_front_ends_listener_alone() {
     }
 }
 
-/// A process that ends with the test.
-struct Stray(Child);
-
-impl Drop for Stray {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[tokio::test]
 async fn a_node_of_another_authority_is_no_peer() {
     let (mut nodes, _) = Nodes::with_tls("three-node", &[]).await;
@@ -194,7 +185,7 @@ async fn a_node_of_another_authority_is_no_peer() {
     std::fs::write(&file, settings.replace(&ours, &theirs)).unwrap();
     let mut command = Command::new(crate::cluster::bins().join("holdfastd"));
     command.arg("--settings").arg(&file).stdout(Stdio::null()).stderr(Stdio::null());
-    let _stray = Stray(command.spawn().unwrap());
+    let _stray = TestProcess::start(command).unwrap();
     // It runs: its own operators, who trust its authority, hear from it.
     let tls = Tls::new(foreign.pem()).identity(&issued.certificate, &issued.key);
     let mut stray = admin_at(node.admin, &tls);

@@ -3,12 +3,12 @@
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
-use local_cluster::Lifetime;
 use tempfile::TempDir;
+use testkit::process::TestProcess;
 
 use crate::arena::Arena;
 
@@ -16,9 +16,9 @@ pub const PROGRAM: &str = "holdfast-backup";
 
 /// The repository outlives the arena. The agent has its default interval.
 pub struct Agent {
+    process: Option<TestProcess>,
     folder: TempDir,
     metrics: SocketAddr,
-    process: Option<Child>,
 }
 
 impl Agent {
@@ -61,7 +61,7 @@ impl Agent {
     pub async fn once(&self) -> anyhow::Result<()> {
         let mut command = self.command()?;
         command.arg("--once");
-        let mut process = local_cluster::process::start(command, Lifetime::WithParent)?;
+        let mut process = TestProcess::start(command)?;
         let status = tokio::task::spawn_blocking(move || process.wait()).await??;
         ensure!(status.success(), "{PROGRAM} --once: {status}: {}", self.log());
         Ok(())
@@ -70,7 +70,7 @@ impl Agent {
     /// Starts the agent, and waits until everything that was acknowledged before is restorable.
     pub async fn start(&mut self) -> anyhow::Result<()> {
         let started = now()?;
-        self.process = Some(local_cluster::process::start(self.command()?, Lifetime::WithParent)?);
+        self.process = Some(TestProcess::start(self.command()?)?);
         while !(self.complete_until().await.is_ok_and(|time| time > started)
             && self.metric("unprotected_mailboxes").await.is_ok_and(|count| count == 0.0))
         {
@@ -84,7 +84,7 @@ impl Agent {
 
     /// Kills the agent, if it runs.
     pub fn kill(&mut self) {
-        drop(self.process.take().map(|mut process| process.kill().and(process.wait())));
+        self.process = None;
     }
 
     /// The age of the newest restore point in seconds.
@@ -112,12 +112,6 @@ impl Agent {
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let kib = peak.and_then(|rest| rest.split_whitespace().next());
         Ok(kib.context("/proc/PID/status has no VmHWM")?.parse::<f64>()? / 1_024.0)
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
 

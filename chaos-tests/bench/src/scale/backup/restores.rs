@@ -1,14 +1,14 @@
 //! The restore of a whole DAG onto three empty nodes: when it receives mail, and how quickly it fills.
 
 use std::fs::{self, File};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use dag_client::{Delivery, Reason};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use local_cluster::Lifetime;
 use local_cluster::mail::Pool;
+use testkit::process::TestProcess;
 
 use super::agent::Agent;
 use super::within;
@@ -22,7 +22,7 @@ const CLIENTS: usize = 64;
 
 /// A running `dagctl dag restore`, which is killed when this is dropped.
 struct Restore {
-    process: Child,
+    process: TestProcess,
     log: String,
     begin: Instant,
 }
@@ -35,11 +35,7 @@ impl Restore {
         command.arg("--from").arg(arena.cluster.folder().join("dag.toml"));
         command.stdout(Stdio::null()).stderr(File::create(&log)?);
         let begin = Instant::now();
-        Ok(Self {
-            process: local_cluster::process::start(command, Lifetime::WithParent)?,
-            log,
-            begin,
-        })
+        Ok(Self { process: TestProcess::start(command)?, log, begin })
     }
 
     /// Waits until the command has succeeded, and returns how many seconds it took.
@@ -51,12 +47,6 @@ impl Restore {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-    }
-}
-
-impl Drop for Restore {
-    fn drop(&mut self) {
-        drop(self.process.kill().and(self.process.wait()));
     }
 }
 

@@ -7,7 +7,7 @@ use std::net::{IpAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,11 +16,12 @@ use certificates::authority::Authority;
 use certificates::pem;
 use cluster::front::Wire;
 use cluster::{ANN, wait};
-use local_cluster::process::{Lifetime, ProcessName, start};
+use local_cluster::process::ProcessName;
 use local_cluster::subnet::{self, Subnet};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
+use testkit::process::TestProcess;
 use testkit::scratch::bins;
 use tokio_rustls::rustls::{self, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
@@ -40,7 +41,7 @@ struct Fleet {
 
 /// A running `dagctl`.
 struct Run {
-    child: Child,
+    child: TestProcess,
     log: tempfile::NamedTempFile,
 }
 
@@ -77,7 +78,7 @@ impl Fleet {
         let log = tempfile::NamedTempFile::new()?;
         let file = File::options().append(true).open(log.path())?;
         command.stdin(Stdio::piped()).stdout(file.try_clone()?).stderr(file);
-        let mut child = start(command, Lifetime::WithParent)?;
+        let mut child = TestProcess::start(command)?;
         // A command that needs no input may have ended already.
         drop(child.stdin.take().context("a pipe")?.write_all(input.as_bytes()));
         Ok(Run { child, log })
@@ -267,12 +268,6 @@ impl Run {
         let (code, output) = self.end()?;
         ensure!(code == 0, "exit code {code}: {output}");
         Ok(output)
-    }
-}
-
-impl Drop for Run {
-    fn drop(&mut self) {
-        drop(self.child.kill().and(self.child.wait()));
     }
 }
 

@@ -108,7 +108,7 @@ fn addresses(cluster: &ScratchCluster) -> anyhow::Result<Vec<String>> {
 
 /// Starts a sample's nodes but for a late one; gives what the API has to show.
 async fn open(archive: &Path) -> anyhow::Result<(ScratchCluster, Value)> {
-    let folder = tempfile::Builder::new().prefix("holdfast-").tempdir()?;
+    let folder = testkit::scratch::folder("holdfast-")?;
     tar(&["-xJf"], archive, folder.path())?;
     let home = folder.path().canonicalize()?;
     let cluster = home.join("cluster");
