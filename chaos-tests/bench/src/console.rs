@@ -305,7 +305,8 @@ fn load(mut stage: Stage, pages: usize, window: Duration, add: Add<'_>) -> anyho
         nodes.iter().try_for_each(|node| stage.arena.cluster.kill(node))?;
         add(format!("{left}: each page, ms"), response_times(&browser, &stage, "n1")?)?;
     }
-    add("peak resident memory of the console, MB".into(), vec![peak_bytes(pid)? / 1e6])?;
+    let peak_bytes = cluster::node::peak_kib(pid as u32)? << 10;
+    add("peak resident memory of the console, MB".into(), vec![peak_bytes as f64 / 1e6])?;
     crowd.close()
 }
 
@@ -367,10 +368,4 @@ fn time_changes(stage: &Stage, browser: &Browser, add: Add<'_>) -> anyhow::Resul
         add(format!("from starting `db create` to the page {page}, s"), delays)?;
     }
     screens.into_iter().try_for_each(Readers::close)
-}
-
-fn peak_bytes(pid: i32) -> anyhow::Result<f64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("VmHWM")?;
-    Ok(line.trim_end_matches("kB").trim().parse::<f64>()? * 1_024.0)
 }

@@ -5,6 +5,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::{fs, io};
 
+use cluster::damage::files_below;
+
 /// The bytes allocated to the files below a directory, leaving out directories with the names in
 /// `except`. A file with several names counts once.
 pub fn allocated(folder: &Path, except: &[&str]) -> io::Result<u64> {
@@ -21,6 +23,11 @@ pub fn allocated(folder: &Path, except: &[&str]) -> io::Result<u64> {
         }
     }
     Ok(sum)
+}
+
+/// The sum of the lengths of the files below a directory.
+pub fn length(folder: &Path) -> anyhow::Result<u64> {
+    Ok(files_below(folder)?.iter().flat_map(fs::metadata).map(|facts| facts.len()).sum())
 }
 
 /// A running node may delete a file after it was listed.
@@ -43,21 +50,14 @@ pub fn settle(folder: &Path) -> io::Result<()> {
 }
 
 /// Removes the files below a directory from the page cache, except pages that a process has mapped.
-pub fn evict(folder: &Path) -> io::Result<()> {
+pub fn evict(folder: &Path) -> anyhow::Result<()> {
     // Dirty pages would stay.
     settle(folder)?;
-    let mut open = vec![fs::read_dir(folder)?];
-    while let Some(entries) = open.pop() {
-        for entry in entries {
-            let entry = entry?;
-            let Some(kind) = unless_gone(entry.file_type())? else { continue };
-            if kind.is_dir() {
-                open.extend(unless_gone(fs::read_dir(entry.path()))?);
-            } else if kind.is_file()
-                && let Some(file) = unless_gone(fs::File::open(entry.path()))?
-            {
-                rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?;
-            }
+    for path in files_below(folder)? {
+        if path.is_file()
+            && let Some(file) = unless_gone(fs::File::open(path))?
+        {
+            rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?;
         }
     }
     Ok(())

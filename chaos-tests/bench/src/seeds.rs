@@ -149,7 +149,7 @@ async fn sourcing(
 /// Moves all copies to another directory of the same file system, the active one last.
 async fn path_move(arena: &Arena, traffic: &Traffic, report: &mut Report) -> anyhow::Result<()> {
     let [active, first, second] = roles(arena).await?;
-    let mib = statistics::mib(size_of(&state_folder(arena, &active)?)?);
+    let mib = statistics::mib(disk::length(&state_folder(arena, &active)?)?);
     let calm_ms = traffic.longest_during(Duration::from_secs(5)).await?;
     let begin = Instant::now();
     let mut seconds = Vec::new();
@@ -276,16 +276,6 @@ fn state_folder(arena: &Arena, node: &str) -> anyhow::Result<PathBuf> {
     Ok(newest.with_context(|| format!("no copy in {}", copies.display()))?.1)
 }
 
-/// Bytes of the files in a folder.
-fn size_of(folder: &Path) -> io::Result<u64> {
-    let mut sum = 0;
-    for entry in fs::read_dir(folder)? {
-        // A file may go while we look.
-        sum += entry?.metadata().map_or(0, |facts| if facts.is_file() { facts.len() } else { 0 });
-    }
-    Ok(sum)
-}
-
 /// `cp` and sync, file by file. Gives bytes and seconds.
 fn copy_files(from: &Path, to: &Path) -> anyhow::Result<(u64, f64)> {
     fs::create_dir_all(to)?;
@@ -322,7 +312,7 @@ mod tests {
         }
         let to = folder.path().join("to");
         let (bytes, seconds) = copy_files(&from, &to).expect("copied");
-        assert_eq!((bytes, size_of(&from).expect("a size")), (70_005, 70_005));
+        assert_eq!((bytes, disk::length(&from).expect("a size")), (70_005, 70_005));
         assert!(seconds > 0.0 && !to.exists());
     }
 

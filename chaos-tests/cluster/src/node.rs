@@ -53,7 +53,11 @@ pub fn copy_disk(cluster: &ScratchCluster, node: &str, to: &Path) -> anyhow::Res
 
 /// The most memory that the process of a node has used, in KiB.
 pub fn peak_memory(cluster: &ScratchCluster, node: &str) -> anyhow::Result<u64> {
-    let pid = cluster.node(node)?.process.as_ref().context("the node was started")?.pid;
+    peak_kib(cluster.node(node)?.process.as_ref().context("the node was started")?.pid as u32)
+}
+
+/// The same for any process.
+pub fn peak_kib(pid: u32) -> anyhow::Result<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let peak = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
     Ok(peak.context("the kernel reports the peak")?.parse()?)

@@ -72,13 +72,7 @@ async fn deliver(
 
 /// All files below a directory in the order of their paths.
 pub fn read(corpus: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
-    let (mut folders, mut files) = (vec![corpus.to_path_buf()], Vec::<PathBuf>::new());
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))? {
-            let path = entry?.path();
-            if path.is_dir() { folders.push(path) } else { files.push(path) }
-        }
-    }
+    let mut files = cluster::damage::files_below(corpus)?;
     ensure!(!files.is_empty(), "{} holds no messages", corpus.display());
     files.sort();
     let read = |file: &PathBuf| fs::read(file).with_context(|| format!("read {}", file.display()));

@@ -108,10 +108,7 @@ impl Agent {
     /// The most memory that the running agent has had resident, in MiB.
     pub fn peak_mib(&self) -> anyhow::Result<f64> {
         let pid = self.process.as_ref().context("the agent is not running")?.id();
-        let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        let kib = peak.and_then(|rest| rest.split_whitespace().next());
-        Ok(kib.context("/proc/PID/status has no VmHWM")?.parse::<f64>()? / 1_024.0)
+        Ok(cluster::node::peak_kib(pid)? as f64 / 1_024.0)
     }
 }
 

@@ -37,7 +37,7 @@ pub async fn measure(run: &mut Run<'_>) -> anyhow::Result<()> {
     agent.once().await?;
     restic(&agent, &["init"])?;
     restic(&agent, &["backup", &maildir])?;
-    let size = |name| contents(Path::new(&agent.path(name))).map(|(_, bytes)| megabytes(bytes));
+    let size = |name| disk::length(Path::new(&agent.path(name))).map(megabytes);
     let name = "Size of a full backup of the corpus: Holdfast / restic";
     run.ratio(Ratio::of(name, "MB", size("repository")?, size("restic")?)?.target(1.6, 1.1))?;
 
@@ -52,7 +52,7 @@ pub async fn measure(run: &mut Run<'_>) -> anyhow::Result<()> {
             _ => restic(&agent, &["restore", "latest", "--target", &out])?,
         }
         seconds[place].push(begin.elapsed().as_secs_f64());
-        let (files, _) = contents(Path::new(&out))?;
+        let files = cluster::damage::files_below(Path::new(&out))?.len();
         ensure!(files >= stored, "only {files} of {stored} messages came back");
         fs::remove_dir_all(&out)?;
     }
@@ -66,17 +66,4 @@ fn restic(agent: &Agent, words: &[&str]) -> anyhow::Result<()> {
     let output = command.args(words).env("RESTIC_PASSWORD", "bench").output()?;
     ensure!(output.status.success(), "restic {words:?}: {output:?}");
     Ok(())
-}
-
-/// The number of files below a directory and the sum of their lengths, which is what a bucket charges for.
-fn contents(folder: &Path) -> std::io::Result<(usize, u64)> {
-    let mut all = (0, 0);
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        let facts = entry.metadata()?;
-        let (files, bytes) =
-            if facts.is_dir() { contents(&entry.path())? } else { (1, facts.len()) };
-        all = (all.0 + files, all.1 + bytes);
-    }
-    Ok(all)
 }
