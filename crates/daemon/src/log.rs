@@ -92,6 +92,13 @@ pub fn install_with(
     Ok(())
 }
 
+/// Drops all further lines.
+pub(crate) fn end() {
+    if let Some((_, handle)) = FILTER.get() {
+        drop(handle.reload(EnvFilter::new("off")));
+    }
+}
+
 /// Replaces the filter, and returns whether the new one differs. An unknown level changes nothing.
 pub fn change(filter: &str) -> anyhow::Result<bool> {
     if let Some(problem) = unknown_level(filter) {
@@ -147,6 +154,26 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_task_that_ends_with_the_service_reports_no_error() {
+        struct Task(std::sync::mpsc::Sender<bool>);
+        impl Drop for Task {
+            fn drop(&mut self) {
+                self.0.send(tracing::enabled!(tracing::Level::ERROR)).unwrap();
+            }
+        }
+        install("info").unwrap();
+        let (sender, would_log) = std::sync::mpsc::channel();
+        let service = async {
+            drop(Task(sender.clone()));
+            let task = Task(sender);
+            tokio::spawn(async move { (std::future::pending::<()>().await, task) });
+            Ok(())
+        };
+        crate::block_on(Some(1), service).unwrap();
+        assert_eq!(Vec::from_iter(would_log), [true, false]);
+    }
 
     #[test]
     fn only_a_level_that_shows_nothing_is_unknown() {

@@ -111,7 +111,7 @@ fn survive_hangup() -> anyhow::Result<()> {
     signal(SignalKind::hangup()).map(drop).context("cannot install signal handlers")
 }
 
-/// Runs `work` on a runtime with this many threads, or with one for each core.
+/// Runs `work` on a runtime with this many threads, or with one for each core. The log ends with it.
 pub fn block_on(
     threads: Option<usize>,
     work: impl Future<Output = anyhow::Result<()>>,
@@ -122,6 +122,8 @@ pub fn block_on(
     }
     let runtime = builder.enable_all().build()?;
     let result = runtime.block_on(work);
+    // Tasks that are still running now fail only because they are cancelled, which is no fault to report.
+    crate::log::end();
     // A call to a file system that hangs must not keep the process from ending.
     runtime.shutdown_timeout(Duration::from_secs(5));
     result
