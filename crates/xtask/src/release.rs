@@ -57,8 +57,8 @@ pub fn run(options: &Options) -> anyhow::Result<bool> {
     }
     let home = std::path::absolute(passed::cache()?.join("release-check"))?;
     let results = home.join(&commit);
-    fs::create_dir_all(&results).with_context(|| format!("cannot create {}", results.display()))?;
-    let lock = File::create(home.join("lock"))
+    let lock = fs::create_dir_all(&results)
+        .and_then(|()| File::create(home.join("lock")))
         .with_context(|| format!("cannot write to {}; set HOLDFAST_CACHE", home.display()))?;
     lock.try_lock().context("another release check is running; wait for it to end")?;
     execution::wait_for_earlier_scripts(&results)?;

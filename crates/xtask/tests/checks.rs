@@ -225,14 +225,13 @@ fn nothing_drops_out_of_the_check_unnoticed() {
     it.write("../dovecot", "");
     it.check("--oldest 3", false, "3 passed, 0 failed (0 expected), 0 flaky, 1 skipped");
     it.script("test -e $RESULTS/package");
-    it.expect("rm -r ../release-check/$(git rev-parse --short=12 HEAD)", true, "");
+    it.expect("rm ../release-check/*/package", true, "");
     it.check("script", true, "1 passed");
     it.change("src/lib.rs", "{}", "{ std::process::exit(0) }");
     it.check("tiny", false, "1 failed");
-    it.script("echo >>src/lib.rs");
-    it.check("script", false, "leave the sources alone");
-    it.script("false");
+    it.script("touch build.rs");
     it.check("script", false, "1 failed");
+    it.expect("cat ../release-check/*/logs/script.*", true, "leave the sources alone");
     it.expect("truncate -s -9 ../release-check/ledger.jsonl", true, "");
     it.script("true");
     it.check("script", false, "1 flaky");

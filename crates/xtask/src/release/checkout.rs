@@ -27,12 +27,14 @@ pub fn enter_and_build(
     plan: &Plan,
     end: Instant,
 ) -> anyhow::Result<bool> {
-    // One line for each finished step, which names the commit. The steps fill both the build directory and the
-    // results, so they count only while both have this file.
+    // One line for each finished step, which names the commit.
     const PROGRESS: &str = "target/debug/release-check-steps";
+    // The files that those steps have left among the results. If one is gone, they run again.
+    const BUILT: &str = "built.txt";
     let (checkout, results) = (home.join("checkout"), home.join(commit));
     let progress = fs::read_to_string(checkout.join(PROGRESS)).unwrap_or_default();
-    let has_results = results.join("steps").exists();
+    let has_results = fs::read_to_string(results.join(BUILT))
+        .is_ok_and(|names| names.lines().all(|name| results.join(name).exists()));
     let done = progress.lines().take_while(|line| has_results && *line == commit).count();
     if done == 0 && !progress.is_empty() {
         fs::remove_file(checkout.join(PROGRESS))?;
@@ -53,9 +55,8 @@ pub fn enter_and_build(
             checkout.display()
         );
         fs::create_dir_all("target/debug")?;
-        for file in [checkout.join(PROGRESS), results.join("steps")] {
-            fs::write(file, format!("{commit}\n").repeat(index + 1))?;
-        }
+        fs::write(results.join(BUILT), output(command("ls -I logs").arg(&results))?)?;
+        fs::write(PROGRESS, format!("{commit}\n").repeat(index + 1))?;
     }
     Ok(true)
 }

@@ -125,19 +125,26 @@ impl Slice<'_> {
         let begun = Instant::now();
         let mut shell = shell(&unit.run, unit.minutes, self.results)?;
         let status = shell.stdout(log.try_clone()?).stderr(log).status().context(NO_SHELL)?;
-        let changed = output(&mut command("git diff --name-only HEAD"))?;
-        let name = &unit.name;
-        ensure!(
-            changed.is_empty(),
-            "tests must leave the sources alone, but after {name} these differ:\n{changed}"
-        );
-        let log = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
+        let mut log = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
+        let changes = output(&mut command("git status --porcelain"))?;
+        let objection = if !changes.is_empty() {
+            output(&mut command("git reset --hard"))?;
+            output(&mut command("git clean --force -d"))?;
+            Some(format!("Tests must leave the sources alone, but these differed:\n{changes}"))
+        } else if status.success() && log.matches(TEST_PASSED).count() < unit.tests {
+            Some("A test ended its process before it had passed.\n".to_owned())
+        } else {
+            None
+        };
         let outcome = match &unit.skipped_if {
-            _ if !status.success() => Outcome::Failed,
-            _ if log.matches(TEST_PASSED).count() < unit.tests => Outcome::Failed,
+            _ if !status.success() || objection.is_some() => Outcome::Failed,
             Some(text) if log.contains(text) => Outcome::Skipped,
             _ => Outcome::Passed,
         };
+        if let Some(objection) = objection {
+            log.push_str(&objection);
+            fs::write(&path, &log)?;
+        }
         let times = log.rsplit_once(CPU_LINE).map_or("", |(_, times)| times).split_whitespace();
         Ok(Entry {
             wall_seconds: begun.elapsed().as_secs_f64(),

@@ -59,7 +59,7 @@ impl Entry {
 
     /// The failure that the start of a damaged line records. Forgetting it would hide that its unit is flaky.
     fn torn_failure(line: &str) -> Option<Self> {
-        let (start, _) = line.split_once(r#"","outcome":"failed""#)?;
+        let (start, _) = line.split_once(r#"","outcome":"f"#)?;
         let (commit, unit) = start.strip_prefix(r#"{"commit":""#)?.split_once(r#"","unit":""#)?;
         let entry = Self::new(unit, Outcome::Failed, "its line in the ledger is damaged");
         Some(Self { commit: commit.to_owned(), ..entry })
