@@ -53,10 +53,22 @@ pub fn parse_toml<T: DeserializeOwned>(text: &str) -> io::Result<T> {
     })
 }
 
-/// A key that is pasted in place of its path would otherwise be printed as the name of a missing file.
-fn has_private_key(line: &str) -> bool {
+/// Whether a setting holds a private key. One that is pasted in place of its path would otherwise be printed as the
+/// name of a missing file.
+pub fn has_private_key(line: &str) -> bool {
     let setting = line.split('#').next().unwrap_or_default();
+    let mut words = setting.split(|it: char| !it.is_ascii_alphanumeric() && !"+/".contains(it));
     ["PRIVATE KEY-----", "AGE-SECRET-KEY-1"].iter().any(|mark| setting.contains(mark))
+        || words.any(is_bare_key)
+}
+
+/// PEM without its first line. PKCS #1, PKCS #8 and SEC 1 all begin with a SEQUENCE, whose length takes one to three
+/// bytes, and then an INTEGER of one byte. These are the three forms that this has in Base64.
+fn is_bare_key(word: &str) -> bool {
+    let has = |(at, mark): (usize, &str)| word[at..].starts_with(mark);
+    word.len() >= 64
+        && word.starts_with('M')
+        && [(3, "CAQ"), (4, "AgE"), (6, "IBA")].into_iter().any(has)
 }
 
 fn decode(bytes: &[u8]) -> io::Result<String> {
@@ -105,6 +117,13 @@ mod tests {
         {
             assert_eq!(read(text.as_bytes()).unwrap().len(), 2, "{text:?}");
         }
+    }
+
+    #[test]
+    fn a_key_without_its_first_line_is_recognised_and_a_certificate_is_not() {
+        let has_key = |start: &str| has_private_key(&format!("key = '{start:x<64}'"));
+        assert!(["MC4CAQAw", "MHcCAQEE", "MIGHAgEA", "MIIEvQIBADAN"].into_iter().all(has_key));
+        assert!(!["MIIBszCCAVmg", "Mail/"].into_iter().any(has_key));
     }
 
     #[test]
