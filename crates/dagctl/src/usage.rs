@@ -52,7 +52,7 @@ const CMDLETS: [(&str, &str, &[&str]); 31] = [
 ];
 
 /// First words of `kubectl` and of people, and ours; what follows stays.
-const WORDS: [(&str, &str); 27] = [
+const WORDS: [(&str, &str); 28] = [
     ("get nodes", "node list"),
     ("get node", "node list"),
     ("get databases", "db list"),
@@ -80,6 +80,7 @@ const WORDS: [(&str, &str); 27] = [
     ("mailboxes", "mailbox list"),
     ("snapshots", "snapshot list"),
     ("failover", "db move"),
+    ("switchover", "db move"),
 ];
 
 /// The last words of the commands, and the flags, that remove data, or take a service or a right away.
@@ -104,6 +105,7 @@ fn explanation(mut error: clap::Error, words: &[String]) -> String {
     let next = meant(words).map(|meant| format!("\nNext: dagctl {meant}"));
     if table.is_none() && next.is_none() {
         remove_destructive_tips(&mut error);
+        remove_distant_tips(&mut error);
         return without_environment(&error.render().to_string(), error.kind());
     }
     let cause = error.to_string().lines().next().map(str::to_owned);
@@ -127,6 +129,22 @@ fn remove_destructive_tips(error: &mut clap::Error) {
     }
 }
 
+/// clap also proposes `user` for `server`, and to pass a misspelt option as a value.
+fn remove_distant_tips(error: &mut clap::Error) {
+    let text = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let (typed, tips) =
+        (text(ContextKind::InvalidSubcommand), text(ContextKind::SuggestedSubcommand));
+    let is_option = text(ContextKind::InvalidArg).starts_with("--");
+    let is_taken_for_value = is_option && text(ContextKind::Suggested).contains("'-- --");
+    let is_near = |tip: &str| tip.starts_with(&typed) || strsim::osa_distance(tip, &typed) <= 2;
+    if !tips.split(", ").any(is_near) {
+        error.remove(ContextKind::SuggestedSubcommand);
+    }
+    if is_taken_for_value {
+        error.remove(ContextKind::Suggested);
+    }
+}
+
 /// clap shows options that the environment sets as if they were required.
 fn without_environment(text: &str, kind: ErrorKind) -> String {
     let mut text = text.to_owned();
@@ -143,8 +161,9 @@ fn without_environment(text: &str, kind: ErrorKind) -> String {
 /// The command that these words were meant to be, as this program takes it.
 fn meant(words: &[String]) -> Option<String> {
     let (words, target) = without_target(words);
-    let candidates = [cmdlet(&words), known_words(&words), turned(&words), joined(&words)];
-    let line = candidates.into_iter().flatten().find(|line| is_understood(line))?;
+    let guesses = [cmdlet, known_words, as_json, turned, joined];
+    let line =
+        guesses.into_iter().filter_map(|guess| guess(&words)).find(|line| is_understood(line))?;
     let line = line.iter().map(String::as_str).chain(target);
     Some(line.map(quoted).collect::<Vec<_>>().join(" "))
 }
@@ -209,6 +228,12 @@ fn known_words(words: &[&str]) -> Option<Vec<String>> {
         WORDS.iter().find(|(theirs, _)| begins(theirs) == theirs.split(' ').count())?;
     let rest = words.iter().skip(theirs.split(' ').count()).map(|word| (*word).to_owned());
     Some(split(ours).chain(rest).collect())
+}
+
+/// `status --json`.
+fn as_json(words: &[&str]) -> Option<Vec<String>> {
+    let others = words.iter().filter(|word| **word != "--json").chain(&["-o", "json"]);
+    words.contains(&"--json").then(|| others.map(|word| (*word).to_owned()).collect())
 }
 
 /// `move db DB1`, and `mail fetch 1 ann@example.org`.
@@ -276,6 +301,13 @@ mod tests {
     }
 
     #[test]
+    fn a_word_that_resembles_no_command_gets_no_tip() {
+        for line in ["server", "folder list", "mailbox rename", "db move DB1 --forc"] {
+            assert!(!explained(line).contains("tip:"), "{}", explained(line));
+        }
+    }
+
+    #[test]
     fn commands_of_other_tools_become_ours() {
         for (theirs, ours) in [
             ("Move-ActiveMailboxDatabase DB1 -ActivateOnServer a1", "db move DB1 --to a1"),
@@ -293,6 +325,8 @@ mod tests {
             ("get nodes", "node list"),
             ("copy list DB1", "copies DB1"),
             ("drain a1", "node drain a1"),
+            ("switchover DB1", "db move DB1"),
+            ("--json status", "status -o json"),
             ("delete db DB1", "db remove DB1"),
         ] {
             assert_eq!(of(theirs).as_deref(), Some(ours), "{theirs}");
