@@ -43,7 +43,13 @@ pub async fn insist<Q: Clone, T>(
 ) -> Result<T> {
     let attempt = || holder.call(CALL, request, &call);
     let answer = retry(holder.way.deadline.left(), is_retryable, attempt).await;
-    answer.map_err(|status| Failure::of_status(what, &status))
+    answer.map_err(|status| match Failure::of_status(what, &status) {
+        silence @ Failure { reason: None, .. } => {
+            let why = silence.why.iter().map(|why| format!("{}: {why}", holder.name)).collect();
+            Failure { why, ..silence }.next("dagctl status")
+        }
+        refusal => refusal,
+    })
 }
 
 /// What the nodes say.
@@ -128,7 +134,7 @@ pub async fn find(admin: &Admin, text: &str) -> Result<(Member, api::Snapshot)> 
                 false => format!("Snapshot {text} is on none of the nodes that responded."),
             };
             let mut failure = Failure::new(Exit::Failed, what).why(known);
-            failure.reason = Some(Reason::SnapshotNotFound.as_str());
+            failure.reason = missing.is_empty().then(|| Reason::SnapshotNotFound.as_str());
             for (node, why) in missing {
                 failure = failure.why(format!("{node} may have it: {why}"));
             }

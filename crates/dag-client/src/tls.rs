@@ -34,10 +34,10 @@ struct Files {
 
 /// A file that cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot read {path}: {source}")]
+#[error("cannot read {path}: {cause}")]
 pub struct Unreadable {
     path: String,
-    source: std::io::Error,
+    cause: std::io::Error,
 }
 
 impl Tls {
@@ -61,7 +61,7 @@ impl Tls {
     pub fn read(authority: &Path, identity: Option<(&Path, &Path)>) -> Result<Self, Unreadable> {
         let read = |path: &Path| {
             let path_text = path.display().to_string();
-            std::fs::read(path).map_err(|source| Unreadable { path: path_text, source })
+            std::fs::read(path).map_err(|cause| Unreadable { path: path_text, cause })
         };
         let mut texts = read(authority)?;
         let mut tls = Self::new(&texts);
@@ -119,7 +119,10 @@ impl Tls {
             None => Ok(endpoint),
         };
         let secured = named.and_then(|endpoint| endpoint.tls_config(self.config.clone()));
-        secured.map_err(|error| format!("cannot use the certificates: {}", chain(&error)))
+        let files = self.identity_files().map_or_else(String::new, |(certificate, key)| {
+            format!(" ({} with the key {})", certificate.display(), key.display())
+        });
+        secured.map_err(|error| format!("cannot use the certificates{files}: {}", chain(&error)))
     }
 }
 
