@@ -61,6 +61,7 @@ const SHUTDOWN: Duration = Duration::from_millis(50);
 
 fn parse() -> Result<cli::Cli, clap::Error> {
     let matches = help::grouped().try_get_matches()?;
+    usage::reject_keys_as_paths(&matches)?;
     invocation::Invocation::of(&matches).install();
     cli::Cli::from_arg_matches(&matches)
 }

@@ -4,6 +4,7 @@
 //! Words come in another order, or from the tools that people know: Exchange's cmdlets and `kubectl`. A form is
 //! proposed only where this program takes it.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser as _;
@@ -86,6 +87,23 @@ const WORDS: [(&str, &str); 28] = [
 /// The last words of the commands, and the flags, that remove data, or take a service or a right away.
 const DESTRUCTIVE: &str = "activate block cancel delete disable down drain erase forget kill pause \
     purge recover reform remove remove-address replace reseed reset restore revoke suspend --wipe";
+
+/// Fails if an option that names a file was given a private key.
+pub fn reject_keys_as_paths(matches: &clap::ArgMatches) -> Result<(), clap::Error> {
+    for id in matches.ids() {
+        let mut paths =
+            matches.try_get_many::<PathBuf>(id.as_str()).into_iter().flatten().flatten();
+        if paths.any(|path| files::has_private_key(&path.to_string_lossy())) {
+            let text = format!(
+                "the value of {} is {}",
+                id.as_str().replace('_', "-"),
+                files::MISPLACED_KEY
+            );
+            return Err(clap::Error::raw(ErrorKind::ValueValidation, text));
+        }
+    }
+    matches.subcommand().map_or(Ok(()), |(_, inner)| reject_keys_as_paths(inner))
+}
 
 /// Prints what is wrong, and gives the exit code.
 pub fn explain(error: clap::Error) -> ExitCode {
@@ -298,6 +316,16 @@ mod tests {
             assert!(!explained(line).contains("tip:"), "{line}");
         }
         assert!(explained("mailbox lst").contains("'list'"));
+    }
+
+    #[test]
+    fn a_private_key_is_rejected_only_as_a_path() {
+        let is_rejected = |line: &str| {
+            let matches = help::grouped().try_get_matches_from(split(line)).unwrap();
+            reject_keys_as_paths(&matches).is_err()
+        };
+        assert!(is_rejected("dagctl db list --tls-key AGE-SECRET-KEY-1X"));
+        assert!(!is_rejected("dagctl mailbox show AGE-SECRET-KEY-1X@example.org --tls-key k"));
     }
 
     #[test]

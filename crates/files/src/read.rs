@@ -27,10 +27,8 @@ pub fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
 /// Parses TOML. An error has the number of the line, the key, and any unusual space that looks like a plain one.
 pub fn parse_toml<T: DeserializeOwned>(text: &str) -> io::Result<T> {
     let text = normalized(text);
-    if let Some(index) = text.lines().position(has_private_key) {
-        let advice =
-            "this is a private key; save it in a file of its own, and give that file's path";
-        return Err(invalid(format!("line {}: {advice}", index + 1)));
+    if let Some(index) = text.lines().map(without_comment).position(has_private_key) {
+        return Err(invalid(format!("line {}: this is {MISPLACED_KEY}", index + 1)));
     }
     toml::from_str(&text).map_err(|mut error: toml::de::Error| {
         // Without its input, the error prints the message and then the key, instead of the line.
@@ -53,10 +51,19 @@ pub fn parse_toml<T: DeserializeOwned>(text: &str) -> io::Result<T> {
     })
 }
 
-/// Whether a setting holds a private key. One that is pasted in place of its path would otherwise be printed as the
+/// What an error says after "this is" when [`has_private_key`] holds.
+pub const MISPLACED_KEY: &str =
+    "a private key; save it in a file of its own, and give that file's path";
+
+fn without_comment(line: &str) -> &str {
+    let is_unquoted = |at: &usize| line[..*at].matches(['"', '\'']).count().is_multiple_of(2);
+    &line[..line.match_indices('#').map(|(at, _)| at).find(is_unquoted).unwrap_or(line.len())]
+}
+
+/// Whether a setting or an argument holds a private key. One that is pasted in place of its path would otherwise be printed as the
 /// name of a missing file.
-pub fn has_private_key(line: &str) -> bool {
-    let setting = line.split('#').next().unwrap_or_default();
+pub fn has_private_key(setting: &str) -> bool {
+    let setting = setting.replace("\\n", " ");
     let mut words = setting.split(|it: char| !it.is_ascii_alphanumeric() && !"+/".contains(it));
     ["PRIVATE KEY-----", "AGE-SECRET-KEY-1"].iter().any(|mark| setting.contains(mark))
         || words.any(is_bare_key)
@@ -121,8 +128,8 @@ mod tests {
 
     #[test]
     fn a_key_without_its_first_line_is_recognised_and_a_certificate_is_not() {
-        let has_key = |start: &str| has_private_key(&format!("key = '{start:x<64}'"));
-        assert!(["MC4CAQAw", "MHcCAQEE", "MIGHAgEA", "MIIEvQIBADAN"].into_iter().all(has_key));
+        let has_key = |start: &str| has_private_key(&format!("key = '{start:x<70}'"));
+        assert!(["MC4CAQAw", "MHcCAQEE", "\\nMIGHAgEAxx", "MIIEvQIBADAN"].into_iter().all(has_key));
         assert!(!["MIIBszCCAVmg", "Mail/"].into_iter().any(has_key));
     }
 
@@ -135,6 +142,8 @@ mod tests {
             (b"# a\nhush", "line 2: "),
             (b"# AGE-SECRET-KEY-1\na = 'AGE-SECRET-KEY-1hush'", "line 2: this is a private key"),
             (b"a = '''\n-----BEGIN PRIVATE KEY-----\nhush'''", "line 2: this is a private key"),
+            (b"a = '# created AGE-SECRET-KEY-1hush'", "line 1: this is a private key"),
+            (b"a = 'hush' # AGE-SECRET-KEY-1", "line 1: invalid type"),
             (b"a = 'hush'", "line 1: invalid type: string, expected a boolean (in `a`)"),
             ("a = true\nb =\u{a0}true".as_bytes(), "U+00A0"),
             ("a\u{a0}= true".as_bytes(), "U+00A0"),
