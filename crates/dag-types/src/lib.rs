@@ -32,6 +32,7 @@ pub mod change;
 mod copy;
 mod dag_version;
 pub mod fitness;
+pub mod gap;
 pub mod heartbeat;
 mod ids;
 mod lineage;

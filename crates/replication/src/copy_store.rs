@@ -19,7 +19,9 @@ use storage::copy_directory::{CopyDirectory, CopyFiles, OpenFault};
 use storage::disk::FileLoss;
 use storage::flusher::{FlushFault, Flushable, LogSynced};
 use storage::log::{CopyLog, LogFault};
-use storage::state::{self, Position, Row, StateEngine, StateError, StateRead, StateStore, Tidied};
+use storage::state::{
+    self, Damage, Position, Row, StateEngine, StateError, StateRead, StateStore, Tidied,
+};
 use storage::volume::Volume;
 
 /// A state that arrives is written here, beside the one that is used.
@@ -321,6 +323,12 @@ impl StateStore for Used {
     }
     fn offer_bodies(&self, file: &Arc<BodyFile>, bodies: Vec<(Bytes, BodyPointer)>) {
         self.store.offer_bodies(file, bodies);
+    }
+    fn take_damage(&self) -> Damage {
+        self.store.take_damage()
+    }
+    fn mend_body(&self, key: Bytes, value: Bytes) -> Result<bool, StateError> {
+        self.store.mend_body(key, value)
     }
     fn flush(&self) -> Result<(), StateError> {
         self.store.flush()

@@ -5,15 +5,18 @@
 //! cursor is a value; one step reads a little and says what it found. A bad record is named by its
 //! file and position, or by its key. What follows from it (the copy fails and is reseeded) is the
 //! caller's.
+//!
+//! A bad body is no finding: the state notes it for repair, as it does for any reader, and the pass continues. The
+//! log's body files are those of the state, so they are read only once.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dag_format::log::{BATCH_START_BYTES, BatchStart, LogRecord, SplitBody, body_bytes};
+use dag_format::log::{BATCH_START_BYTES, BatchStart, LogRecord};
 use dag_format::record::{self, Place};
 use dag_types::Millis;
-use storage::body_file::{BodyFault, BodyFolder};
 use storage::disk::{BLOCK, Disk, DiskFile, OpenMode};
+use storage::state::gaps::scan_with_gaps;
 use storage::state::{StateError, StateRead};
 
 use crate::fault::{SeedFault, disk as disk_fault};
@@ -174,8 +177,7 @@ impl Scrub {
             }
             opened => opened.map_err(&io)?,
         };
-        let bodies = BodyFolder { disk: place.disk, path: place.log };
-        let mut walk = Walk { file: &*file, bodies, segment: number, at, batch, read: 0 };
+        let mut walk = Walk { file: &*file, segment: number, at, batch, read: 0 };
         match walk.go().map_err(&io)? {
             Walked::More => {
                 self.cursor = Cursor::Log { segment: number, position: walk.at, batch: walk.batch };
@@ -200,7 +202,8 @@ impl Scrub {
     }
 
     fn state(&mut self, place: &ScrubPlace<'_>, from: &[u8]) -> Result<ScrubStep, SeedFault> {
-        match place.state.scan_once(from, &end_of_keys(), self.rows) {
+        let scan = |from: &[u8], to: &[u8], limit| place.state.scan_once(from, to, limit);
+        match scan_with_gaps(from, &end_of_keys(), self.rows, scan) {
             Ok(rows) => {
                 let bytes = crate::pages::bytes(&rows) as u64;
                 self.cursor = match rows.last() {
@@ -281,7 +284,6 @@ fn batch_start(file: &dyn DiskFile, segment: u64, position: u64) -> io::Result<O
 /// A walk through a segment, from batch to batch.
 struct Walk<'a> {
     file: &'a dyn DiskFile,
-    bodies: BodyFolder<'a>,
     segment: u64,
     at: u64,
     batch: Option<u64>,
@@ -317,18 +319,6 @@ impl Walk<'_> {
         Ok(Walked::More)
     }
 
-    /// What is wrong with the bodies of an entry. Those of a purged one may be gone.
-    fn damaged_body(&mut self, bodies: &[SplitBody]) -> io::Result<Option<String>> {
-        let pointers: Vec<_> = bodies.iter().map(|body| body.pointer).collect();
-        match self.bodies.read_all(&pointers) {
-            Ok(_) => self.read += body_bytes(bodies) as u64,
-            Err(BodyFault::Disk(fault)) => return Err(fault),
-            Err(BodyFault::Damaged { file, .. }) if !self.bodies.disk.exists(&file)? => {}
-            Err(damaged) => return Ok(Some(damaged.to_string())),
-        }
-        Ok(None)
-    }
-
     /// The first record of a batch that does not hold.
     fn records(&mut self, start: &BatchStart) -> io::Result<Option<(u64, String)>> {
         let length = u64::from(start.bytes);
@@ -349,11 +339,6 @@ impl Walk<'_> {
                 Err(fault) => return Ok(Some((position, fault.to_string()))),
             };
             next += record.bytes();
-            if let Ok(LogRecord::SplitEntry(_, bodies)) = LogRecord::decode(record)
-                && let Some(detail) = self.damaged_body(&bodies)?
-            {
-                return Ok(Some((position, detail)));
-            }
             count += 1;
         }
         let whole = next == bytes.len() && count == start.records;

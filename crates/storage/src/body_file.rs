@@ -50,6 +50,14 @@ pub enum BodyFault {
         /// What is wrong.
         detail: String,
     },
+    /// The disk failed to read its bytes.
+    #[error("{}: {error}", file.display())]
+    Unreadable {
+        /// The file.
+        file: PathBuf,
+        /// What the disk reported.
+        error: io::Error,
+    },
     /// The disk or the system failed.
     #[error(transparent)]
     Disk(io::Error),
@@ -154,9 +162,12 @@ impl BodyFolder<'_> {
         }
     }
 
-    /// The length of a file.
-    pub(crate) fn file_bytes(self, number: u64) -> Result<u64, BodyFault> {
-        self.open(number)?.len().map_err(BodyFault::Disk)
+    /// The length of a file; none if it is missing.
+    pub(crate) fn file_bytes(self, number: u64) -> io::Result<Option<u64>> {
+        match self.disk.open(&self.path_of(number), OpenMode::Read) {
+            Err(fault) if fault.kind() == ErrorKind::NotFound => Ok(None),
+            file => file?.len().map(Some),
+        }
     }
 
     /// Reads whole bodies and checks them; those that lie side by side in one piece.
@@ -221,7 +232,8 @@ impl BodyFolder<'_> {
             ErrorKind::UnexpectedEof => {
                 self.damaged(number, format!("the file ends before byte {}", range.end))
             }
-            _ => BodyFault::Disk(fault),
+            ErrorKind::OutOfMemory => BodyFault::Disk(fault),
+            _ => BodyFault::Unreadable { file: self.path_of(number), error: fault },
         })?;
         Ok(bytes.into())
     }
@@ -237,7 +249,7 @@ impl BodyFolder<'_> {
         checked.map_err(|fault| self.damaged(at.file, format!("at byte {}: {fault}", at.offset)))
     }
 
-    pub(crate) fn damaged(self, number: u64, detail: String) -> BodyFault {
+    fn damaged(self, number: u64, detail: String) -> BodyFault {
         BodyFault::Damaged { file: self.path_of(number), detail }
     }
 }

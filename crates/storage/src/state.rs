@@ -36,20 +36,30 @@ use crate::disk::FileLoss;
 mod applied;
 pub mod bodies;
 mod family;
+pub mod gaps;
 pub mod map;
 pub mod rocks;
 mod tree;
 
 pub use applied::{APPLIED_KEY, Position, applied, applied_write};
+pub use bodies::{Damage, DamageKind};
 pub use family::Family;
 pub use rocks::Tidied;
 
 /// A key and its value, as a scan gives them.
 pub type Row = (Bytes, Bytes);
 
-/// A fault of the state: the copy fails and is reseeded. Never a question of what was asked.
+/// A fault of the state, never of what was asked. Except for a bad body, the copy fails and is reseeded.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum StateError {
+    /// One row of a body cannot be read. The rest of the state is not affected.
+    #[error("a message body is damaged: {detail}")]
+    BadBody {
+        /// The row's key.
+        key: Bytes,
+        /// Where it is stored, and what is wrong.
+        detail: String,
+    },
     /// A record's checksum or frame does not fit its key.
     #[error("record {key} is corrupt: {detail}")]
     Corrupt {
@@ -120,11 +130,7 @@ pub trait StateRead: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError>;
     /// As much of a range as the value of a key has. Of a body in a body file the rest is not read.
     fn get_range(&self, key: &[u8], range: Range<usize>) -> Result<Option<Bytes>, StateError> {
-        let part = |value: Bytes| {
-            let end = range.end.min(value.len());
-            value.slice(range.start.min(end)..end)
-        };
-        Ok(self.get(key)?.map(part))
+        Ok(self.get(key)?.map(|value| part_of(&value, range)))
     }
     /// Rows with `from <= key < to` in order, at most `limit`.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError>;
@@ -160,6 +166,15 @@ pub trait StateStore: StateRead + 'static {
     /// Tells of bodies that are durable in a file of the log, by the keys that they may be written under. A state
     /// may point there instead of writing them again; what it answers does not change. May wait for the disk.
     fn offer_bodies(&self, _file: &Arc<BodyFile>, _bodies: Vec<(Bytes, BodyPointer)>) {}
+    /// Returns the bad bodies that the readers of this state and of its snapshots have met since the last call.
+    fn take_damage(&self) -> Damage {
+        Damage::default()
+    }
+    /// Stores other bytes for a row of a body that the state has. Returns false, and does nothing, if it has no such
+    /// row. The caller has verified the bytes. They are not durable before [`StateStore::flush`].
+    fn mend_body(&self, _key: Bytes, _value: Bytes) -> Result<bool, StateError> {
+        Ok(false)
+    }
     /// Makes everything written before this call durable; blocks, so it runs on the flusher.
     ///
     /// After an error the store takes no more writes: a flush that failed is never tried again.
@@ -181,7 +196,8 @@ pub trait StateStore: StateRead + 'static {
         Ok(None)
     }
     /// The first step of an erasure: rewrites every body file that holds a deleted body, and leaves at least
-    /// `reserve_bytes` free on the volume. Blocks like [`StateStore::tidy_if_due`].
+    /// `reserve_bytes` free on the volume. Blocks like [`StateStore::tidy_if_due`]. It fails with
+    /// [`StateError::BadBody`] if such a file also holds a live body that cannot be read.
     fn erase_bodies(&self, _reserve_bytes: u64) -> Result<(), StateError> {
         Ok(())
     }
@@ -215,6 +231,12 @@ pub trait StateEngine: Send + Sync + 'static {
     fn open_read_only(&self, folder: &Path) -> Result<Arc<dyn StateRead>, StateError> {
         Ok(self.open(folder)?)
     }
+}
+
+/// As much of a range as a value has.
+fn part_of(value: &Bytes, range: Range<usize>) -> Bytes {
+    let end = range.end.min(value.len());
+    value.slice(range.start.min(end)..end)
 }
 
 /// A key as people see it.

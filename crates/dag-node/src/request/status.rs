@@ -246,7 +246,9 @@ pub fn formation(refusal: &formation::Refusal) -> Problem {
 /// A fault met by a read: this copy is not what it must be.
 pub fn fault(fault: &ReadFault, database: DatabaseId) -> Problem {
     let reason = match fault {
-        ReadFault::Store(StateError::Corrupt { .. } | StateError::Damaged { .. })
+        ReadFault::Store(
+            StateError::BadBody { .. } | StateError::Corrupt { .. } | StateError::Damaged { .. },
+        )
         | ReadFault::Record(_) => Reason::RecordCorrupt,
         ReadFault::Store(StateError::Full { .. } | StateError::Engine { .. }) => Reason::CopyFailed,
     };

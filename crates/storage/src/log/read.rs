@@ -103,7 +103,9 @@ fn read_run(
     let pointers: Vec<_> = split.map(|body| body.pointer).collect();
     let read = folder.read_all(&pointers).map_err(|fault| match fault {
         BodyFault::Disk(fault) => LogFault::from_io("read a body file", &fault),
-        BodyFault::Damaged { .. } => LogFault::BodyDamaged { detail: fault.to_string() },
+        BodyFault::Damaged { .. } | BodyFault::Unreadable { .. } => {
+            LogFault::BodyDamaged { detail: fault.to_string() }
+        }
     })?;
     let mut read = read.into_iter();
     for (EntryRecord { id, kind, payload, .. }, split) in records {

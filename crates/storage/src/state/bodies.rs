@@ -12,15 +12,16 @@
 //! flushed at any moment.
 //!
 //! Read on in: `ledger` (which body becomes a pointer), `view` (reading), `tidy` (getting space back),
-//! `erasure` (leaving no deleted body behind).
+//! `erasure` (leaving no deleted body behind), `damage` (bodies that cannot be read).
 
+mod damage;
 mod erasure;
 mod ledger;
 mod rows;
 mod tidy;
 mod view;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -30,11 +31,13 @@ use bytes::Bytes;
 use dag_format::body::BodyPointer;
 use dag_types::{DagVersion, Write};
 
+use self::damage::DamageLog;
+pub use self::damage::{Damage, DamageKind};
 use self::ledger::Ledger;
 use self::view::BodyView;
 use super::{Row, StateEngine, StateError, StateRead, StateStore, Tidied};
-use crate::body_file::{BodyFault, BodyFile, BodyFolder};
-use crate::disk::{BLOCK, FileLoss, OpenMode, expect_file, link_or_copy};
+use crate::body_file::{BodyFile, BodyFolder};
+use crate::disk::{BLOCK, FileLoss, LossKind, OpenMode, expect_file, link_or_copy};
 use crate::volume::Volume;
 
 /// Bytes that are written and synced at a time when bodies are moved.
@@ -54,7 +57,7 @@ impl BodyEngine {
         Self { rows, volume }
     }
 
-    fn state(&self, rows: Arc<dyn StateStore>, path: &Path, ledger: Ledger) -> Arc<dyn StateStore> {
+    fn state(&self, rows: Arc<dyn StateStore>, path: &Path, ledger: Ledger) -> Arc<BodyState> {
         Arc::new(BodyState {
             rows,
             volume: self.volume.clone(),
@@ -64,6 +67,8 @@ impl BodyEngine {
             ledger: Mutex::new(ledger),
             offers: Mutex::default(),
             readers: Mutex::default(),
+            damage: Arc::default(),
+            cut_files: Mutex::default(),
             pointed_bytes: AtomicU64::new(0),
             ended: AtomicBool::new(false),
         })
@@ -75,18 +80,19 @@ impl StateEngine for BodyEngine {
         Ok(self.state(self.rows.create(path)?, path, Ledger::default()))
     }
 
-    /// Refuses a state with a body file missing or cut, and removes those that it does not name.
+    /// Removes the body files that the state does not name. One that is missing or cut costs only its bodies.
     fn open(&self, path: &Path) -> Result<Arc<dyn StateStore>, StateError> {
         let rows = self.rows.open(path)?;
         let files = rows::files(&*rows)?;
         let folder = BodyFolder { disk: &**self.volume.disk(), path };
         let io = |error| StateError::io("open", &error);
+        let mut cut = Vec::new();
         for (number, needed) in &files {
-            let found = folder.file_bytes(*number).map_err(fault("open"))?;
-            if found < *needed {
-                let detail = format!("the file has {found} of {needed} bytes");
-                return Err(fault("open")(folder.damaged(*number, detail)));
-            }
+            let found = folder.file_bytes(*number).map_err(io)?;
+            let Some(found) = found.filter(|found| found >= needed) else {
+                cut.push(*number);
+                continue;
+            };
             // An interrupted append may lie in a cache, and a checkpoint's files must not change with a power cut.
             if found > needed.next_multiple_of(BLOCK as u64) {
                 let file = folder.disk.open(&folder.path_of(*number), OpenMode::Read);
@@ -98,12 +104,15 @@ impl StateEngine for BodyEngine {
                 folder.remove(number).map_err(io)?;
             }
         }
-        Ok(self.state(rows, path, Ledger::with_files(files)))
+        let state = self.state(rows, path, Ledger::with_files(files));
+        cut.into_iter().for_each(|number| state.note_cut_file(number));
+        Ok(state)
     }
 
     fn open_read_only(&self, path: &Path) -> Result<Arc<dyn StateRead>, StateError> {
         let (rows, disk) = (self.rows.open_read_only(path)?, self.volume.disk().clone());
-        Ok(Arc::new(BodyView { rows, disk, path: path.into(), _reader: Arc::default() }))
+        let (damage, _reader) = (Arc::default(), Arc::default());
+        Ok(Arc::new(BodyView { rows, disk, path: path.into(), damage, _reader }))
     }
 }
 
@@ -120,6 +129,9 @@ struct BodyState {
     offers: Mutex<Offers>,
     /// Shared by all views since files were last retired.
     readers: Mutex<Arc<()>>,
+    damage: Arc<DamageLog>,
+    /// The files that are known to be too short or missing.
+    cut_files: Mutex<BTreeSet<u64>>,
     /// Bytes of the bodies behind unflushed pointers. They count as unflushed, which bounds what a start replays.
     pointed_bytes: AtomicU64,
     ended: AtomicBool,
@@ -151,7 +163,15 @@ impl BodyState {
         // Counts the reader first: its rows are then no older than the files that wait for it.
         let _reader = lock(&self.readers).clone();
         let (disk, path) = (self.volume.disk().clone(), self.path.clone());
-        BodyView { rows: self.rows.snapshot(), disk, path, _reader }
+        BodyView { rows: self.rows.snapshot(), disk, path, damage: self.damage.clone(), _reader }
+    }
+
+    fn note_cut_file(&self, number: u64) {
+        if lock(&self.cut_files).insert(number) {
+            let file = self.folder().path_of(number);
+            tracing::warn!(file = %file.display(), "a body file is too short or missing");
+            self.damage.note_cut_file();
+        }
     }
 
     /// The ledger, with all that was offered so far.
@@ -178,7 +198,7 @@ impl BodyState {
     }
 
     /// Appends bodies to a file, or to a new one, and returns the file if the state names it. A body that is written
-    /// or deleted meanwhile stays so.
+    /// or deleted meanwhile stays so, and one that cannot be read stays where it is.
     fn move_bodies(
         &self,
         keys: &[Bytes],
@@ -219,9 +239,15 @@ impl BodyState {
             while bytes < PIECE_BYTES
                 && let Some(key) = keys.next()
             {
-                let body = view.get(key)?;
+                let body = match view.get(key) {
+                    Err(StateError::BadBody { .. }) => None,
+                    read => read?,
+                };
                 bytes += body.as_ref().map_or(0, Bytes::len);
                 piece.extend(body.map(|body| (key.clone(), body)));
+            }
+            if piece.is_empty() {
+                continue;
             }
             let bodies: Vec<&[u8]> = piece.iter().map(|(_, body)| &body[..]).collect();
             let pointers = file.append(&bodies).map_err(io)?.expect("nobody else has the file");
@@ -305,6 +331,14 @@ impl StateStore for BodyState {
         }
     }
 
+    fn take_damage(&self) -> Damage {
+        self.damage.take()
+    }
+
+    fn mend_body(&self, key: Bytes, value: Bytes) -> Result<bool, StateError> {
+        self.replace_body(key, value)
+    }
+
     fn flush(&self) -> Result<(), StateError> {
         self.flush_locked(&mut lock(&self.flushing))
     }
@@ -333,7 +367,10 @@ impl StateStore for BodyState {
         let (from, io) = (self.folder(), |error| StateError::io("copy", &error));
         let to = BodyFolder { path, ..from };
         for number in numbers {
-            link_or_copy(from.disk, &from.path_of(number), &to.path_of(number)).map_err(io)?;
+            let file = from.path_of(number);
+            if !lock(&self.cut_files).contains(&number) || from.disk.exists(&file).map_err(io)? {
+                link_or_copy(from.disk, &file, &to.path_of(number)).map_err(io)?;
+            }
         }
         from.disk.sync_dir(path).map_err(io)
     }
@@ -371,8 +408,13 @@ impl StateStore for BodyState {
             // A file leaves the ledger before it is removed.
             if let Err(loss) = expect_file(folder.disk, &folder.path_of(number), None, needed)
                 && lock(&self.ledger).files.contains_key(&number)
+                && !lock(&self.cut_files).contains(&number)
             {
-                return Err(loss);
+                // A file that disappears is a sign of a deletion or an unmount, which the operator can undo.
+                if loss.kind != LossKind::Overwritten {
+                    return Err(loss);
+                }
+                self.note_cut_file(number);
             }
         }
         Ok(())
@@ -381,13 +423,6 @@ impl StateStore for BodyState {
     fn end_work(&self) {
         self.ended.store(true, Ordering::Relaxed);
         self.rows.end_work();
-    }
-}
-
-fn fault(operation: &'static str) -> impl Fn(BodyFault) -> StateError {
-    move |fault| match fault {
-        BodyFault::Damaged { .. } => StateError::damaged(operation, fault),
-        BodyFault::Disk(error) => StateError::io(operation, &error),
     }
 }
 

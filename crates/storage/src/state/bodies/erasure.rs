@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::{BodyState, fault};
+use super::BodyState;
 use crate::disk::{BLOCK, OpenMode};
-use crate::state::StateError;
+use crate::state::{StateError, StateRead};
 
 const OPERATION: &str = "erase deleted mail from";
 /// The files that are rewritten before their space is released.
@@ -32,7 +32,12 @@ impl BodyState {
             if chosen.is_empty() {
                 return Err(StateError::no_room(next_bytes, room));
             }
-            if !self.rewrite(chosen)? {
+            if !self.rewrite(chosen.clone())? {
+                // What could not be read was left behind, and fails again here.
+                self.each_pointer(|key, at| match chosen.contains(&at.file) {
+                    true => self.get(&key).map(drop),
+                    false => Ok(()),
+                })?;
                 return Err(StateError::engine(OPERATION, "a body file is still in use"));
             }
         }
@@ -45,8 +50,10 @@ impl BodyState {
         let numbers: Vec<u64> = self.ledger()?.files.keys().copied().collect();
         let mut files = BTreeMap::new();
         for number in numbers {
-            let bytes = self.folder().file_bytes(number).map_err(fault(OPERATION))?;
-            files.insert(number, (bytes, Vec::new()));
+            let bytes = self.folder().file_bytes(number);
+            if let Some(bytes) = bytes.map_err(|error| StateError::io(OPERATION, &error))? {
+                files.insert(number, (bytes, Vec::new()));
+            }
         }
         self.each_pointer(|_, pointer| {
             if let Some((_, extents)) = files.get_mut(&pointer.file) {
@@ -76,8 +83,7 @@ impl BodyState {
         let mut buffer = [0; BLOCK];
         for gap in gaps {
             let bytes = &mut buffer[..(gap.end - gap.start) as usize];
-            file.read_at(bytes, gap.start).map_err(io)?;
-            if bytes.iter().any(|byte| *byte != 0) {
+            if file.read_at(bytes, gap.start).is_err() || bytes.iter().any(|byte| *byte != 0) {
                 return Ok(false);
             }
         }

@@ -98,6 +98,13 @@ impl Ledger {
         self.replace(engine, late)
     }
 
+    /// Makes sure that the next write of this body does not point into the log's file, which may be damaged too.
+    pub(super) fn drop_offer(&mut self, key: &[u8]) {
+        for offered in &mut self.offered {
+            offered.remove(key);
+        }
+    }
+
     /// Makes sure that no new pointer names these files.
     pub(super) fn drop_offers(&mut self, files: &[u64]) {
         for offered in &mut self.offered {

@@ -18,7 +18,7 @@ use dag_format::body::BodyPointer;
 use dag_types::Mutant;
 
 use super::rows::{self, POINTERS};
-use super::{BodyState, Flushing, fault, lock};
+use super::{BodyState, Flushing, lock};
 use crate::body_file::BodyRules;
 use crate::disk::OpenMode;
 use crate::state::{StateError, Tidied};
@@ -104,7 +104,8 @@ impl BodyState {
     fn survey(&self, numbers: &[u64]) -> Result<Vec<Usage>, StateError> {
         let mut usages = BTreeMap::new();
         for &number in numbers {
-            let bytes = self.folder().file_bytes(number).map_err(fault("tidy"))?;
+            let bytes = self.folder().file_bytes(number);
+            let bytes = bytes.map_err(|error| StateError::io("tidy", &error))?.unwrap_or(0);
             usages.insert(number, Usage { number, bytes, live_bytes: 0 });
         }
         self.each_pointer(|_, pointer| {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dag_format::body::BodyPointer;
+use dag_types::gap;
 
-use super::fault;
+use super::damage::{DamageKind, DamageLog};
 use super::rows::{self, BODIES, FILES, POINTERS};
-use crate::body_file::BodyFolder;
+use crate::body_file::{BodyFault, BodyFolder};
 use crate::disk::Disk;
-use crate::state::{Row, StateError, StateRead};
+use crate::state::{Row, StateError, StateRead, part_of};
 
 const WHOLE: Range<usize> = 0..usize::MAX;
 
@@ -20,6 +21,7 @@ pub(super) struct BodyView {
     pub(super) rows: Arc<dyn StateRead>,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) path: Arc<Path>,
+    pub(super) damage: Arc<DamageLog>,
     /// Keeps the files that its rows name.
     pub(super) _reader: Arc<()>,
 }
@@ -37,10 +39,22 @@ enum StoredBody {
 }
 
 impl BodyView {
-    fn read(&self, pointer: BodyPointer, range: Range<usize>) -> Result<Bytes, StateError> {
-        BodyFolder { disk: &*self.disk, path: &self.path }
-            .read(pointer, range)
-            .map_err(fault("read"))
+    fn read(&self, key: &[u8], at: BodyPointer, range: Range<usize>) -> Result<Bytes, StateError> {
+        BodyFolder { disk: &*self.disk, path: &self.path }.read(at, range).map_err(|fault| {
+            let kind = match &fault {
+                BodyFault::Damaged { .. } => DamageKind::Altered,
+                BodyFault::Unreadable { .. } => DamageKind::ReadError,
+                BodyFault::Disk(error) => return StateError::io("read", error),
+            };
+            self.damage.bad_body(key, kind, fault.to_string())
+        })
+    }
+
+    fn unless_gap(&self, key: &[u8], value: Bytes) -> Result<Bytes, StateError> {
+        if !gap::is_gap(key, &value) {
+            return Ok(value);
+        }
+        Err(self.damage.bad_body(key, DamageKind::Gap, "this copy does not have it".into()))
     }
 
     fn scan_engine(
@@ -106,9 +120,12 @@ impl BodyView {
         let mut stored = BTreeMap::new();
         stored.extend(inline.into_iter().map(|(key, body)| (key, StoredBody::Row(body))));
         stored.extend(pointers.into_iter().map(|(key, at)| (key, StoredBody::Pointer(at))));
-        let row = |(key, stored)| match stored {
-            StoredBody::Row(body) => Ok((key, body)),
-            StoredBody::Pointer(pointer) => Ok((key, self.read(pointer, WHOLE)?)),
+        let row = |(key, stored): (Bytes, StoredBody)| {
+            let body = match stored {
+                StoredBody::Row(body) => self.unless_gap(&key, body)?,
+                StoredBody::Pointer(pointer) => self.read(&key, pointer, WHOLE)?,
+            };
+            Ok((key, body))
         };
         match scan {
             Scan::Backward => stored.into_iter().rev().take(limit).map(row).collect(),
@@ -123,12 +140,14 @@ impl StateRead for BodyView {
     }
 
     fn get_range(&self, key: &[u8], range: Range<usize>) -> Result<Option<Bytes>, StateError> {
-        if rows::is_body(key)
-            && let Some(pointer) = rows::pointer(&*self.rows, key)?
-        {
-            return self.read(pointer, range).map(Some);
+        if !rows::is_body(key) {
+            return self.rows.get_range(key, range);
         }
-        self.rows.get_range(key, range)
+        if let Some(pointer) = rows::pointer(&*self.rows, key)? {
+            return self.read(key, pointer, range).map(Some);
+        }
+        let body = self.rows.get(key)?.map(|value| self.unless_gap(key, value)).transpose()?;
+        Ok(body.map(|body| part_of(&body, range)))
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
