@@ -791,7 +791,7 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
     }
     match (copy.ailment, status) {
         // Reported for the node, and as the replay queue of a passive copy.
-        (None | Some(Ailment::LowDisk), _) => {}
+        (None | Some(Ailment::LowDisk | Ailment::FailingDisk), _) => {}
         (Some(ailment), CopyStatus::Mounted) => say(Code::WritesStalled, format!("{ailment}")),
         (Some(slow @ Ailment::SlowDisk), _) => say(Code::DiskSlow, format!("{slow}")),
         (Some(Ailment::SlowApply | Ailment::Unreplicated), _) => {}

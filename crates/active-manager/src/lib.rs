@@ -52,6 +52,7 @@ pub mod claim;
 pub mod control;
 pub mod course;
 pub mod dag_clock;
+pub mod damage;
 pub mod drain;
 pub mod eligibility;
 #[cfg(test)]

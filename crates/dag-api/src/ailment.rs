@@ -9,6 +9,7 @@ pub fn to_number(ailment: Ailment) -> i32 {
     i32::from(match ailment {
         Ailment::LowDisk => CopyAilment::LowDisk,
         Ailment::SlowDisk => CopyAilment::SlowDisk,
+        Ailment::FailingDisk => CopyAilment::FailingDisk,
         Ailment::SlowApply => CopyAilment::SlowApply,
         Ailment::Unreplicated => CopyAilment::Unreplicated,
     })
@@ -20,6 +21,7 @@ pub fn from_number(number: i32) -> Option<Ailment> {
         CopyAilment::Unspecified => None,
         CopyAilment::LowDisk => Some(Ailment::LowDisk),
         CopyAilment::SlowDisk => Some(Ailment::SlowDisk),
+        CopyAilment::FailingDisk => Some(Ailment::FailingDisk),
         CopyAilment::SlowApply => Some(Ailment::SlowApply),
         CopyAilment::Unreplicated => Some(Ailment::Unreplicated),
     }

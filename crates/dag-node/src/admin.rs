@@ -251,6 +251,13 @@ impl DagAdminService for AdminService {
         respond(self.node.copy_digest(&request.into_inner()))
     }
 
+    async fn read_body_rows(
+        &self,
+        request: Request<api::ReadBodyRowsRequest>,
+    ) -> Result<Response<api::ReadBodyRowsResponse>, Status> {
+        respond(self.node.read_body_rows(request.into_inner()).await)
+    }
+
     async fn propose_command(
         &self,
         request: Request<api::ProposeCommandRequest>,

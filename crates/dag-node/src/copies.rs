@@ -20,6 +20,7 @@ pub mod indexer;
 pub mod leave;
 pub mod marks;
 pub mod presence;
+pub mod repair;
 pub mod retention;
 pub mod scrub;
 pub mod seeds;

@@ -42,6 +42,7 @@ use crate::copies::compare::Differing;
 use crate::copies::erasure::Erasures;
 use crate::copies::held::Held;
 use crate::copies::marks::Marks;
+use crate::copies::repair::ledger::BadBodies;
 use crate::copies::scrub::Scrubs;
 use crate::copies::seeds::{Seeds, giver};
 use crate::copies::snapshots::Snapshots;
@@ -124,6 +125,8 @@ pub struct Node {
     pub seeds: Seeds,
     /// How far its copies were read through.
     pub scrubs: Scrubs,
+    /// The message bodies that its copies cannot read.
+    pub bad_bodies: BadBodies,
     /// When removed mail was erased from its copies, and what operators have asked for.
     pub erasures: Erasures,
     /// Copies that differed when they were compared.
@@ -235,6 +238,7 @@ impl Node {
             held: Held::default(),
             failed: Failures::default(),
             scrubs: Scrubs::default(),
+            bad_bodies: BadBodies::default(),
             erasures: Erasures::default(),
             differing: Differing::default(),
             marks: Marks::of(&store),

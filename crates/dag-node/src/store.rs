@@ -303,6 +303,11 @@ impl Store {
         replace_whole(&*self.disk, &self.root.folder().join(name), &framed)
     }
 
+    /// The file system that a database's copy is on, if the disk can tell.
+    pub fn device_of(&self, database: DatabaseId) -> Option<u64> {
+        self.disk.guard()?.pinned_device(&self.folder_of(database)?)
+    }
+
     /// Writes the formats of the DAG's version from now on, as far as the root keeps older programs away.
     pub fn use_formats_of(&self, version: DagVersion) {
         self.volume.raise_dag_version(version.min(self.root.dag_version()));

@@ -41,6 +41,8 @@ pub enum Ailment {
     SlowApply,
     /// It leads, and its entries are not committed in time.
     Unreplicated,
+    /// Its disk keeps losing message bodies.
+    FailingDisk,
 }
 
 impl fmt::Display for Ailment {
@@ -50,6 +52,7 @@ impl fmt::Display for Ailment {
             Self::SlowDisk => "its disk takes more than a second to store a write",
             Self::SlowApply => "it takes more than a second to apply a committed write",
             Self::Unreplicated => "its writes do not reach a majority of the voters in time",
+            Self::FailingDisk => "its disk keeps losing message bodies",
         })
     }
 }
@@ -96,6 +99,8 @@ pub struct DiskCondition {
     pub space: Space,
     /// Whether it keeps up with the copy's state.
     pub flushing: Flushing,
+    /// Whether it keeps losing what was written to it.
+    pub is_failing: bool,
 }
 
 /// A copy at one moment. Positions are numbers of entries from the start of the log.
@@ -148,6 +153,7 @@ impl Backlog {
 #[derive(Debug, Clone, Default)]
 pub struct Vitals {
     space: Space,
+    is_disk_failing: bool,
     /// From appending to durable.
     sync: Backlog,
     /// From committed to applied.
@@ -168,7 +174,7 @@ impl Vitals {
     /// Takes the next sample.
     pub fn note(&mut self, sample: Sample) {
         let Sample { leads, last, durable, committed, applied, disk } = sample;
-        self.space = disk.space;
+        (self.space, self.is_disk_failing) = (disk.space, disk.is_failing);
         self.sync.note(last, durable);
         self.apply.note(committed.min(last), applied);
         self.write.note(if leads { last } else { applied }, applied);
@@ -194,8 +200,10 @@ impl Vitals {
             Some(Ailment::SlowApply)
         } else if self.write.is_sick() {
             Some(Ailment::Unreplicated)
+        } else if self.space == Space::Exhausted {
+            Some(Ailment::LowDisk)
         } else {
-            (self.space == Space::Exhausted).then_some(Ailment::LowDisk)
+            self.is_disk_failing.then_some(Ailment::FailingDisk)
         }
     }
 
@@ -206,7 +214,10 @@ impl Vitals {
 
     /// Whether it could take over from a sick leader, as far as this node is concerned.
     pub fn is_fit(&self) -> bool {
-        self.space == Space::Ample && self.is_prompt() && self.recovery == 0
+        self.space == Space::Ample
+            && !self.is_disk_failing
+            && self.is_prompt()
+            && self.recovery == 0
     }
 
     /// It gave up leadership because of `ailment`.
@@ -272,8 +283,9 @@ pub fn successor(
     }
     others.iter().filter(|copy| copy.fit).find_map(|copy| {
         let transfer = copy.level && leader.reaches.contains(&copy.replica) && commits(copy, true);
-        // A leader with a low disk still serves reads and deletions, so it waits until a transfer is possible.
-        let step_down = ailment != Ailment::LowDisk && commits(copy, false);
+        // A leader with a low or failing disk still serves most calls, so it waits until a transfer is possible.
+        let can_wait = matches!(ailment, Ailment::LowDisk | Ailment::FailingDisk);
+        let step_down = !can_wait && commits(copy, false);
         (transfer || step_down).then_some(Succession { to: copy.replica, transfer, step_down })
     })
 }

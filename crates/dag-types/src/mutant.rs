@@ -108,6 +108,8 @@ pub enum Mutant {
     PersonNotChecked,
     /// A search skips the messages that no word segment covers yet.
     TailNotScanned,
+    /// A repair stores whatever another copy sends.
+    RepairNotVerified,
 }
 
 impl Mutant {

@@ -52,7 +52,7 @@ impl MailboxServer {
     async fn read_directory<T: Send + 'static>(
         &self,
         end: Instant,
-        read: impl FnOnce(&View<'_>) -> Result<T, Fault> + Send + 'static,
+        read: impl FnOnce(&View<'_>) -> Result<T, Fault> + Clone + Send + 'static,
     ) -> Result<Seen<T>, Problem> {
         let place = super::Place::whole(DIRECTORY);
         self.read(place, None, self.step_deadline(end), move |view| match read(&view) {

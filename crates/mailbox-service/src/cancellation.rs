@@ -5,6 +5,7 @@
 //! through a view that fails from then on.
 
 use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use storage::state::{Row, StateError, StateRead};
@@ -30,17 +31,30 @@ impl Cancellation {
     }
 
     /// The same rows, until the caller gives up.
-    pub fn guard<'a>(&'a self, rows: &'a dyn StateRead) -> impl StateRead + 'a {
-        GuardedRows { cancellation: self, rows }
+    pub fn guard<'a>(&'a self, rows: &'a dyn StateRead) -> GuardedRows<'a> {
+        GuardedRows { cancellation: self, rows, bad_rows: Mutex::default() }
     }
 }
 
-struct GuardedRows<'a> {
+/// The view of one read.
+pub struct GuardedRows<'a> {
     cancellation: &'a Cancellation,
     rows: &'a dyn StateRead,
+    bad_rows: Mutex<Vec<Bytes>>,
 }
 
 impl GuardedRows<'_> {
+    /// The rows of bodies that could not be read, whether or not the reader has continued without them.
+    pub fn into_bad_rows(self) -> Vec<Bytes> {
+        self.bad_rows.into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note(&self, error: &StateError) {
+        if let StateError::BadBody { key, .. } = error {
+            self.bad_rows.lock().unwrap_or_else(PoisonError::into_inner).push(key.clone());
+        }
+    }
+
     fn rows(&self) -> Result<&dyn StateRead, StateError> {
         self.cancellation.check().map(|()| self.rows)
     }
@@ -48,11 +62,11 @@ impl GuardedRows<'_> {
 
 impl StateRead for GuardedRows<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
-        self.rows()?.get(key)
+        self.rows()?.get(key).inspect_err(|error| self.note(error))
     }
 
     fn get_range(&self, key: &[u8], range: Range<usize>) -> Result<Option<Bytes>, StateError> {
-        self.rows()?.get_range(key, range)
+        self.rows()?.get_range(key, range).inspect_err(|error| self.note(error))
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {

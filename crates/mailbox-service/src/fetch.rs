@@ -25,6 +25,7 @@ use super::meta::{Described, api_message, corrected, readable};
 use super::{Found, Frames, MailboxServer, Place, Seen, check_live, parse};
 
 /// What is asked for.
+#[derive(Clone)]
 struct Wanted {
     subject: Subject,
     actor: Vec<String>,
@@ -39,6 +40,7 @@ struct Wanted {
 }
 
 /// Which message.
+#[derive(Clone)]
 enum Subject {
     Place { folder: u32, uid: u32 },
     Email(u64),

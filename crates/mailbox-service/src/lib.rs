@@ -61,6 +61,7 @@ mod weak;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use active_manager::damage::BodyVerdict;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::mailbox_service_server::{MailboxService, MailboxServiceServer};
 use dag_api::{Problem, Reason, Token};
@@ -251,6 +252,11 @@ impl MailboxServer {
     ) -> Result<Carried, Problem> {
         let bytes = bytes.unwrap_or_else(|| command.encoded_len() as u64);
         let _permit = self.node.admit(database, Kind::of(&command), bytes)?;
+        for content in command.operation.iter().flat_map(Operation::contents) {
+            if !content.staged && self.node.bad_bodies.contains(database, &content.blake3) {
+                Box::pin(self.put_back(database, &content.clone().stage_any_size())).await?;
+            }
+        }
         let command = command.by_rules_of(|| self.node.mailbox_commands()).traced();
         let answer = match self.anywhere.dry_run() {
             // Boxed, so that the future of every delivery does not grow by it.
@@ -280,7 +286,7 @@ impl MailboxServer {
         place: Place,
         options: Option<&api::ReadOptions>,
         deadline: Instant,
-        read: impl FnOnce(View<'_>) -> Found<T> + Send + 'static,
+        read: impl FnOnce(View<'_>) -> Found<T> + Clone + Send + 'static,
     ) -> Result<Seen<T>, Problem> {
         self.read_at(place, options, deadline, |view, _, _| read(view)).await
     }
@@ -291,27 +297,60 @@ impl MailboxServer {
         place: Place,
         options: Option<&api::ReadOptions>,
         deadline: Instant,
-        read: impl FnOnce(View<'_>, Token, &Cancellation) -> Found<T> + Send + 'static,
+        read: impl FnOnce(View<'_>, Token, &Cancellation) -> Found<T> + Clone + Send + 'static,
     ) -> Result<Seen<T>, Problem> {
         self.read_on(&self.pools.reads, place, options, deadline, read).await
     }
 
-    /// The same on a thread of the given pool. No thread is held while a majority is awaited.
+    /// The same on a thread of the given pool. A read that meets bad bodies is repeated if any of them can be repaired.
     async fn read_on<T: Send + 'static>(
         &self,
         pool: &Pool,
-        Place { database, mailbox }: Place,
+        place: Place,
         options: Option<&api::ReadOptions>,
         deadline: Instant,
-        read: impl FnOnce(View<'_>, Token, &Cancellation) -> Found<T> + Send + 'static,
+        read: impl FnOnce(View<'_>, Token, &Cancellation) -> Found<T> + Clone + Send + 'static,
     ) -> Result<Seen<T>, Problem> {
-        let consistency = weak::consistency(options)?;
+        let (database, consistency) = (place.database, weak::consistency(options)?);
+        loop {
+            let attempt = self.read_once(pool, place, consistency, deadline, read.clone()).await?;
+            let Attempt { found, mut bad_rows, reading, staleness } = attempt;
+            if let Err(ReadFault::Store(StateError::BadBody { key, .. })) = &found {
+                bad_rows.push(key.clone());
+            }
+            if !bad_rows.is_empty() {
+                let verdicts =
+                    Box::pin(self.node.repair_bodies(database, bad_rows, deadline)).await?;
+                if verdicts
+                    .values()
+                    .any(|it| matches!(it, BodyVerdict::Whole | BodyVerdict::Removed))
+                {
+                    continue;
+                }
+            }
+            let value = found.map_err(|fault| self.read_failed(database, &fault))?;
+            reading.still()?;
+            self.vouches(database, consistency)?;
+            return value.map(|value| Seen { value, token: Some(reading.token.into()), staleness });
+        }
+    }
+
+    /// No thread is held while a majority is awaited.
+    async fn read_once<T: Send + 'static>(
+        &self,
+        pool: &Pool,
+        Place { database, mailbox }: Place,
+        consistency: Consistency,
+        deadline: Instant,
+        read: impl FnOnce(View<'_>, Token, &Cancellation) -> Found<T> + Send + 'static,
+    ) -> Result<Attempt<T>, Problem> {
         let permit = self.node.admit(database, Kind::Read, 0)?;
         deadline::check(deadline)?;
         let work = |view: Arc<dyn StateRead>, at: Token| async move {
             let work = pool.turn_before(mailbox, deadline).await?.run(move |cancellation| {
+                let rows = cancellation.guard(&*view);
                 // The read counts against the budget until its thread has stopped and its result has left.
-                (read(View(&cancellation.guard(&*view)), at, cancellation), permit)
+                (read(View(&rows), at, cancellation), rows.into_bad_rows(), permit)
             });
             calls::spend(Part::Read, work).await
         };
@@ -323,26 +362,27 @@ impl MailboxServer {
             let result = work(reading.view.clone(), reading.token).await;
             (reading, result, staleness)
         };
-        let token = Some(reading.token.into());
-        let (found, _permit) = result?;
-        match found {
-            Ok(value) => {
-                reading.still()?;
-                self.vouches(database, consistency)?;
-                value.map(|value| Seen { value, token, staleness })
-            }
-            Err(fault) => {
-                // A record that makes no sense is the same on every copy; a damaged file is not.
-                if let ReadFault::Store(StateError::Damaged { .. }) = &fault {
-                    let reason = fault.to_string();
-                    self.node.fail_copy(database, &reason);
-                    let failed = ProposeError::Failed { reason };
-                    return Err(status::propose(&failed, database, None));
-                }
-                Err(status::fault(&fault, database))
-            }
-        }
+        let (found, bad_rows, _permit) = result?;
+        Ok(Attempt { found, bad_rows, reading, staleness })
     }
+
+    fn read_failed(&self, database: DatabaseId, fault: &ReadFault) -> Problem {
+        // A record that makes no sense is the same on every copy; a damaged file is not.
+        let ReadFault::Store(StateError::Damaged { .. }) = fault else {
+            return status::fault(fault, database);
+        };
+        let reason = fault.to_string();
+        self.node.fail_copy(database, &reason);
+        status::propose(&ProposeError::Failed { reason }, database, None)
+    }
+}
+
+/// What one run of a read has found.
+struct Attempt<T> {
+    found: Found<T>,
+    bad_rows: Vec<bytes::Bytes>,
+    reading: dag_node::node::Reading,
+    staleness: Option<api::Staleness>,
 }
 
 /// A mailbox and where it is said to be.

@@ -5,6 +5,7 @@
 
 use dag_api::Problem;
 use dag_node::store::bodies::compress_chunk;
+use dag_types::DatabaseId;
 use mailbox::command::StageChunk;
 use mailbox::limits::{BODY_CHUNK_BYTES, STAGED_KEPT_MS};
 use mailbox::records::BodyRecord;
@@ -26,6 +27,9 @@ impl MailboxServer {
         let Some(first) = chunks.first() else { return Ok(deadline) };
         let database = place.database;
         let _only_sender = self.staging.take(&format!("{database} {:x}", first.blake3)).await;
+        if self.node.bad_bodies.contains(database, &first.blake3) {
+            self.put_back(database, chunks).await?;
+        }
         let mut next = self.staged_chunks(place, first).await.unwrap_or(0);
         let attempt_end = || Instant::now() + self.node.settings.attempt;
         while let Some(mut chunk) = chunks.get(next).cloned() {
@@ -46,6 +50,19 @@ impl MailboxServer {
             next = (staged.chunks as usize).max(next + 1);
         }
         Ok(attempt_end())
+    }
+
+    /// Equal messages share one body, so a new message would inherit the damage of an earlier one. Its own bytes
+    /// replace that body first.
+    pub(super) async fn put_back(
+        &self,
+        database: DatabaseId,
+        chunks: &[StageChunk],
+    ) -> Result<(), Problem> {
+        self.anywhere.put_body_back(database, chunks).await?;
+        let deadline = Instant::now() + self.node.settings.attempt;
+        let rows = chunks.iter().filter_map(StageChunk::key).collect::<Vec<_>>();
+        self.node.repair_bodies(database, rows, deadline).await.map(drop)
     }
 
     /// How many chunks of a body can be skipped, according to this copy. The state machine checks that again.

@@ -46,7 +46,7 @@ pub use settings::{SettingsChange, UpdateMailbox};
 pub use time::CorrectTime;
 
 /// The newest version of the commands that this crate can read.
-pub const COMMAND_VERSION: u32 = 11;
+pub const COMMAND_VERSION: u32 = 12;
 /// From this version on a new folder's UIDVALIDITY is the second of its creation, or more.
 pub(crate) const UID_VALIDITY_BY_TIME: u32 = 5;
 /// From this version on mailboxes can be removed, moved to another database, and get other addresses.
@@ -76,6 +76,8 @@ pub const BODIES_ARE_COMPRESSED: u32 = 11;
 pub const PROBES: u32 = 11;
 /// From this version on a delivery can exceed the quota, so that a warning reaches a full mailbox.
 pub const QUOTA_WARNINGS: u32 = 11;
+/// From this version on a staged chunk can be a gap, or replace the row that the database has.
+pub const BODIES_ARE_REPLACED: u32 = 12;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -232,7 +234,7 @@ pub enum Operation {
 
 impl Operation {
     /// The messages that it brings.
-    pub(crate) fn contents(&self) -> impl Iterator<Item = &Content> {
+    pub fn contents(&self) -> impl Iterator<Item = &Content> {
         let (one, many) = match self {
             Self::Deliver(deliver) => (Some(&deliver.content), &[][..]),
             Self::Append(append) => (Some(&append.content), &[][..]),
@@ -264,6 +266,9 @@ impl Operation {
 
     /// The version that is needed to read it; 0 where version 1 will do.
     fn version(&self) -> u32 {
+        if self.chunks().iter().any(|chunk| chunk.replaces || chunk.is_gap()) {
+            return BODIES_ARE_REPLACED;
+        }
         if matches!(self, Self::CompressBodies(_))
             || self.contents().any(|content| content.compressed)
             || self.chunks().iter().any(|chunk| chunk.compressed)
@@ -276,7 +281,7 @@ impl Operation {
         if matches!(self, Self::CorrectTime(_)) {
             return TIME_IS_CORRECTED;
         }
-        if matches!(self, Self::AppendMany(_))
+        if matches!(self, Self::AppendMany(_) | Self::MergeEmail(_))
             && self.contents().any(|it| it.staged && it.size <= limits::BODY_CHUNK_BYTES.max)
         {
             return SMALL_BODIES_ARE_STAGED;
@@ -745,7 +750,7 @@ impl Content {
                 false => body.slice(begin..begin + chunk_bytes(self.size, chunk) as usize),
             };
             let (blake3, size, crc32) = (self.blake3.clone(), self.size, self.crc32);
-            StageChunk { blake3, size, crc32, chunk, compressed, bytes }
+            StageChunk { blake3, size, crc32, chunk, compressed, bytes, ..StageChunk::default() }
         };
         (0..body_chunks(self.size)).map(chunk).collect()
     }

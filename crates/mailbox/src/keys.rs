@@ -299,6 +299,11 @@ pub fn body_in_form(digest: &BodyDigest, chunk: u32, is_compressed: bool) -> Byt
     body(digest, chunk | u32::from(is_compressed) << 31)
 }
 
+/// The body to which a row belongs; none for a key of another table.
+pub fn body_of(key: &[u8]) -> Option<BodyDigest> {
+    key.strip_prefix(&[table::BODY])?.first_chunk().copied()
+}
+
 /// What a request id was answered.
 pub fn request(mailbox: MailboxId, id: &IdHash) -> Bytes {
     key(table::REQUEST, [&mailbox.0, id])

@@ -26,7 +26,7 @@ use dag_types::{MailboxId, Millis, probe};
 
 pub use aged::{AgeLimits, aged_messages};
 pub use batches::{Batch, next_batch};
-pub use bodies::{Body, BodyRow, body_rows, list_bodies};
+pub use bodies::{Body, BodyRow, body_rows, get_body, list_bodies};
 pub use changes::{Change, ChangeKind, Changes, ChangesSince, FeedPosition, changes_since};
 pub use folders::{
     FolderChange, FolderChanges, folder_changes_since, list_subscribed_names, rights_of,

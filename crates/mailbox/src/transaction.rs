@@ -37,6 +37,8 @@ impl<E> From<Rejection> for Stop<E> {
 #[derive(Default)]
 pub(crate) struct StoredBytes {
     pub(crate) bytes: Bytes,
+    /// If this is not 0, the row is a gap in the place of so many bytes.
+    pub(crate) lost_bytes: u64,
     pub(crate) is_compressed: bool,
 }
 
@@ -263,15 +265,19 @@ impl<'v, V: MailboxView> Transaction<'v, V> {
         digest: &BodyDigest,
         body: &mut BodyRecord,
         chunk: u32,
-        StoredBytes { bytes, is_compressed }: StoredBytes,
+        StoredBytes { bytes, lost_bytes, is_compressed }: StoredBytes,
     ) {
+        let length = lost_bytes.max(bytes.len() as u64);
         if is_compressed {
             body.compressed.resize(body.compressed.len().max(chunk as usize + 1), 0);
-            body.compressed[chunk as usize] = bytes.len() as u32;
+            body.compressed[chunk as usize] = length as u32;
+        } else if let Some(replaced) = body.compressed.get_mut(chunk as usize) {
+            *replaced = 0;
         }
         let key = body.row_key(digest, chunk);
-        self.sum.add(self.hasher.body(&key, bytes.len() as u64));
-        self.bodies.push(Write::Put { key, value: bytes });
+        self.sum.add(self.hasher.body(&key, length));
+        let value = if lost_bytes == 0 { bytes } else { dag_types::gap::value(&key) };
+        self.bodies.push(Write::Put { key, value });
     }
 
     /// Removes a chunk of a body without reading it.

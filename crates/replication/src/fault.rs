@@ -1,5 +1,6 @@
 //! The first fault of a copy, in words, and where its events go.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::Notify;
@@ -12,13 +13,16 @@ pub(crate) struct CopyFault {
     reason: OnceLock<String>,
     /// See [`Self::note_holds_more`].
     holds_more: OnceLock<u64>,
+    /// See [`Self::note_unreadable`]; 0 if there is none.
+    unreadable: AtomicU64,
     /// Wakes the group's upkeep, which stops the Raft instance.
     wake: Arc<Notify>,
 }
 
 impl CopyFault {
     pub fn new(journal: Journal, wake: Arc<Notify>) -> Self {
-        Self { journal, reason: OnceLock::new(), holds_more: OnceLock::new(), wake }
+        let (reason, holds_more, unreadable) = Default::default();
+        Self { journal, reason, holds_more, unreadable, wake }
     }
 
     /// Notes a fault; the first one is told.
@@ -40,6 +44,20 @@ impl CopyFault {
     pub fn note_holds_more(&self, from: u64, reason: &str) {
         let _ = self.holds_more.set(from);
         self.note(reason);
+    }
+
+    /// Notes that an applied entry up to this one has a bad body. That is no fault of the copy: the entries are
+    /// purged, and a follower that needs them gets the difference between the states.
+    pub fn note_unreadable(&self, through: u64, detail: &str) {
+        if self.unreadable.fetch_max(through, Ordering::Relaxed) < through {
+            let db = self.journal.database;
+            tracing::warn!(%db, index = through, detail, "purging log entries with a damaged body");
+            self.wake.notify_one();
+        }
+    }
+
+    pub fn unreadable(&self) -> Option<u64> {
+        Some(self.unreadable.load(Ordering::Relaxed)).filter(|through| *through > 0)
     }
 
     pub fn holds_more(&self) -> Option<u64> {

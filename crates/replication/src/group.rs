@@ -400,6 +400,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             election_due: Notify::new(),
             checksums: Checksums::default(),
             copy: state.clone(),
+            fault: fault.clone(),
             released: Mutex::default(),
             state_transfers: Arc::default(),
         });

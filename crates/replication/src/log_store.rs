@@ -7,7 +7,7 @@
 //! | `truncate_after` | refused for what was agreed to: then another copy lost it, and this one keeps it |
 //! | `save_committed` | rides with the next write; lost with a crash, and harmless then |
 //! | `purge` | never beyond what the state has flushed (`storage` asserts it) |
-//! | `limited_get_log_entries` | at least one entry, then no more than 512 KiB |
+//! | `limited_get_log_entries` | at least one entry, then no more than 512 KiB; none if an applied one has a bad body |
 
 use std::fmt::Debug;
 use std::io;
@@ -146,13 +146,25 @@ impl<R> LogStore<R> {
 
     /// Entries from `from`, below `to`, at least one where there is one, within `max_bytes`.
     async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<RaftEntry>> {
+        self.decode_all(self.read_log(from, to, max_bytes).await)
+    }
+
+    async fn read_log(
+        &self,
+        from: u64,
+        to: u64,
+        max_bytes: usize,
+    ) -> Result<Vec<LogEntry>, LogFault> {
         if from >= to {
             return Ok(Vec::new());
         }
         let log = self.log.clone();
         let cached = log.in_memory(from);
         let read = move || log.read(from, to, max_bytes);
-        let entries = if cached { read() } else { self.offload.run(read).await };
+        if cached { read() } else { self.offload.run(read).await }
+    }
+
+    fn decode_all(&self, entries: Result<Vec<LogEntry>, LogFault>) -> io::Result<Vec<RaftEntry>> {
         let entries = entries.map_err(|fault| self.failed(fault))?;
         entries.into_iter().map(|entry| self.decode(entry)).collect()
     }
@@ -204,7 +216,13 @@ impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogStore<R> {
         start: u64,
         end: u64,
     ) -> Result<Vec<RaftEntry>, io::Error> {
-        self.read(start, end, MESSAGE_BYTES).await
+        match (self.read_log(start, end, MESSAGE_BYTES).await, self.state.applied()) {
+            (Err(LogFault::BodyDamaged { detail }), Some(applied)) if applied.index >= start => {
+                self.fault.note_unreadable(applied.index.min(end - 1), &detail);
+                Ok(Vec::new())
+            }
+            (read, _) => self.decode_all(read),
+        }
     }
 
     async fn entries_stream<B>(

@@ -4,6 +4,7 @@
 //! transfer.
 
 use std::future::ready;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use dag_api::peer::v1 as pb;
 use dag_api::peer::v1::control_answer::Answer;
 use dag_api::peer::v1::control_call::Call;
 use dag_format::witness::STUB;
-use dag_types::{Candidacy, DatabaseId, Generation, NodeId, ReplicaId};
+use dag_types::{Candidacy, DagVersion, DatabaseId, Generation, NodeId, ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, once};
 use futures::{Stream, StreamExt};
@@ -23,9 +24,11 @@ use openraft::raft::{
 };
 use openraft::{AsyncRuntime, OptionalSend};
 use storage::log::CopyLog;
+use storage::state::gaps::GapView;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::fault::CopyFault;
 use crate::followers::Followers;
 use crate::gate::ServingGate;
 use crate::link::LinkError;
@@ -61,6 +64,7 @@ pub(crate) struct GroupLink {
     pub election_due: Notify,
     pub checksums: wire::Checksums,
     pub copy: Arc<CopyState>,
+    pub fault: Arc<CopyFault>,
     /// On a witness: the last index whose body it is known not to owe anybody.
     pub released: Mutex<Option<u64>>,
     /// Each state that is being sent to a follower holds a clone.
@@ -68,6 +72,17 @@ pub(crate) struct GroupLink {
 }
 
 impl GroupLink {
+    /// Whether this request is empty because its entries cannot be read.
+    fn is_stuck_at<R: AsyncRuntime>(&self, request: &AppendEntriesRequest<Types<R>>) -> bool {
+        let (before, purged) =
+            (request.prev_log_id.as_ref().map(log_id), || self.log.bounds().purged);
+        request.entries.is_empty()
+            && self.fault.unreadable().is_some_and(|through| {
+                before.map(|at| at.index) < Some(through)
+                    && purged().map(|at| at.index) < Some(through)
+            })
+    }
+
     pub fn header(&self, to: u64) -> pb::Group {
         pb::Group {
             database: self.database.0,
@@ -344,7 +359,18 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
                     return Ok(once(ready(Ok(answer))).boxed());
                 }
             }
-            self.send(once(ready(first)).chain(input)).await
+            // openraft purges no entry that an open stream still has to send, so such a stream ends with an error.
+            let is_stuck = Arc::new(AtomicBool::new(false));
+            let (link, noted) = (self.link.clone(), is_stuck.clone());
+            let input = once(ready(first)).chain(input).take_while(move |request| {
+                noted.store(link.is_stuck_at(request), Ordering::Relaxed);
+                ready(!noted.load(Ordering::Relaxed))
+            });
+            let stuck = futures::stream::iter([()]).filter_map(move |()| {
+                let error = || Err(rpc_error(LinkError::broken("the log has a damaged body")));
+                ready(is_stuck.load(Ordering::Relaxed).then(error))
+            });
+            Ok(self.send(input).await?.chain(stuck).boxed())
         })
     }
 
@@ -385,6 +411,8 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
             let error = LinkError::broken("a snapshot without content");
             return Err(StreamingError::Unreachable(Unreachable::new(&error)));
         };
+        let version = self.link.copy.store().dag_version();
+        let view = if version >= DagVersion::GAPS { Arc::new(GapView(view)) } else { view };
         let shipment = Shipment {
             to: self.node,
             group: self.link.header(self.replica),
@@ -392,8 +420,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
             meta: snapshot.meta,
             view: self.to_witness.is_none().then_some(view),
             by_difference: self.to_witness.is_none()
-                && self.link.copy.store().dag_version()
-                    >= dag_types::DagVersion::CATCH_UP_BY_DIFFERENCE,
+                && version >= DagVersion::CATCH_UP_BY_DIFFERENCE,
             offload: self.link.offload,
         };
         let _keeps_log = self.link.state_transfers.clone();

@@ -24,10 +24,17 @@
 //!
 //! What the old copy cannot read, or reads as something else, it does not have: it is asked for.
 //!
+//! A source may read its bad bodies as [gaps](dag_types::gap). The target then keeps its own bytes of such a body if
+//! it has any, because they may be the last ones.
+//!
 //! Cost beside the rows that differ: one [`SUM_BYTES_MAX`] for each range, one list for each range
 //! of bodies that differs, and the equal rows of each range of the index that differs.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
+use dag_types::gap;
+use storage::state::gaps::GapView;
 use storage::state::{Row, StateError, StateRead};
 
 use crate::pages::{BODIES, EXPIRING, Pages, end_of_keys};
@@ -77,6 +84,13 @@ pub struct Listed {
     pub digest: ShortDigest,
     /// Length of the value.
     pub bytes: u64,
+}
+
+impl Listed {
+    /// Whether the source cannot read this body.
+    pub fn is_gap(&self) -> bool {
+        self.digest == row_digest(&self.key, &gap::value(&self.key))
+    }
 }
 
 /// What a target asks.
@@ -311,9 +325,10 @@ pub(crate) struct Proof {
 }
 
 impl Proof {
-    /// Of this view, which nobody changes.
-    pub(crate) fn new(view: std::sync::Arc<dyn StateRead>) -> Self {
-        let (source, from) = (DeltaSource::new(view), Some(Part::ALL[0].start()));
+    /// Of this view, which nobody changes. It has the bodies in `rescued` where its source has gaps.
+    pub(crate) fn new(view: std::sync::Arc<dyn StateRead>, rescued: BTreeSet<Bytes>) -> Self {
+        let source = DeltaSource { view: std::sync::Arc::new(GapView(view)), as_gaps: rescued };
+        let from = Some(Part::ALL[0].start());
         Self { source, from, whole: Whole::default() }
     }
 

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dag_types::{Millis, ReplicaId};
 use storage::disk::{Disk, DiskFile, OpenMode, read_whole, replace_whole};
+use storage::state::gaps::GapView;
 use storage::state::{self, StateEngine, StateRead, StateStore};
 
 use crate::delta::{DeltaRequest, DeltaSource};
@@ -113,6 +114,8 @@ pub struct Source {
     lender: Lender,
     /// What checkpoints are opened with, where their rows are given too.
     engine: Option<Arc<dyn StateEngine>>,
+    /// Whether bad bodies are given as gaps, instead of failing the request.
+    gives_gaps: bool,
     /// The checkpoint whose rows were read last.
     rows: Option<(CheckpointId, Arc<dyn StateRead>)>,
 }
@@ -143,7 +146,19 @@ impl Source {
         let targets = BTreeMap::new();
         let (open, engine, rows) = (None, None, None);
         let lender = Lender::default();
-        Ok(Self { disk, folder, rules, limit, held, targets, open, lender, engine, rows })
+        Ok(Self {
+            disk,
+            folder,
+            rules,
+            limit,
+            held,
+            targets,
+            open,
+            lender,
+            engine,
+            gives_gaps: false,
+            rows,
+        })
     }
 
     /// The same, which also answers questions about the rows of its checkpoints.
@@ -182,6 +197,11 @@ impl Source {
             .map_err(&io)?;
         let held = self.held.entry(id).or_insert(Held { manifest, since: now, used: now });
         Ok(&held.manifest)
+    }
+
+    /// Says whether every target understands gaps.
+    pub fn set_gives_gaps(&mut self, gives_gaps: bool) {
+        self.gives_gaps = gives_gaps;
     }
 
     /// Changes the limit.
@@ -341,6 +361,7 @@ impl Source {
             _ => engine.open_read_only(&self.files_of(checkpoint))?,
         };
         self.rows = Some((checkpoint, view.clone()));
+        let view = if self.gives_gaps { Arc::new(GapView(view)) } else { view };
         let Some(reply) = DeltaSource::new(view).answer(ask)? else {
             return Ok(refused(Refusal::Unknown));
         };

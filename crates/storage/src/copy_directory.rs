@@ -38,7 +38,8 @@ const LOCK: &str = "LOCK";
 const META: &str = "META";
 /// The folder of the log's segments, below a copy's own.
 pub const LOG: &str = "log";
-const STATE: &str = "state";
+/// The folder of the state, below a copy's own.
+pub const STATE: &str = "state";
 const NEXT_STATE: &str = "state.next";
 const EMPTY_STATE: &str = "state.empty";
 const TRASH: &str = "trash";

@@ -57,6 +57,8 @@ pub enum StateError {
     BadBody {
         /// The row's key.
         key: Bytes,
+        /// Why it cannot be read.
+        kind: DamageKind,
         /// Where it is stored, and what is wrong.
         detail: String,
     },

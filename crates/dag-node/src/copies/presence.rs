@@ -12,7 +12,7 @@ use dag_types::DatabaseId;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use replication::OpenCopy;
-use storage::disk::{DirectoryGuard, FileLoss, expect_file};
+use storage::disk::{FileLoss, expect_file};
 use storage::identity::RootFault;
 use tokio::time::Instant;
 
@@ -37,7 +37,9 @@ type Copies = Vec<(DatabaseId, Arc<OpenCopy>)>;
 
 /// Checks until the node is stopped. An unguarded disk, such as the simulation's, is not checked.
 pub async fn run(node: Arc<Node>) {
-    let Some(guard) = node.store.disk.guard() else { return };
+    if node.store.disk.guard().is_none() {
+        return;
+    }
     let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -48,7 +50,7 @@ pub async fn run(node: Arc<Node>) {
                 busy.remove(&scope);
             }
             _ = ticks.tick() => {
-                for (scope, copies) in scopes(&node, guard) {
+                for (scope, copies) in scopes(&node) {
                     if busy.insert(scope) {
                         running.push(check(&node, scope, copies).map(move |()| scope));
                     }
@@ -58,11 +60,11 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-fn scopes(node: &Node, guard: &DirectoryGuard) -> BTreeMap<Scope, Copies> {
+fn scopes(node: &Node) -> BTreeMap<Scope, Copies> {
     let mut scopes = BTreeMap::from([(Scope::DataDirectory, Copies::new())]);
     for (database, copy) in node.store.copies() {
         if node.failed.of(database).is_none() {
-            let device = node.store.folder_of(database).and_then(|it| guard.pinned_device(&it));
+            let device = node.store.device_of(database);
             scopes.entry(Scope::Volume(device)).or_default().push((database, copy));
         }
     }

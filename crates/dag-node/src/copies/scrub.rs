@@ -3,7 +3,7 @@
 //! A passive copy's bytes may lie unread for months, until the day on which it has to serve. So each
 //! node reads its copies from end to end, log and state, one after the other and at a rate that
 //! nobody notices (`[scrub]` in its settings). What does not hold is named, and the copy is Failed as
-//! if somebody had met it: it leads no more, and a new copy is built by itself.
+//! if somebody had met it: it leads no more, and a new copy is built by itself. A bad body is only [repaired](super::repair).
 //!
 //! A copy that was built here is read at once: nothing of it was ever read from this disk.
 
@@ -18,6 +18,7 @@ use replication::OpenCopy;
 use seeding::limit::RateLimit;
 use seeding::scrub::{Finding, Scrub, ScrubPlace, ScrubStep};
 
+use super::repair;
 use crate::node::Node;
 pub use progress::{Scrubbed, Scrubs};
 
@@ -25,6 +26,8 @@ pub use progress::{Scrubbed, Scrubs};
 const LOOK: Duration = Duration::from_millis(500);
 /// The longest pause between two pieces.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// A pass waits while more bad bodies than this wait for their repair.
+const UNEXAMINED_MAX: usize = 1_000;
 /// A crash repeats at most this much of a pass.
 const SAVE_EVERY: Millis = Millis(10_000);
 /// The progress, in the node's root.
@@ -84,7 +87,13 @@ impl Pass {
         let (cursor, read_before) = node.scrubs.position(self.database);
         let (mut scrub, mut saved) = (Scrub::new(cursor, limit), node.boottime());
         while let Some(copy) = self.still(node) {
+            if node.bad_bodies.unexamined(self.database) > UNEXAMINED_MAX {
+                drop(copy);
+                tokio::time::sleep(PAUSE_MAX).await;
+                continue;
+            }
             let step = self.step(node, &mut scrub, &copy);
+            repair::collect(node, self.database, &copy);
             node.disk_took().await;
             match step {
                 Ok(ScrubStep::Read(_)) => {
@@ -144,7 +153,8 @@ impl Pass {
 
     fn ended(&self, node: &Node, sound: Option<u64>) {
         if let Some(bytes) = sound {
-            tracing::info!(db = %self.database, bytes, "scrub finished and found no corruption");
+            let bad_bodies = node.bad_bodies.all(self.database).len();
+            tracing::info!(db = %self.database, bytes, bad_bodies, "scrub finished");
         }
         node.scrubs.end(self.database, sound.is_some(), node.wall());
     }

@@ -11,6 +11,7 @@
 //! ```
 //! The bytes are `seeding`'s business; here are threads, streams and the order of things.
 
+pub(super) mod bodies;
 pub mod builder;
 pub mod giver;
 mod house;

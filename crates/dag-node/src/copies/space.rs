@@ -62,6 +62,7 @@ fn tell_groups(node: &Node) {
                 Pressure::Slow => Flushing::Behind,
                 Pressure::Stop => Flushing::Overwhelmed,
             },
+            is_failing: node.bad_bodies.is_failing(node.store.device_of(database), node.boottime()),
         });
     }
 }

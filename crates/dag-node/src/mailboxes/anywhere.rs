@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dag_api::admin::v1::ProposeCommandRequest;
 use dag_api::{Problem, Reason, Retry};
 use dag_types::{DagVersion, DatabaseId};
+use mailbox::command::StageChunk;
 use mailbox::{Operation, Outcome, Response};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -70,6 +71,25 @@ impl Anywhere {
         let outcome = response.and_then(|response| response.outcome);
         let outcome = outcome.ok_or_else(|| unreadable(database))?;
         Ok((outcome, answer.log_index))
+    }
+
+    /// Stores the chunks of one body again on every copy, in the place of the rows that the database has.
+    pub async fn put_body_back(
+        &self,
+        database: DatabaseId,
+        chunks: &[StageChunk],
+    ) -> Result<(), Problem> {
+        self.node.check_dag_version(DagVersion::GAPS)?;
+        for chunk in chunks {
+            let chunk = StageChunk { replaces: true, ..chunk.clone() };
+            let deadline = Instant::now() + ATTEMPT + 2 * TRANSFER_TIME;
+            if let (Outcome::Rejected(refused), _) =
+                self.mailbox(database, chunk.into(), deadline).await?
+            {
+                return Err(status::mailbox(&refused, database));
+            }
+        }
+        Ok(())
     }
 
     /// Changes the directory. A refusal is a problem.

@@ -34,6 +34,9 @@ use crate::node::Node;
 use crate::request::status;
 use crate::store::closed::{CopyFolder, passes};
 use crate::store::machine::{ReadFault, View};
+use dag_types::DagVersion;
+use storage::state::StateRead;
+use storage::state::gaps::GapView;
 
 const LOOK: Duration = Duration::from_secs(1);
 /// After an attempt that did not get through.
@@ -242,6 +245,9 @@ async fn merge_copy(
     if copy.database == DatabaseId::DIRECTORY {
         return merge_directory(&anywhere, state, (View(&*rows), pass), progress).await;
     }
+    // A bad body is merged as a gap, which is then filled from the old copy of another node.
+    let rows: Arc<dyn StateRead> =
+        if node.dag_version() >= DagVersion::GAPS { Arc::new(GapView(rows)) } else { rows };
     let old = OldCopy { view: View(&*rows), database: copy.database, node, state, anywhere };
     let mailboxes = old.compare().await?;
     let parted_ms = old.parted_ms(&mailboxes);

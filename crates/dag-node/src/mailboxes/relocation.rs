@@ -21,13 +21,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use active_manager::damage::BodyVerdict;
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, MailboxId};
 use directory::{Claim, EndMove, MoveRecord, Order, Relocate, moves};
 use mailbox::command::{
-    AdoptMailbox, AdoptRows, ChangeAddresses, CreateMailbox, LeaveMailbox, PurgeMailbox,
-    SealMailbox, id_bytes,
+    AdoptMailbox, AdoptRows, BODIES_ARE_REPLACED, ChangeAddresses, CreateMailbox, LeaveMailbox,
+    PurgeMailbox, SealMailbox, StageChunk, id_bytes,
 };
 use mailbox::limits::SWEEP_ROWS;
 use mailbox::query::{self, ChangedRows, Shipment};
@@ -35,6 +36,7 @@ use mailbox::{Operation, Outcome, keys};
 use replication::Group;
 use seeding::snapshot::SnapshotId;
 use storage::state::StateRead;
+use storage::state::gaps::GapView;
 use tokio::time::Instant;
 
 use crate::mailboxes::anywhere::Anywhere;
@@ -348,12 +350,7 @@ impl<'a> Relocation<'a> {
     ) -> Result<(), Problem> {
         let mut shipment = Shipment::of(rows);
         loop {
-            let view = now.clone();
-            let read = move || {
-                let part = shipment.next(&View(&*view))?;
-                Ok((part, shipment))
-            };
-            let (part, rest) = self.on_disk(read).await?;
+            let (part, rest) = self.next_part(&shipment, now).await?;
             let Some(part) = part else { return Ok(()) };
             shipment = rest;
             if progress.reported.is_none_or(|at| at.elapsed() > LOOK) {
@@ -368,6 +365,51 @@ impl<'a> Relocation<'a> {
             self.change(self.to, rows).await?;
             progress.copied = (progress.copied + emails).min(progress.messages);
         }
+    }
+
+    /// The next command of a shipment, and what is left of it. The source goes after the move, so a body is sent as a
+    /// gap only if no copy has it.
+    async fn next_part(
+        &self,
+        shipment: &Shipment,
+        now: &Rows,
+    ) -> Result<(Option<AdoptRows>, Shipment), Problem> {
+        for _ in 0..ROUNDS {
+            let (view, mut rest) = (GapView(now.clone()), shipment.clone());
+            let (mut part, rest) =
+                self.on_disk(move || Ok((rest.next(&View(&view))?, rest))).await?;
+            let chunks = part.as_mut().map_or(&mut [][..], |part| &mut part.bodies);
+            // The other database may have the same body, and have lost it.
+            let replaces = self.node.mailbox_commands() >= BODIES_ARE_REPLACED;
+            chunks.iter_mut().for_each(|chunk| chunk.replaces = replaces);
+            let gaps = chunks.iter().filter(|it| it.is_gap()).filter_map(StageChunk::key);
+            if self.may_send(gaps.collect()).await? {
+                return Ok((part, rest));
+            }
+        }
+        Err(status::repairing(self.from))
+    }
+
+    /// Whether these rows may be sent as gaps. False means that some of them can be read now.
+    async fn may_send(&self, gaps: Vec<Bytes>) -> Result<bool, Problem> {
+        if gaps.is_empty() {
+            return Ok(true);
+        }
+        let count = gaps.len();
+        if matches!(self.source, Source::Copy(_)) {
+            let verdicts = self.node.repair_bodies(self.from, gaps, by()).await?;
+            if verdicts.values().any(|it| matches!(it, BodyVerdict::Awaiting(_))) {
+                let text = "a message is damaged, and a copy that may have it does not respond; the move \
+                            continues once that node is back, or has been removed";
+                return Err(Problem::new(Reason::CheckFailed, text).check("bodies-whole"));
+            }
+            if verdicts.values().any(|it| *it == BodyVerdict::Whole) {
+                return Ok(false);
+            }
+        }
+        self.node.check_dag_version(dag_types::DagVersion::GAPS)?;
+        tracing::warn!(db = %self.from, count, "a mailbox moves without lost message bodies");
+        Ok(true)
     }
 
     /// Reads on a thread that may wait for the disk.

@@ -246,14 +246,27 @@ pub fn formation(refusal: &formation::Refusal) -> Problem {
 /// A fault met by a read: this copy is not what it must be.
 pub fn fault(fault: &ReadFault, database: DatabaseId) -> Problem {
     let reason = match fault {
-        ReadFault::Store(
-            StateError::BadBody { .. } | StateError::Corrupt { .. } | StateError::Damaged { .. },
-        )
+        ReadFault::Store(StateError::BadBody { .. }) => return bad_body(database),
+        ReadFault::Store(StateError::Corrupt { .. } | StateError::Damaged { .. })
         | ReadFault::Record(_) => Reason::RecordCorrupt,
         ReadFault::Store(StateError::Full { .. } | StateError::Engine { .. }) => Reason::CopyFailed,
     };
     tracing::error!(db = %database, %fault, "a read failed");
     Problem::new(reason, fault.to_string()).database(database)
+}
+
+/// A message cannot be read, and no copy that responds has it.
+pub fn bad_body(database: DatabaseId) -> Problem {
+    let text =
+        "this message is damaged on every copy that responds; other messages are not affected";
+    let problem = Problem::new(Reason::RecordCorrupt, text).check("body-damaged");
+    problem.database(database).next("run `dagctl status` to see how to get it back")
+}
+
+/// The repair of a message has outlasted the call.
+pub fn repairing(database: DatabaseId) -> Problem {
+    let text = "a damaged message is being fetched from another copy; try again";
+    Problem::new(Reason::DeadlineExceeded, text).database(database)
 }
 
 /// The node belongs to no DAG.

@@ -7,6 +7,7 @@ use compression::{FrameError, Lengths};
 use mailbox::command::{Content, StageChunk};
 use mailbox::limits::BODY_CHUNK_BYTES;
 use mailbox::query::BodyRow;
+use storage::state::{DamageKind, StateError};
 
 use super::machine::{ReadFault, View};
 
@@ -36,7 +37,9 @@ pub fn read_body(view: View<'_>, rows: &[BodyRow], crc32: u32) -> Result<Bytes, 
         _ => read_stretch(view, rows, 0..rows.iter().map(|row| row.bytes).sum())?,
     };
     if crc32fast::hash(&body) != crc32 {
-        return Err(damaged("a message body does not match what was stored"));
+        let key = rows.first().map(|row| row.key.clone()).unwrap_or_default();
+        let (kind, detail) = (DamageKind::Altered, "it does not match what was stored".into());
+        return Err(StateError::BadBody { key, kind, detail }.into());
     }
     Ok(body)
 }

@@ -1,12 +1,13 @@
 //! Sorts messages by several keys, which are encoded so that comparing their bytes gives the order.
 
 /// Collects the keys of each message, from the most significant on.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Sorter {
     keys: Vec<u8>,
     entries: Vec<Entry>,
 }
 
+#[derive(Clone)]
 struct Entry {
     /// The first bytes of the keys, which decide most comparisons.
     prefix: u64,

@@ -24,12 +24,13 @@ pub struct ThreadKeys<'k> {
 }
 
 /// Collects messages in any order.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Threader {
     keys: Vec<u8>,
     entries: Vec<Entry>,
 }
 
+#[derive(Clone)]
 struct Entry {
     uid: u32,
     date: i64,

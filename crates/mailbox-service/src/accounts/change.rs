@@ -205,7 +205,7 @@ impl MailboxServer {
     async fn evaluate_accounts(
         &self,
         items: Vec<Result<(User, AccountChange), Problem>>,
-        order: impl Fn(Vec<AccountChange>) -> Order + Send + 'static,
+        order: impl Fn(Vec<AccountChange>) -> Order + Clone + Send + 'static,
         end: Instant,
     ) -> Result<Seen<Batch<AccountChange>>, Problem> {
         let now_ms = self.node.directory_stamp().0;

@@ -107,6 +107,7 @@ pub(super) fn forward(change: &api::ForwardChange) -> Result<ForwardChange, Prob
 }
 
 /// A mailbox as a request names it.
+#[derive(Clone)]
 pub(super) enum User {
     Id(MailboxId),
     Address(Target),

@@ -43,7 +43,7 @@ struct Scope {
 }
 
 /// A way to order messages.
-trait Method: Send + 'static {
+trait Method: Clone + Send + 'static {
     type Output: Send + 'static;
 
     fn needs_headers(&self) -> bool;
@@ -256,6 +256,7 @@ fn apply<M: Method>(
     method.finish()
 }
 
+#[derive(Clone)]
 struct Sorting {
     /// Each key, and whether it is reversed.
     criteria: Vec<(SortKey, bool)>,
@@ -289,6 +290,7 @@ impl Method for Sorting {
     }
 }
 
+#[derive(Clone)]
 struct Threading {
     algorithm: ThreadAlgorithm,
     threader: Threader,

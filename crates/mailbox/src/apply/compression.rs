@@ -17,7 +17,7 @@ pub(super) fn compress<V: MailboxView>(
 ) -> Result<Done, Stop<V::Error>> {
     for row in &command.rows {
         let digest = staging::check(row)?;
-        if !row.compressed {
+        if !row.compressed || row.is_gap() {
             return Err(Rejection::new(Reason::FieldInvalid).about("compressed").into());
         }
         let key = keys::body_record(&digest);

@@ -312,7 +312,11 @@ pub(super) fn refer_to_body<V: MailboxView>(
             references,
             ..BodyRecord::default()
         };
-        let stored = StoredBytes { bytes: content.body.clone(), is_compressed: content.compressed };
+        let stored = StoredBytes {
+            bytes: content.body.clone(),
+            lost_bytes: 0,
+            is_compressed: content.compressed,
+        };
         transaction.insert_body(digest, &mut body, 0, stored);
         transaction.insert(key, &body);
         return Ok(());
@@ -350,7 +354,8 @@ fn finish_body<V: MailboxView>(
     while !body.is_whole() {
         let end = begin + body.row_bytes(body.chunks) as usize;
         // A body of several chunks never comes compressed as a whole.
-        let stored = StoredBytes { bytes: content.body.slice(begin..end), is_compressed: false };
+        let stored =
+            StoredBytes { bytes: content.body.slice(begin..end), ..StoredBytes::default() };
         transaction.insert_body(digest, body, body.chunks, stored);
         body.chunks += 1;
         begin = end;

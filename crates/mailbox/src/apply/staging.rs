@@ -45,6 +45,13 @@ pub(super) fn stage<V: MailboxView>(
         demand_next(command, present)?;
         transaction.insert_body(&digest, &mut body, present, command.stored());
         body.chunks += 1;
+    } else if command.replaces && !command.is_gap() {
+        // The first release stored even the largest body as one row.
+        if command.chunk >= present || body.row_bytes(command.chunk) != command.plain_bytes() {
+            return Err(Rejection::new(Reason::SizeMismatch).about("chunk").into());
+        }
+        transaction.remove_body(&digest, &body, command.chunk);
+        transaction.insert_body(&digest, &mut body, command.chunk, command.stored());
     }
     renew(transaction, &mut body, &digest);
     transaction.update(&key, &body);
@@ -78,8 +85,9 @@ pub(super) fn check(command: &StageChunk) -> Result<BodyDigest, Rejection> {
             .with_value(u64::from(command.chunk))
             .with_limit(u64::from(chunks.saturating_sub(1))));
     }
-    let (came, declared) = (command.bytes.len() as u64, command.plain_bytes());
-    if !is_stored_length(came, declared, command.compressed) {
+    let (came, declared) = (command.stored_bytes(), command.plain_bytes());
+    let is_both = command.is_gap() && !command.bytes.is_empty();
+    if is_both || !is_stored_length(came, declared, command.compressed) {
         let rejection = Rejection::new(Reason::SizeMismatch).about("bytes");
         return Err(rejection.with_value(came).with_limit(declared));
     }

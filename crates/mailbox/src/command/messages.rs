@@ -134,6 +134,13 @@ pub struct StageChunk {
     /// `bytes` is the compressed form of the part, and shorter than it.
     #[prost(bool, tag = "5")]
     pub compressed: bool,
+    /// If this is not 0, the part is lost, `bytes` is empty, and this is the length that it had. It is stored as a
+    /// [gap](dag_types::gap), unless the database has the row.
+    #[prost(uint64, tag = "6")]
+    pub lost_bytes: u64,
+    /// The part is stored even if the database has the row, which may be damaged.
+    #[prost(bool, tag = "7")]
+    pub replaces: bool,
     /// Its bytes.
     #[prost(bytes = "bytes", tag = "15")]
     pub bytes: Bytes,
@@ -145,8 +152,25 @@ impl StageChunk {
         crate::records::chunk_bytes(self.size, self.chunk)
     }
 
+    /// Whether the part is lost.
+    pub fn is_gap(&self) -> bool {
+        self.lost_bytes != 0
+    }
+
+    /// The length of its row.
+    pub fn stored_bytes(&self) -> u64 {
+        self.lost_bytes.max(self.bytes.len() as u64)
+    }
+
+    /// The key of its row; none if the digest has a wrong length.
+    pub fn key(&self) -> Option<Bytes> {
+        let digest = self.blake3.as_ref().try_into().ok()?;
+        Some(crate::keys::body_in_form(digest, self.chunk, self.compressed))
+    }
+
     pub(crate) fn stored(&self) -> StoredBytes {
-        StoredBytes { bytes: self.bytes.clone(), is_compressed: self.compressed }
+        let (bytes, lost_bytes) = (self.bytes.clone(), self.lost_bytes);
+        StoredBytes { bytes, lost_bytes, is_compressed: self.compressed }
     }
 }
 

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use dag_types::gap;
 
 use super::{Email, need, read};
 use crate::command::StageChunk;
@@ -20,6 +21,13 @@ pub struct BodyRow {
     pub bytes: u64,
     /// The length of its value, if that is the compressed form of those bytes.
     pub compressed_bytes: Option<u64>,
+}
+
+impl BodyRow {
+    /// The length of its value.
+    pub fn stored_bytes(&self) -> u64 {
+        self.compressed_bytes.unwrap_or(self.bytes)
+    }
 }
 
 /// A stored body.
@@ -46,10 +54,18 @@ impl Body {
     pub fn chunk(&self, chunk: u32, bytes: Bytes, compressed: bool) -> StageChunk {
         let (blake3, BodyRecord { size, crc32, .. }) =
             (Bytes::copy_from_slice(&self.digest), &self.record);
-        StageChunk { blake3, size: *size, crc32: *crc32, chunk, compressed, bytes }
+        StageChunk {
+            blake3,
+            size: *size,
+            crc32: *crc32,
+            chunk,
+            compressed,
+            bytes,
+            ..StageChunk::default()
+        }
     }
 
-    /// One of its rows in its stored form, for another database or generation.
+    /// One of its rows in its stored form, for another database or generation. A gap stays one.
     pub(super) fn read_chunk<V: MailboxView>(
         &self,
         view: &V,
@@ -57,17 +73,27 @@ impl Body {
     ) -> Result<StageChunk, V::Error> {
         let key = self.record.row_key(&self.digest, chunk);
         let bytes = need(&key, view.get(&key)?)?;
-        Ok(self.chunk(chunk, bytes, self.record.compressed_bytes(chunk).is_some()))
+        let compressed = self.record.compressed_bytes(chunk);
+        if !gap::is_gap(&key, &bytes) {
+            return Ok(self.chunk(chunk, bytes, compressed.is_some()));
+        }
+        let lost_bytes = compressed.unwrap_or(self.record.row_bytes(chunk));
+        Ok(StageChunk { lost_bytes, ..self.chunk(chunk, Bytes::new(), compressed.is_some()) })
     }
 
     /// The body that an email refers to.
     pub(super) fn of<V: MailboxView>(view: &V, digest: BodyDigest) -> Result<Self, V::Error> {
-        let key = keys::body_record(&digest);
-        match read::<BodyRecord, V>(view, &key)? {
-            Some(record) => Ok(Self { digest, record }),
-            None => Err(Fault::damaged(&key, "an email names it, and it is not there").into()),
-        }
+        let missing = || {
+            Fault::damaged(&keys::body_record(&digest), "an email names it, and it is not there")
+        };
+        get_body(view, digest)?.ok_or_else(|| missing().into())
     }
+}
+
+/// The body with this digest, if the database has it.
+pub fn get_body<V: MailboxView>(view: &V, digest: BodyDigest) -> Result<Option<Body>, V::Error> {
+    let record = read::<BodyRecord, V>(view, &keys::body_record(&digest))?;
+    Ok(record.map(|record| Body { digest, record }))
 }
 
 /// The rows of a message's body, in order: their contents together are the message.

@@ -349,7 +349,7 @@ fn content<V: MailboxView>(view: &V, key: &Bytes) -> Result<(Vec<StageChunk>, Co
     let rows = (0..body.record.rows()).filter(|_| email.size > 0);
     let mut chunks = rows.map(|row| body.read_chunk(view, row)).collect::<Result<Vec<_>, _>>()?;
     // Compressed rows cannot be expanded here. The checksums of the store have covered them.
-    if !chunks.iter().any(|chunk| chunk.compressed) {
+    if !chunks.iter().any(|chunk| chunk.compressed || chunk.is_gap()) {
         let mut hasher = blake3::Hasher::new();
         for chunk in &chunks {
             hasher.update(&chunk.bytes);
@@ -369,7 +369,7 @@ fn content<V: MailboxView>(view: &V, key: &Bytes) -> Result<(Vec<StageChunk>, Co
     };
     let (size, blake3, crc32) = (email.size, email.blake3, email.crc32);
     let mut content = Content { size, blake3, crc32, parsed, ..Content::default() };
-    if chunks.len() > 1 {
+    if chunks.len() > 1 || chunks.iter().any(StageChunk::is_gap) {
         content.staged = true;
         return Ok((chunks, content));
     }

@@ -103,7 +103,7 @@ impl Shipment {
         while let Some(row) = self.rows.front() {
             let chunk = body_chunk(view, row, self.chunk)?;
             let more = match &chunk {
-                Some(chunk) => chunk.bytes.len(),
+                Some(chunk) => chunk.stored_bytes() as usize,
                 None => row.key.len() + row.value.as_ref().map_or(0, Bytes::len),
             };
             if bytes > 0 && bytes + more > PART_BYTES {

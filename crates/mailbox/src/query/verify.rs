@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::{MailboxId, probe};
+use dag_types::{MailboxId, gap, probe};
 
-use super::read;
+use super::{get_body, read};
 use crate::digest::{Digest, RowHasher, Sum};
 use crate::keys::{self, table};
 use crate::records::DatabaseRecord;
@@ -63,6 +63,7 @@ fn add_table<V: MailboxView>(
         let rows = view.scan(&from, &to, limit)?;
         for (key, value) in &rows {
             sum.add(match table {
+                table::BODY if gap::is_gap(key, value) => hasher.body(key, lost_bytes(view, key)?),
                 table::BODY => hasher.body(key, value.len() as u64),
                 _ => hasher.row(key, value),
             });
@@ -72,6 +73,13 @@ fn add_table<V: MailboxView>(
             _ => return Ok(()),
         }
     }
+}
+
+/// The length of the row that a gap stands for; 0 if no body has that row.
+fn lost_bytes<V: MailboxView>(view: &V, key: &Bytes) -> Result<u64, V::Error> {
+    let body = keys::body_of(key).map(|digest| get_body(view, digest)).transpose()?.flatten();
+    let row = body.and_then(|body| body.rows().into_iter().find(|row| row.key == *key));
+    Ok(row.map_or(0, |row| row.stored_bytes()))
 }
 
 /// The digests of the mailboxes behind one, in order, computed from every row that names them, also

@@ -54,7 +54,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     /// The entry through which the log must be purged regardless of other copies, until it has been.
     pub(super) fn must_purge(&self) -> Option<u64> {
-        let through = (*self.inner.must_purge.lock().expect("no panic while held"))?;
+        let asked = *self.inner.must_purge.lock().expect("no panic while held");
+        let through = asked.max(self.inner.fault.unreadable())?;
         (self.inner.log.bounds().purged.map(|at| at.index) < Some(through)).then_some(through)
     }
 

@@ -329,6 +329,10 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     /// (a "snapshot"), then up to where to purge.
     async fn let_purge(&self) {
         let Some(instance) = self.instance() else { return };
+        let unreadable = self.inner.fault.unreadable();
+        if unreadable > self.inner.copy.flushed().map(|at| at.index) {
+            self.flush_now().await;
+        }
         let upto =
             if self.spec().log_only { self.flush_released().await } else { self.purge_upto() };
         let Some(upto) = upto else { return };

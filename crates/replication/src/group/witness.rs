@@ -84,14 +84,20 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         };
         let flushed = || Some(copy.flushed()?.index.min(released)).filter(pays);
         if flushed().is_none() && pays(&released) {
-            let store = self.store();
-            let position = store.applied().ok()??;
-            self.durably(|log, done| log.sync(done)).await.ok()?;
-            match self.offload().run(move || store.flush_state()).await {
-                Ok(()) => log.set_flushed(position),
-                Err(fault) => self.inner.fault.note(&fault.to_string()),
-            }
+            self.flush_now().await?;
         }
         flushed()
+    }
+
+    /// Flushes the state without waiting for the node's flusher.
+    pub(super) async fn flush_now(&self) -> Option<()> {
+        let store = self.store();
+        let position = store.applied().ok()??;
+        self.durably(|log, done| log.sync(done)).await.ok()?;
+        match self.offload().run(move || store.flush_state()).await {
+            Ok(()) => self.inner.log.set_flushed(position),
+            Err(fault) => self.inner.fault.note(&fault.to_string()),
+        }
+        Some(())
     }
 }

@@ -1,8 +1,10 @@
 //! The giving side.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dag_types::gap;
 use storage::state::{Row, StateError, StateRead};
 
 use super::{
@@ -21,13 +23,15 @@ const READ_BYTES: u64 = 64 << 20;
 
 /// Answers from one moment of a state.
 pub struct DeltaSource {
-    view: Arc<dyn StateRead>,
+    pub(super) view: Arc<dyn StateRead>,
+    /// The bodies that count as gaps in the sums.
+    pub(super) as_gaps: BTreeSet<Bytes>,
 }
 
 impl DeltaSource {
     /// Answers from this view. It must hold an applied position.
     pub fn new(view: Arc<dyn StateRead>) -> Self {
-        Self { view }
+        Self { view, as_gaps: BTreeSet::new() }
     }
 
     /// Answers one question; not one for the list of what is no range of this state, which could be of
@@ -60,6 +64,7 @@ impl DeltaSource {
                         return Ok(sums);
                     }
                 }
+                let value = if self.as_gaps.contains(&key) { gap::value(&key) } else { value };
                 adder.add(&key, &value);
             }
         }

@@ -1,10 +1,11 @@
 //! The receiving side.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dag_types::Write;
+use dag_types::{Write, gap};
+use storage::state::gaps::GapView;
 use storage::state::{APPLIED_KEY, Row, StateError, StateRead, StateStore};
 
 use super::{
@@ -65,6 +66,8 @@ enum Doing {
 pub struct DeltaTarget {
     staged: Arc<dyn StateStore>,
     old: Option<Arc<dyn StateRead>>,
+    /// The bodies that are gaps on the source, and whole here.
+    rescued: BTreeSet<Bytes>,
     doing: Doing,
     /// Where the next question for ranges begins.
     next: Bytes,
@@ -89,7 +92,8 @@ impl DeltaTarget {
     pub fn new(staged: Arc<dyn StateStore>, old: Option<Arc<dyn StateRead>>) -> Self {
         Self {
             staged,
-            old,
+            old: old.map(|old| Arc::new(GapView(old)) as _),
+            rescued: BTreeSet::new(),
             doing: Doing::Beginning,
             next: Bytes::new(),
             ranges: VecDeque::new(),
@@ -114,9 +118,13 @@ impl DeltaTarget {
         self.durable
     }
 
-    /// Over all ranges of the source, once they are known.
-    pub(crate) fn whole(&self) -> ShortDigest {
-        self.whole.digest()
+    /// The digest of all ranges of the source, and the bodies that are whole here although they are gaps there.
+    pub(crate) fn finish(self) -> (ShortDigest, BTreeSet<Bytes>) {
+        (self.whole.digest(), self.rescued)
+    }
+
+    fn staged_rows(&self) -> GapView<dyn StateStore> {
+        GapView(self.staged.clone())
     }
 
     /// Does one piece of work. A question whose answer was lost is asked again by giving no reply.
@@ -192,7 +200,7 @@ impl DeltaTarget {
 
     /// Whether a range is here, or was in the old copy and is here now.
     fn settle(&mut self, range: &Sum) -> Result<bool, SeedFault> {
-        if let Some(bytes) = holds(&*self.staged, range)? {
+        if let Some(bytes) = holds(&self.staged_rows(), range)? {
             self.tally.settled_bytes += bytes;
             return Ok(true);
         }
@@ -278,7 +286,11 @@ impl DeltaTarget {
         let known = |key: &Bytes| list.binary_search_by(|one| one.key.cmp(key)).is_ok();
         self.delete_others(from, to, known)?;
         for one in list {
-            if equal(&*self.staged, &one)?.is_some() {
+            if one.is_gap() {
+                self.rescue(one.key)?;
+                continue;
+            }
+            if equal(&self.staged_rows(), &one)?.is_some() {
                 self.tally.settled_bytes += one.key.len() as u64 + one.bytes;
                 continue;
             }
@@ -291,6 +303,19 @@ impl DeltaTarget {
             }
         }
         Ok(())
+    }
+
+    /// Keeps this node's own bytes of a body that the source cannot read, or else stores a gap.
+    fn rescue(&mut self, key: Bytes) -> Result<(), StateError> {
+        let whole = |value: Option<Bytes>| value.filter(|value| !gap::is_gap(&key, value));
+        let old = || whole(has(self.old.as_ref()?.get(&key)));
+        match whole(self.staged_rows().get(&key)?).or_else(old) {
+            Some(value) => {
+                self.rescued.insert(key.clone());
+                self.reuse(vec![(key, value)])
+            }
+            None => self.put(vec![(key.clone(), gap::value(&key))]),
+        }
     }
 
     fn received(&mut self, rows: Vec<Row>) -> Result<bool, SeedFault> {
@@ -353,8 +378,8 @@ impl DeltaTarget {
         to: &[u8],
         keep: impl Fn(&Bytes) -> bool,
     ) -> Result<(), SeedFault> {
-        let staged = self.staged.clone();
-        let mut pages = Pages::new(&*staged, from, to);
+        let staged = self.staged_rows();
+        let mut pages = Pages::new(&staged, from, to);
         while let Some(rows) = pages.next()? {
             let gone = rows.into_iter().map(|(key, _)| key).filter(|key| !keep(key));
             let writes: Vec<Write> = gone.map(|key| Write::Delete { key }).collect();

@@ -164,14 +164,15 @@ impl Target {
         self.show(now);
         let folder = self.folder.join(STATE);
         let rows = self.rows.as_mut().expect("rows are taken over");
+        let mut rescued = BTreeSet::new();
         if let Some(filled) = rows.filling.take() {
-            rows.expected = filled.whole();
+            (rows.expected, rescued) = filled.finish();
         }
         rows.old = None;
         // Closed and opened again: what is read comes from its files.
         let view = rows.engine.open_read_only(&folder)?;
         let position = state::applied(&*view)?;
-        rows.proof = Some(Proof::new(view));
+        rows.proof = Some(Proof::new(view, rescued));
         match position == Some(self.known().position) {
             true => Ok(Step::Again),
             false => self.fill_anew(&"it does not end at the checkpoint's position"),

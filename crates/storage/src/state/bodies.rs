@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
 use dag_format::body::BodyPointer;
-use dag_types::{DagVersion, Write};
+use dag_types::{DagVersion, Write, gap};
 
 use self::damage::DamageLog;
 pub use self::damage::{Damage, DamageKind};
@@ -112,7 +112,7 @@ impl StateEngine for BodyEngine {
     fn open_read_only(&self, path: &Path) -> Result<Arc<dyn StateRead>, StateError> {
         let (rows, disk) = (self.rows.open_read_only(path)?, self.volume.disk().clone());
         let (damage, _reader) = (Arc::default(), Arc::default());
-        Ok(Arc::new(BodyView { rows, disk, path: path.into(), damage, _reader }))
+        Ok(Arc::new(BodyView { rows, disk, path: path.into(), live: None, damage, _reader }))
     }
 }
 
@@ -163,7 +163,8 @@ impl BodyState {
         // Counts the reader first: its rows are then no older than the files that wait for it.
         let _reader = lock(&self.readers).clone();
         let (disk, path) = (self.volume.disk().clone(), self.path.clone());
-        BodyView { rows: self.rows.snapshot(), disk, path, damage: self.damage.clone(), _reader }
+        let (live, damage) = (Some(self.rows.clone()), self.damage.clone());
+        BodyView { rows: self.rows.snapshot(), disk, path, live, damage, _reader }
     }
 
     fn note_cut_file(&self, number: u64) {
@@ -302,6 +303,14 @@ impl StateRead for BodyState {
 
 impl StateStore for BodyState {
     fn write(&self, batch: Vec<Write>) -> Result<(), StateError> {
+        for write in &batch {
+            if let Write::Put { key, value } = write
+                && rows::is_body(key)
+                && gap::is_gap(key, value)
+            {
+                self.damage.note_row(key);
+            }
+        }
         let pointed = self.ledger()?.write(&*self.rows, batch)?;
         self.pointed_bytes.fetch_add(pointed, Ordering::AcqRel);
         Ok(())

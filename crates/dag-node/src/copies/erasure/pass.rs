@@ -23,6 +23,7 @@ use tokio::time::Instant;
 
 use super::leftovers;
 use super::schedule::PassStart;
+use crate::copies::repair;
 use crate::copies::{indexer, snapshots};
 use crate::mailboxes::sweep;
 use crate::node::Node;
@@ -34,6 +35,8 @@ const PATIENCE: Duration = Duration::from_secs(90);
 const SILENCE_MS: u64 = 5_000;
 pub(super) const WITNESS_HOLDS: &str =
     "the witness keeps entries until every server has them; bring the servers back";
+/// How often a pass continues after it has met bad bodies.
+const REPAIR_ROUNDS: u32 = 8;
 const STOPPED: &str = "the copy was stopped";
 
 struct Pass<'a> {
@@ -134,13 +137,26 @@ impl Pass<'_> {
             StateError::Full { detail, .. } => {
                 format!("{detail} above budget.snapshot_floor; free up space or delete snapshots")
             }
+            StateError::BadBody { .. } => {
+                format!(
+                    "{error}; its file is kept until the body is repaired, or every copy has answered"
+                )
+            }
             StateError::Damaged { .. } if self.copy().is_ok() => {
                 self.node.fail_copy(self.group.spec().database, &error.to_string());
                 error.to_string()
             }
             _ => error.to_string(),
         };
-        self.copy()?.with_tidying(|state| state.erase_bodies(reserve)).map_err(explain)?;
+        let erase_bodies =
+            || Ok::<_, String>(self.copy()?.with_tidying(|it| it.erase_bodies(reserve)));
+        let (mut erased, mut tries) = (erase_bodies()?, 0);
+        while matches!(erased, Err(StateError::BadBody { .. })) && tries < REPAIR_ROUNDS {
+            let abandoned = repair::abandon_lost(self.node, self.group.spec().database).await;
+            abandoned.map_err(|problem| problem.message)?;
+            (erased, tries) = (erase_bodies()?, tries + 1);
+        }
+        erased.map_err(explain)?;
         let erased = || {
             let folder = self.node.store.folder_of(self.group.spec().database).ok_or(STOPPED)?;
             let free = self.node.store.disk.free_bytes(&folder).map_err(|it| it.to_string())?;

@@ -82,7 +82,7 @@ impl Scrubs {
         })
     }
 
-    /// A copy was built here: it is read as soon as it is in service.
+    /// A copy was built here, or has lost a part of a file: it is read as soon as it is in service.
     pub fn built(&self, replica: ReplicaId) {
         self.change(|progress| progress.built.push(replica.0));
     }

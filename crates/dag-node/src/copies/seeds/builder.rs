@@ -11,9 +11,7 @@ use std::time::Duration;
 
 use active_manager::control::{SeedPhase, SeedRecord};
 use active_manager::seed;
-use dag_api::peer::v1 as pb;
 use dag_types::{NodeId, ReplicaId};
-use futures::StreamExt;
 use replication::MEMBERSHIP_KEY;
 use replication::link::{LinkError, Pipe};
 use seeding::SeedFault;
@@ -32,8 +30,6 @@ use crate::node::Node;
 
 /// How often it is looked for what to build.
 const LOOK: Duration = Duration::from_millis(100);
-/// How long a source may be silent. A slow limit makes it wait before every range.
-const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a seed waits before it tries the next source.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -340,7 +336,7 @@ impl Build {
                         return Ok(Ended::Reconnect(error.to_string()));
                     }
                 }
-                Step::Wait => match receive(pipe).await {
+                Step::Wait => match wire::receive(pipe).await {
                     Ok(received) => reply = Some(received),
                     Err(error) => return Ok(Ended::Reconnect(error.to_string())),
                 },
@@ -351,9 +347,7 @@ impl Build {
 
     async fn send(&self, pipe: &mut Pipe, request: &Request) -> Result<(), LinkError> {
         let (database, replica) = (self.seed.database(), self.seed.replica());
-        let frame = wire::request(database, replica, self.seed.limit, request);
-        let sent = tokio::time::timeout(PATIENCE, pipe.sender.send(frame)).await;
-        sent.map_err(|_| LinkError::Deadline)?.map_err(|_| broken("the stream ended"))
+        wire::send(pipe, wire::request(database, replica, self.seed.limit, request)).await
     }
 
     fn tell(&self, target: &Target, source: Option<NodeId>, message: &str) {
@@ -367,21 +361,6 @@ impl Build {
             *shown = super::Shown { progress, waits, source, message, failed, way };
         });
     }
-}
-
-async fn receive(pipe: &mut Pipe) -> Result<Reply, LinkError> {
-    let received = tokio::time::timeout(PATIENCE, pipe.receiver.next()).await;
-    let received = received.map_err(|_| LinkError::Deadline)?;
-    match received.ok_or_else(|| broken("the stream ended"))??.frame {
-        Some(pb::frame::Frame::SeedReply(reply)) => {
-            wire::read_reply(reply).ok_or_else(|| broken("invalid reply"))
-        }
-        _ => Err(broken("unexpected frame type")),
-    }
-}
-
-fn broken(detail: &str) -> LinkError {
-    LinkError::Broken { detail: detail.to_owned() }
 }
 
 #[cfg(test)]

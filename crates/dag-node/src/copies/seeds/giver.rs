@@ -5,13 +5,15 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use active_manager::control::SeedRecord;
+use bytes::Bytes;
 use dag_api::peer::v1 as pb;
-use dag_types::{DatabaseId, Millis, NodeId, ReplicaId};
+use dag_types::{DagVersion, DatabaseId, Millis, NodeId, ReplicaId};
 use futures::StreamExt;
 use futures::future::{self, BoxFuture};
 use replication::link::Pipe;
 use replication::{MEMBERSHIP_KEY, Role, SeedServer};
 use seeding::SeedFault;
+use seeding::delta::{DeltaContent, DeltaReply};
 use seeding::limit::RateLimit;
 use seeding::source::{Begun, Served, Source, SourceRules};
 use seeding::wire::{CheckpointId, Origin, Refusal, Reply, Request};
@@ -28,6 +30,8 @@ pub fn server(node: &Arc<Node>) -> Arc<dyn SeedServer> {
 
 /// Requests that are answered at a time: while one answer is sent the next ones are read.
 const AHEAD: usize = 3;
+/// How long a target waits for the repair of a body that it cannot be given as a gap.
+const REPAIR: Duration = Duration::from_secs(5);
 
 struct Giver(Weak<Node>);
 
@@ -117,12 +121,27 @@ async fn replies(node: &Arc<Node>, asking: Asking, asked: Request) -> Vec<Reply>
         let (giving, request) = (node.clone(), asked.clone());
         let served = node.background(move || give(&giving, asking, &request)).await;
         match served {
-            Some(Ok(Served::Replies(replies))) => return replies,
+            Some(Ok(Served::Replies(replies))) => {
+                node.bad_bodies.note(asking.database, replies.iter().flat_map(gaps));
+                return replies;
+            }
             Some(Ok(Served::Later(at))) => {
                 let wait = at.saturating_sub(node.seeds.now());
                 tokio::time::sleep(Duration::from_millis(wait.0.max(1))).await;
             }
             Some(Ok(Served::NeedsCheckpoint)) | None => return refused(Refusal::Unfit),
+            // The target comes back, and gets a checkpoint with the repaired body.
+            Some(Err(SeedFault::State(StateError::BadBody { key, .. }))) => {
+                let _ = node.repair_bodies(asking.database, [key], Instant::now() + REPAIR).await;
+                let (giving, database) = (node.clone(), asking.database);
+                if let Request::Delta { checkpoint, .. } = asked {
+                    let remove = move || {
+                        source(&giving, database)?.lock().expect(UNPOISONED).remove(checkpoint)
+                    };
+                    node.background(remove).await;
+                }
+                return refused(Refusal::Gone);
+            }
             Some(Err(fault)) => {
                 tracing::error!(db = %asking.database, %fault, "this copy cannot serve as a seed \
                     source");
@@ -135,6 +154,14 @@ async fn replies(node: &Arc<Node>, asking: Asking, asked: Request) -> Vec<Reply>
             }
         }
     }
+}
+
+/// The bodies that a reply lists as gaps.
+fn gaps(reply: &Reply) -> Vec<Bytes> {
+    let Reply::Delta(DeltaReply { content: DeltaContent::List(list), .. }) = reply else {
+        return Vec::new();
+    };
+    list.iter().filter(|body| body.is_gap()).map(|body| body.key.clone()).collect()
 }
 
 fn refused(refusal: Refusal) -> Vec<Reply> {
@@ -159,6 +186,7 @@ fn begin(node: &Node, asking: Asking, request: &Request) -> Result<Begun, SeedFa
     let mut source = source.lock().expect(UNPOISONED);
     let now = node.seeds.now();
     source.set_limit(asking.limit, now);
+    source.set_gives_gaps(node.dag_version() >= DagVersion::GAPS);
     if let Request::Open { known } = request {
         retire(node, asking, *known, &mut source)?;
     }

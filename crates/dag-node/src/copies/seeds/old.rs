@@ -9,6 +9,7 @@ use active_manager::control::SeedRecord;
 use dag_types::ReplicaId;
 use seeding::install;
 use seeding::trash::TRASH;
+use storage::copy_directory::STATE;
 use storage::state::{StateError, StateRead};
 use tokio::time::Instant;
 
@@ -17,8 +18,6 @@ use crate::store::closed::passes;
 
 /// Where a checkpoint of a copy that goes on meanwhile lies, below the seed's folder.
 const OLD: &str = "old";
-/// The state below a copy's folder.
-const STATE: &str = "state";
 /// How long a copy may take to be open, or known to be Failed, after a start.
 const PATIENCE: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(100);

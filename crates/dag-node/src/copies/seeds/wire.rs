@@ -1,13 +1,46 @@
 //! Between the values of `seeding` and the messages of `holdfast.peer.v1`.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use dag_api::peer::v1 as pb;
 use dag_types::{DatabaseId, ReplicaId};
+use futures::StreamExt as _;
 use replication::delta_wire::{delta_answer, delta_ask, read_delta_answer, read_delta_ask};
+use replication::link::{LinkError, Pipe};
 use seeding::wire::{CheckpointId, Digest, Frame, Manifest, Refusal, Reply, Request};
 
 type Ask = pb::seed_request::Request;
 type Answer = pb::seed_reply::Reply;
+
+/// How long a source may be silent. A slow limit makes it wait before every range.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+pub async fn send(pipe: &mut Pipe, frame: pb::Frame) -> Result<(), LinkError> {
+    let sent = tokio::time::timeout(PATIENCE, pipe.sender.send(frame)).await;
+    sent.map_err(|_| LinkError::Deadline)?.map_err(|_| broken("the stream ended"))
+}
+
+/// Sends a request that has a single reply, and returns that.
+pub async fn call(pipe: &mut Pipe, frame: pb::Frame) -> Result<Reply, String> {
+    send(pipe, frame).await.map_err(|error| error.to_string())?;
+    receive(pipe).await.map_err(|error| error.to_string())
+}
+
+pub async fn receive(pipe: &mut Pipe) -> Result<Reply, LinkError> {
+    let received = tokio::time::timeout(PATIENCE, pipe.receiver.next()).await;
+    let received = received.map_err(|_| LinkError::Deadline)?;
+    match received.ok_or_else(|| broken("the stream ended"))??.frame {
+        Some(pb::frame::Frame::SeedReply(reply)) => {
+            read_reply(reply).ok_or_else(|| broken("invalid reply"))
+        }
+        _ => Err(broken("unexpected frame type")),
+    }
+}
+
+fn broken(detail: &str) -> LinkError {
+    LinkError::Broken { detail: detail.to_owned() }
+}
 
 /// A request as a frame.
 pub fn request(

@@ -1,6 +1,6 @@
 //! Collects the bodies that any reader of a state could not read, and replaces them with good bytes.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Mutex;
 
@@ -28,7 +28,7 @@ pub enum DamageKind {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Damage {
     /// The keys of the rows of bodies that could not be read.
-    pub rows: BTreeMap<Bytes, DamageKind>,
+    pub rows: BTreeSet<Bytes>,
     /// A body file is too short or missing. A scrub finds the bodies that were in it.
     pub has_cut_file: bool,
 }
@@ -38,13 +38,11 @@ pub struct Damage {
 pub(super) struct DamageLog(Mutex<Damage>);
 
 impl DamageLog {
-    /// Notes a body that cannot be read, and returns the error for its reader.
-    pub(super) fn bad_body(&self, key: &[u8], kind: DamageKind, detail: String) -> StateError {
-        let (key, mut damage) = (Bytes::copy_from_slice(key), lock(&self.0));
-        if damage.rows.len() < NOTICED_MAX {
-            damage.rows.insert(key.clone(), kind);
+    pub(super) fn note_row(&self, key: &Bytes) {
+        let rows = &mut lock(&self.0).rows;
+        if rows.len() < NOTICED_MAX {
+            rows.insert(Bytes::copy_from_slice(key));
         }
-        StateError::BadBody { key, detail }
     }
 
     pub(super) fn note_cut_file(&self) {

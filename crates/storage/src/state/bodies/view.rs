@@ -13,7 +13,7 @@ use super::damage::{DamageKind, DamageLog};
 use super::rows::{self, BODIES, FILES, POINTERS};
 use crate::body_file::{BodyFault, BodyFolder};
 use crate::disk::Disk;
-use crate::state::{Row, StateError, StateRead, part_of};
+use crate::state::{Row, StateError, StateRead, StateStore, part_of};
 
 const WHOLE: Range<usize> = 0..usize::MAX;
 
@@ -21,6 +21,8 @@ pub(super) struct BodyView {
     pub(super) rows: Arc<dyn StateRead>,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) path: Arc<Path>,
+    /// The engine's present rows; none for a checkpoint.
+    pub(super) live: Option<Arc<dyn StateStore>>,
     pub(super) damage: Arc<DamageLog>,
     /// Keeps the files that its rows name.
     pub(super) _reader: Arc<()>,
@@ -38,23 +40,58 @@ enum StoredBody {
     Pointer(BodyPointer),
 }
 
+impl StoredBody {
+    fn of(rows: &dyn StateRead, key: &[u8]) -> Result<Option<Self>, StateError> {
+        Ok(match rows::pointer(rows, key)? {
+            Some(pointer) => Some(Self::Pointer(pointer)),
+            None => rows.get(key)?.map(Self::Row),
+        })
+    }
+}
+
 impl BodyView {
-    fn read(&self, key: &[u8], at: BodyPointer, range: Range<usize>) -> Result<Bytes, StateError> {
-        BodyFolder { disk: &*self.disk, path: &self.path }.read(at, range).map_err(|fault| {
-            let kind = match &fault {
-                BodyFault::Damaged { .. } => DamageKind::Altered,
-                BodyFault::Unreadable { .. } => DamageKind::ReadError,
-                BodyFault::Disk(error) => return StateError::io("read", error),
-            };
-            self.damage.bad_body(key, kind, fault.to_string())
+    /// Reads a body that may have been repaired since this view was taken. Its key names its content, so the state's
+    /// present bytes are right for every view.
+    fn read(
+        &self,
+        key: &[u8],
+        stored: StoredBody,
+        range: Range<usize>,
+    ) -> Result<Bytes, StateError> {
+        let first = self.read_stored(key, stored, range.clone());
+        let (Err(StateError::BadBody { .. }), Some(live)) = (&first, &self.live) else {
+            return first;
+        };
+        let Some(stored) = StoredBody::of(&*live.snapshot(), key)? else { return first };
+        self.read_stored(key, stored, range).inspect_err(|error| {
+            if let StateError::BadBody { key, .. } = error {
+                self.damage.note_row(key);
+            }
         })
     }
 
-    fn unless_gap(&self, key: &[u8], value: Bytes) -> Result<Bytes, StateError> {
-        if !gap::is_gap(key, &value) {
-            return Ok(value);
+    fn read_stored(
+        &self,
+        key: &[u8],
+        stored: StoredBody,
+        range: Range<usize>,
+    ) -> Result<Bytes, StateError> {
+        let bad =
+            |kind, detail| StateError::BadBody { key: Bytes::copy_from_slice(key), kind, detail };
+        let folder = BodyFolder { disk: &*self.disk, path: &self.path };
+        match stored {
+            StoredBody::Row(value) if gap::is_gap(key, &value) => {
+                Err(bad(DamageKind::Gap, "this copy does not have it".into()))
+            }
+            StoredBody::Row(value) => Ok(part_of(&value, range)),
+            StoredBody::Pointer(pointer) => {
+                folder.read(pointer, range).map_err(|fault| match &fault {
+                    BodyFault::Damaged { .. } => bad(DamageKind::Altered, fault.to_string()),
+                    BodyFault::Unreadable { .. } => bad(DamageKind::ReadError, fault.to_string()),
+                    BodyFault::Disk(error) => StateError::io("read", error),
+                })
+            }
         }
-        Err(self.damage.bad_body(key, DamageKind::Gap, "this copy does not have it".into()))
     }
 
     fn scan_engine(
@@ -121,10 +158,7 @@ impl BodyView {
         stored.extend(inline.into_iter().map(|(key, body)| (key, StoredBody::Row(body))));
         stored.extend(pointers.into_iter().map(|(key, at)| (key, StoredBody::Pointer(at))));
         let row = |(key, stored): (Bytes, StoredBody)| {
-            let body = match stored {
-                StoredBody::Row(body) => self.unless_gap(&key, body)?,
-                StoredBody::Pointer(pointer) => self.read(&key, pointer, WHOLE)?,
-            };
+            let body = self.read(&key, stored, WHOLE)?;
             Ok((key, body))
         };
         match scan {
@@ -143,11 +177,7 @@ impl StateRead for BodyView {
         if !rows::is_body(key) {
             return self.rows.get_range(key, range);
         }
-        if let Some(pointer) = rows::pointer(&*self.rows, key)? {
-            return self.read(key, pointer, range).map(Some);
-        }
-        let body = self.rows.get(key)?.map(|value| self.unless_gap(key, value)).transpose()?;
-        Ok(body.map(|body| part_of(&body, range)))
+        StoredBody::of(&*self.rows, key)?.map(|stored| self.read(key, stored, range)).transpose()
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {

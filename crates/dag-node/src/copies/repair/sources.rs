@@ -1,0 +1,220 @@
+//! Where the rows of a body can still be found: asking other nodes, and answering them.
+//!
+//! A row's key contains the hash of its body, so any state of the database that has the key has the right bytes,
+//! whatever its age, generation or health. The node that asks verifies them.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use active_manager::control::ControlState;
+use active_manager::damage;
+use bytes::Bytes;
+use dag_api::admin::v1 as api;
+use dag_api::{BadMessage, Problem};
+use dag_types::{DatabaseId, NodeId};
+use mailbox::keys;
+use seeding::snapshot::Shelf;
+use seeding::trash::TRASH;
+use storage::state::{StateError, StateRead};
+
+use crate::copies::seeds::{self, Folder};
+use crate::node::Node;
+use crate::request::status;
+use crate::store::machine::ReadFault;
+
+/// The time for one response, which has to carry a whole row over a thin link.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How often a node that is being waited for is checked for signs of life.
+const LOOK: Duration = Duration::from_millis(200);
+/// A response takes no further row once it has this many bytes.
+const RESPONSE_BYTES: usize = 2 << 20;
+
+/// How far a node searches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    OpenCopy,
+    /// Its failed, old and discarded copies and its snapshots too, which it has to open first.
+    Everything,
+}
+
+/// What one node has sent.
+#[derive(Default)]
+pub(super) struct Answer {
+    pub(super) rows: BTreeMap<Bytes, Bytes>,
+    /// Whether it is certain that the node lacks the other rows.
+    pub(super) is_final: bool,
+}
+
+pub(super) fn responds(node: &Node, other: NodeId) -> bool {
+    other == node.id() || node.reports.of(other).is_some_and(|report| report.is_fresh())
+}
+
+/// Whom to ask, the cheapest first. A node without a copy may have one in its trash.
+pub(super) fn in_order(
+    node: &Node,
+    state: &ControlState,
+    database: DatabaseId,
+) -> Vec<(NodeId, Depth)> {
+    let servers = state.nodes.iter().filter(|it| !it.witness).map(|it| it.id());
+    let mut servers: Vec<NodeId> = servers.filter(|it| responds(node, *it)).collect();
+    servers.sort_by_key(|it| (*it != node.id(), node.reports.round_trip(*it)));
+    let holders = damage::holders(state, database);
+    let others = servers.iter().filter(|it| **it != node.id() && holders.contains(it));
+    let everywhere = servers.iter().map(|it| (*it, Depth::Everything));
+    others.map(|it| (*it, Depth::OpenCopy)).chain(everywhere).collect()
+}
+
+/// Never fails. A node that stops responding has not answered.
+pub(super) async fn ask(
+    node: &Arc<Node>,
+    source: NodeId,
+    database: DatabaseId,
+    keys: Vec<Bytes>,
+    depth: Depth,
+) -> Answer {
+    let mut answer = Answer::default();
+    let falls_silent = async {
+        while responds(node, source) {
+            tokio::time::sleep(LOOK).await;
+        }
+    };
+    let asked = tokio::select! {
+        biased;
+        asked = ask_for_all(node, (source, database), &keys, depth, &mut answer.rows) => asked,
+        () = falls_silent => Err("it does not respond".to_owned()),
+    };
+    answer.is_final = asked.unwrap_or_else(|error| {
+        tracing::warn!(db = %database, peer = %source, error, "cannot ask a node for message bodies");
+        false
+    });
+    answer
+}
+
+async fn ask_for_all(
+    node: &Arc<Node>,
+    (source, database): (NodeId, DatabaseId),
+    mut keys: &[Bytes],
+    depth: Depth,
+    rows: &mut BTreeMap<Bytes, Bytes>,
+) -> Result<bool, String> {
+    let applied = node.group(database).ok().and_then(|group| group.status().applied);
+    let mut is_final = true;
+    while !keys.is_empty() {
+        let request = api::ReadBodyRowsRequest {
+            dag_id: node.member().map_err(|it| it.message)?.formation.dag().0.to_vec().into(),
+            database_id: database.0,
+            keys: keys.to_vec(),
+            everywhere: depth == Depth::Everything,
+            applied_index: applied.map_or(0, |at| at.index),
+        };
+        let response = if source == node.id() {
+            node.read_body_rows(request).await.map_err(|it| it.message)?
+        } else {
+            let mut client = node.admin_client(source).map_err(|it| it.message)?;
+            match tokio::time::timeout(PATIENCE, client.read_body_rows(request)).await {
+                Ok(Ok(response)) => response.into_inner(),
+                Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
+                    let read = seeds::bodies::read(node, source, database, keys, rows).await;
+                    return read.map(|index| index >= applied.map_or(0, |at| at.index));
+                }
+                Ok(Err(status)) => return Err(status.message().to_owned()),
+                Err(elapsed) => return Err(elapsed.to_string()),
+            }
+        };
+        let count = response.values.len();
+        let split = keys.split_at_checked(count).filter(|_| count > 0);
+        let (answered, rest) = split.ok_or("its response does not match the request")?;
+        let sent = answered.iter().cloned().zip(response.values);
+        rows.extend(sent.filter(|(_, value)| !value.is_empty()));
+        (keys, is_final) = (rest, is_final && !response.is_behind);
+    }
+    Ok(is_final)
+}
+
+impl Node {
+    /// Reads rows of bodies for the repair of a copy.
+    pub async fn read_body_rows(
+        self: &Arc<Self>,
+        request: api::ReadBodyRowsRequest,
+    ) -> Result<api::ReadBodyRowsResponse, Problem> {
+        self.check_own_dag(&request.dag_id)?;
+        if !request.keys.iter().all(|key| keys::body_of(key).is_some()) {
+            return Err(BadMessage { field: "keys", wanted: "keys of bodies" }.into());
+        }
+        let (node, database) = (self.clone(), DatabaseId(request.database_id));
+        let read = self.blocking(move || search(&node, &request)).await;
+        let read = read.ok_or_else(status::shutting_down)?;
+        read.map_err(|error| status::fault(&ReadFault::Store(error), database))
+    }
+}
+
+fn search(
+    node: &Node,
+    request: &api::ReadBodyRowsRequest,
+) -> Result<api::ReadBodyRowsResponse, StateError> {
+    let database = DatabaseId(request.database_id);
+    let group = node.group(database).ok().map(|group| group.status());
+    let applied = group.filter(|it| it.failed.is_none()).map(|it| it.applied.map(|at| at.index));
+    let is_behind = applied.is_some_and(|applied| applied < Some(request.applied_index));
+    let open = node.store.copy(database).map(|copy| copy.state().snapshot());
+    let mut closed = None;
+    let (mut response, mut bytes) = (api::ReadBodyRowsResponse::default(), 0);
+    for key in &request.keys {
+        let own = open.as_ref().map(|view| view.get(key));
+        response.is_behind |= is_behind && matches!(own, Some(Ok(None)));
+        let mut value = own.map(unless_damaged).transpose()?.flatten();
+        if value.is_none() && request.everywhere {
+            let states = match &mut closed {
+                Some(states) => states,
+                None => closed.insert(closed_states(node, database)?),
+            };
+            let mut found = states.iter().filter_map(|it| unless_damaged(it.get(key)).transpose());
+            value = found.next().transpose()?;
+        }
+        bytes += value.as_ref().map_or(0, Bytes::len);
+        response.values.push(value.unwrap_or_default());
+        if bytes >= RESPONSE_BYTES {
+            break;
+        }
+    }
+    Ok(response)
+}
+
+/// Damage means that a state lacks something. Any other error leaves that unknown.
+fn unless_damaged<T>(read: Result<Option<T>, StateError>) -> Result<Option<T>, StateError> {
+    use StateError::{BadBody, Corrupt, Damaged};
+    match read {
+        Err(BadBody { .. } | Corrupt { .. } | Damaged { .. }) => Ok(None),
+        read => read,
+    }
+}
+
+/// Opens the states of this node's closed copies of a database, and its snapshots.
+fn closed_states(node: &Node, database: DatabaseId) -> Result<Vec<Arc<dyn StateRead>>, StateError> {
+    let unlisted = |error: &dyn ToString| StateError::Engine {
+        operation: "search",
+        detail: error.to_string(),
+    };
+    let (store, mut paths) = (&node.store, Vec::<PathBuf>::new());
+    let folders = store.folders().map_err(|error| unlisted(&error))?;
+    for (_, folder) in folders.into_iter().filter(|(id, _)| *id == database) {
+        for within in [folder.clone(), folder.join(TRASH)] {
+            let names = match store.disk.list(&within) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                names => names.map_err(|error| unlisted(&error))?,
+            };
+            let is_copy =
+                |name: &PathBuf| matches!(seeds::parse_folder(name), Some(Folder::Copy(..)));
+            let copies = names.into_iter().filter(is_copy).map(|name| within.join(name));
+            let closed = copies.filter(|path| store.path_of(database).as_ref() != Some(path));
+            paths.extend(closed.map(|path| path.join(storage::copy_directory::STATE)));
+        }
+        let shelf = Shelf::of(store.disk.clone(), &folder);
+        let snapshots = shelf.list().map_err(|error| unlisted(&error))?;
+        paths.extend(snapshots.iter().map(|kept| shelf.files(kept.id)));
+    }
+    let open = |path: &PathBuf| unless_damaged(store.engine().open_read_only(path).map(Some));
+    paths.iter().filter_map(|path| open(path).transpose()).collect()
+}
