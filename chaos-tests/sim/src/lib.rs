@@ -23,11 +23,13 @@
 //! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`mixed`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, two versions, an older disk, a leader with a new disk, a site that is activated over |
 //! | [`clock_jumps`] | wall clocks that jump on some or all nodes, with restarts and failovers |
 //! | [`indexing`], [`index_check`] | a mailbox whose index meets power cuts, corruption and moves; searches compared with the scan |
+//! | [`bad_bodies`] | bodies that go bad on all copies at once, beside a reseed and a power cut |
 //! | [`minimise`] | a failing schedule made small |
 //!
 //! Why it has an executor of its own: `docs/internals/design.md`.
 
 pub mod away;
+pub mod bad_bodies;
 pub mod body_files;
 pub mod calls;
 pub mod clock_jumps;

@@ -35,7 +35,7 @@ fn hunted() -> impl Iterator<Item = Mutant> {
         .chain([Mutant::ChosenBranchStaysBelow])
         .chain(Mutant::SEEDS)
         .chain(Mutant::WITNESS)
-        .chain([Mutant::ExpiryByOneClock, Mutant::TailNotScanned])
+        .chain([Mutant::ExpiryByOneClock, Mutant::TailNotScanned, Mutant::RepairNotVerified])
 }
 
 /// How a mutant fared.
@@ -90,6 +90,7 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         Mutant::ChosenBranchStaysBelow => return lost_site::fork(seed),
         Mutant::ExpiryByOneClock => return crate::clock_jumps::run(seed),
         Mutant::TailNotScanned => return crate::indexing::run(seed).findings,
+        Mutant::RepairNotVerified => return crate::bad_bodies::run(seed),
         Mutant::SeedUnchecked => return flip::run(seed),
         Mutant::ColdStartUnconfirmed | Mutant::ConfirmationNeverLapses => {
             return leases::silent_site(seed);

@@ -19,6 +19,7 @@ use history::{History, Report, Verdict, judge};
 use mailbox::command::CreateMailbox;
 use mailbox::query;
 use replication::Group;
+use storage::state::gaps::GapView;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -35,7 +36,7 @@ use crate::server::Request;
 use crate::shape::{DATA_NODES, LAST_DATABASE, NODES, copies_of, mailbox_databases, name_of};
 use crate::work::{Client, address, mailbox_id};
 use crate::world::{World, lock};
-use crate::{gates, witness};
+use crate::{bad_bodies, gates, witness};
 
 /// How long something may take that a run needs before its first fault.
 const MAKE: Duration = Duration::from_secs(50);
@@ -185,9 +186,21 @@ fn phases(world: &mut World, record: &mut Record) -> bool {
         && compare(world, 1)
         && (world.failed.is_empty() || compare(world, 2));
     if is_complete {
+        demand_whole_bodies(world);
         compare_searches(world);
     }
     is_complete
+}
+
+/// Schedules harm one disk, so no body may stay bad.
+fn demand_whole_bodies(world: &mut World) {
+    bad_bodies::await_repairs(world);
+    for (id, database) in (1..=NODES).flat_map(|id| mailbox_databases().map(move |it| (id, it))) {
+        let lost = world.nodes[&id].running().map_or(0, |it| it.bad_bodies.summary(database).lost);
+        if lost > 0 {
+            world.find(format!("B1: node {id} has lost {lost} bodies of database {database}"));
+        }
+    }
 }
 
 /// Whatever the faults have done to the copies' indexes, their searches agree with the scan.
@@ -421,13 +434,13 @@ fn collect_digests(world: &mut World, record: &mut Record, database: DatabaseId,
 }
 
 /// The digest that is kept with every command is that of the rows.
-fn check_digest(world: &mut World, node: u64, group: &Group) {
-    let (database, view) = (group.spec().database, group.view());
+pub(crate) fn check_digest(world: &mut World, node: u64, group: &Group) {
+    let (database, view) = (group.spec().database, GapView(group.view()));
     if database < DatabaseId::FIRST_MAILBOX_DATABASE {
         return;
     }
-    let kept = query::database_digest(&View(&*view)).ok();
-    if kept.is_none() || kept != query::recompute_digest(&View(&*view)).ok() {
+    let kept = query::database_digest(&View(&view)).ok();
+    if kept.is_none() || kept != query::recompute_digest(&View(&view)).ok() {
         world.find(format!(
             "A2: node {node} database {database}: its digest is not that of its rows"
         ));

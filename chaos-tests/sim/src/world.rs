@@ -165,6 +165,9 @@ impl World {
         self.watch_operations();
         self.watch_wants();
         self.watch_seeds();
+        if self.now_ms.is_multiple_of(100) {
+            crate::bad_bodies::watch(self);
+        }
         panics::go_on();
     }
 
@@ -405,10 +408,6 @@ impl World {
         // What panics while an entry is applied is caught there, and fails the copy.
         panics::forgive(reason);
         self.failed.insert((node, database), reason.to_owned());
-        // A seed takes a file along with its damage, which the new copy's first scrub finds.
-        if self.damaged_body_files > 0 && reason.contains(".body: at byte") {
-            self.harmed.insert(node);
-        }
         // What a database that was formed anew left behind is of no use, and is built anew.
         if !self.harmed.contains(&node) && !reason.contains(LEFT_BEHIND) {
             self.find(format!(

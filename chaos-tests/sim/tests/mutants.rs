@@ -15,7 +15,7 @@ fn lose(seed: u64, loss: Loss) -> Vec<String> {
 fn every_planted_fault_breaks_its_scene() {
     panics::keep();
     type Scene = fn(u64) -> Vec<String>;
-    let scenes: [(Mutant, Scene, &str); 13] = [
+    let scenes: [(Mutant, Scene, &str); 14] = [
         (Mutant::SickLeaderStays, sick::leader, "L1"),
         (Mutant::LeaseRead, stale::run, "R1"),
         (Mutant::HeartbeatIgnoresVote, stale::run, "R1"),
@@ -28,6 +28,7 @@ fn every_planted_fault_breaks_its_scene() {
         (Mutant::TurnedBackDiskVotes, turned_back::run, "A1"),
         (Mutant::ExpiryByOneClock, sim::clock_jumps::run, "T1"),
         (Mutant::VersionNotAsked, mixed::run, "V1"),
+        (Mutant::RepairNotVerified, sim::bad_bodies::run, "B1"),
         (Mutant::TailNotScanned, |seed| sim::indexing::run(seed).findings, "X1"),
     ];
     for (mutant, scene, rule) in scenes {

@@ -245,6 +245,15 @@ fn searches_agree_with_the_scan_through_power_cuts_corruption_and_moves() {
 }
 
 #[test]
+fn a_message_survives_whenever_one_copy_of_it_does() {
+    panics::keep();
+    let first = number("SIM_SEED", 1);
+    for seed in first..first + number("SIM_SCHEDULES", 4) {
+        assert_eq!(sim::bad_bodies::run(seed), Vec::<String>::new(), "seed {seed}");
+    }
+}
+
+#[test]
 fn an_old_leader_with_a_slow_clock_answers_no_read() {
     panics::keep();
     for seed in 1..=3 {
