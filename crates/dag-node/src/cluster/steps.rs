@@ -57,7 +57,11 @@ impl Asked {
 
 /// The steps that this node took.
 #[derive(Debug)]
-pub struct Steps(Mutex<Taken>);
+pub struct Steps {
+    taken: Mutex<Taken>,
+    /// The last operation that changed the voters of each database here.
+    voters_placed_by: std::sync::Mutex<BTreeMap<DatabaseId, u64>>,
+}
 
 #[derive(Debug)]
 struct Taken {
@@ -73,7 +77,19 @@ impl Steps {
         let taken =
             taken.map(|taken| (taken.operation, StepId { term: taken.term, step: taken.step }));
         let fence = StepFence::restore(taken.collect());
-        Self(Mutex::new(Taken { fence, outcomes: BTreeMap::new() }))
+        Self {
+            taken: Mutex::new(Taken { fence, outcomes: BTreeMap::new() }),
+            voters_placed_by: std::sync::Mutex::default(),
+        }
+    }
+
+    /// The last operation that changed the voters of this database here.
+    pub fn voters_placed_by(&self, database: DatabaseId) -> Option<u64> {
+        self.placements().get(&database).copied()
+    }
+
+    fn placements(&self) -> std::sync::MutexGuard<'_, BTreeMap<DatabaseId, u64>> {
+        self.voters_placed_by.lock().expect("no holder of this lock panics")
     }
 
     /// Carries a step out, unless it was taken before or comes too late. The work goes on where
@@ -82,7 +98,7 @@ impl Steps {
     where
         W: Future<Output = Outcome> + Send + 'static,
     {
-        let mut taken = self.0.lock().await;
+        let mut taken = self.taken.lock().await;
         let admission = taken.admit(node, asked).inspect_err(|_| {
             asked.tell(&*node.journal, StepState::Refused);
         })?;
@@ -188,6 +204,7 @@ impl Node {
         let group = self.group(database)?;
         let by = Instant::now() + VOTERS;
         self.until_known(operation, by).await?;
+        self.steps.placements().insert(database, operation);
         let members = group.status().members.into_iter();
         let members = members
             .map(|known| {

@@ -687,6 +687,7 @@ fn running(member: &Member, node: &Node) -> BTreeMap<DatabaseId, Running> {
                 members: status.members.iter().map(|member| member.replica).collect(),
                 voters: voters.map(|member| member.replica).collect(),
                 joint: status.joint,
+                voters_placed_by: node.steps.voters_placed_by(status.database),
             },
         );
     }

@@ -56,6 +56,8 @@ pub struct Running {
     pub voters: BTreeSet<ReplicaId>,
     /// A change of the members is under way.
     pub joint: bool,
+    /// The last operation that changed its voters on this node.
+    pub voters_placed_by: Option<u64>,
 }
 
 /// A copy of a group, as it is told to Raft.
@@ -361,6 +363,10 @@ fn members(state: &ControlState, record: &DatabaseRecord, running: &Running) -> 
     // A move to another site changes the voters of its database before the record says so.
     let object = move_object(database.0);
     let moves = state.running().any(|known| known.object == object);
+    // A voter that the move has just taken out would look like a seeded copy that still lacks its vote.
+    if state.running().any(|known| Some(known.operation) == running.voters_placed_by) {
+        return None;
+    }
     // What a step of a move, or an earlier leader, left in the middle of a change is ended here: both
     // sets of a joint membership would be needed for ever.
     let differ = voters != running.voters || running.joint;

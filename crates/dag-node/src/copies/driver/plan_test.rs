@@ -432,6 +432,15 @@ fn voters_that_a_move_left_behind_follow_the_record_again() {
     let moving = Operation { operation: 7, object, state, ..Operation::default() };
     case.control.as_mut().unwrap().operations.push(moving);
     assert_eq!(about_db1(&case), [], "the move's own steps see to them");
+
+    let databases = &mut case.control.as_mut().unwrap().databases;
+    let copies = databases.iter_mut().flat_map(|record| &mut record.replicas);
+    copies.for_each(|copy| copy.seeded = true);
+    case.runs(DB1, |running| {
+        (running.leads, running.voters_placed_by) = (true, Some(7));
+        running.voters = BTreeSet::from([id(false)]);
+    });
+    assert_eq!(about_db1(&case), [], "a seeded copy does not get back the vote that the move took");
 }
 
 #[test]
