@@ -56,6 +56,8 @@ use rows::Rows;
 pub fn sync_bytes() -> u64 {
     if small_pieces() { 16 << 10 } else { 20 << 20 }
 }
+/// Progress counts only what is durable, so a slow seed syncs at least this often.
+const SYNC_EVERY: Millis = Millis(2_000);
 /// Ranges that are asked ahead.
 pub const WINDOW: usize = 4;
 /// Files that one sync covers at most.
@@ -147,6 +149,8 @@ pub struct Target {
     /// Written, and no sync has begun.
     pending: Written,
     pending_bytes: u64,
+    /// When the last sync was begun.
+    sync_begun: Option<Millis>,
     /// Written, with a sync under way.
     syncing: Option<Batch>,
     open: BTreeMap<u32, Arc<dyn DiskFile>>,
@@ -215,6 +219,7 @@ impl Target {
             arriving: AlignedBuffer::new(range_bytes() as usize),
             pending: BTreeMap::new(),
             pending_bytes: 0,
+            sync_begun: None,
             syncing: None,
             open: BTreeMap::new(),
             damaged: 0,
@@ -458,7 +463,11 @@ impl Target {
 
     fn copy(&mut self, now: Millis) -> Result<Step, SeedFault> {
         self.settle(now, false)?;
-        if self.pending_bytes >= sync_bytes() || self.pending.len() >= SYNC_FILES {
+        let is_overdue = now.saturating_sub(*self.sync_begun.get_or_insert(now)) >= SYNC_EVERY;
+        if self.pending_bytes >= if is_overdue { 1 } else { sync_bytes() }
+            || self.pending.len() >= SYNC_FILES
+        {
+            self.sync_begun = Some(now);
             self.settle(now, true)?;
             self.begin_sync()?;
             return Ok(Step::Again);

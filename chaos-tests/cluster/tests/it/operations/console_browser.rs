@@ -162,8 +162,8 @@ async fn under_load_a_lost_site_is_replaced_and_its_mail_is_found() -> anyhow::R
     let mut browser = Chromium::start()?;
     let (mut cluster, console) = two_sites(2).await?;
     let client = cluster.client_as("operator")?;
-    // Enough for a throttled reseed to be watched.
-    for number in 0..20 {
+    // Progress grows by ranges of 4 MiB, and a throttled reseed must have several.
+    for number in 0..100 {
         ensure!(client.deliver(message(number, ANN, 200_000)).await?.all_stored());
     }
     let load = Load::start(client);
@@ -183,7 +183,7 @@ async fn under_load_a_lost_site_is_replaced_and_its_mail_is_found() -> anyhow::R
     sign_in(&mut browser, &console, json!({"keyboard": true}))?;
     be_refused(&mut browser, &cluster, other_in_alpha(&cluster)?)?;
     // A reseed of only the differences can end before its progress is shown.
-    let path = "/plan/reseed?database=DB1&node=b2&limit=400KB/s&whole=yes";
+    let path = "/plan/reseed?database=DB1&node=b2&limit=1500KB/s&whole=yes";
     browser.step("reseed", json!({"path": path, "reason": "a test"}))?;
     ask::wait_healthy(&cluster, CALM)?;
 
