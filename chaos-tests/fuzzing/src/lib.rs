@@ -12,7 +12,8 @@
 //!
 //! Everything follows from the seed, the target's name and the number of the input, so a failure
 //! happens again. `HOLDFAST_FUZZ_INPUTS` says how many inputs each target gets (otherwise as many
-//! as fit into 0.3 seconds, at most [`SHORT_INPUTS`]), `HOLDFAST_FUZZ_SEED` which.
+//! as fit into 0.3 seconds, at most [`SHORT_INPUTS`]), `HOLDFAST_FUZZ_SEED` which. `HOLDFAST_FUZZ_SECONDS` ends a
+//! target earlier, because the slowest ones take a thousand times as long for an input as the fastest.
 
 mod dice;
 mod mutate;
@@ -52,7 +53,8 @@ pub fn run(target: Target<'_>, read: impl FnMut(&[u8]) -> u64) {
         assert!(test.contains("fuzz"), "`make fuzz` would miss {test}: put `fuzz` into its name");
     }
     let asked = number("HOLDFAST_FUZZ_INPUTS");
-    let end = if asked.is_some() { None } else { Some(Instant::now() + SHORT_TIME) };
+    let limit = number("HOLDFAST_FUZZ_SECONDS").map(Duration::from_secs);
+    let end = limit.or(asked.is_none().then_some(SHORT_TIME)).map(|it| Instant::now() + it);
     let seed = number("HOLDFAST_FUZZ_SEED").unwrap_or(1);
     run_some(target, seed, asked.unwrap_or(SHORT_INPUTS), end, read);
 }
