@@ -78,6 +78,32 @@ tests:
         expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
         exp_samples: []
 
+  - name: damaged messages and a failing disk are reported until they are repaired
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x60'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="MESSAGE_LOST"}'
+        values: '1x29 0x30'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="BODIES_UNREPAIRED"}'
+        values: '1x29 0x30'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="DISK_FAILING"}'
+        values: '1x29 0x30'
+    promql_expr_test:
+      - eval_time: 3m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastDiskFailing", severity="warning"}', value: 1}
+      - eval_time: 20m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastBodiesUnrepaired", severity="warning"}', value: 1}
+          - {labels: '{alertname="HoldfastDiskFailing", severity="warning"}', value: 1}
+          - {labels: '{alertname="HoldfastMessageLost", severity="critical"}', value: 1}
+      - eval_time: 35m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+
   - name: a missing job is critical
     interval: 1m
     input_series:

@@ -5,6 +5,7 @@ pub mod advice;
 mod backups;
 pub mod clocks;
 pub mod consoles;
+mod damage;
 mod distance;
 mod restores;
 mod restrictions;
@@ -89,6 +90,9 @@ pub enum Code {
     ProbesUnknown,
     RehearsalFailed,
     StatusPageFailing,
+    MessageLost,
+    BodiesUnrepaired,
+    DiskFailing,
 }
 
 impl Code {
@@ -164,12 +168,13 @@ impl Code {
                 | Self::ProbesUnknown
                 | Self::RehearsalFailed
                 | Self::StatusPageFailing
+                | Self::BodiesUnrepaired
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 57] = [
+pub const CODES: [(Code, &str, &str); 60] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -454,6 +459,24 @@ pub const CODES: [(Code, &str, &str); 57] = [
         "STATUS_PAGE_FAILING",
         "repair the publishing console, as described in docs/runbooks/status-page-stale.md",
     ),
+    (
+        Code::MessageLost,
+        "MESSAGE_LOST",
+        "run `dagctl mail repair --from-backup` on a machine that has the backup's key; without a \
+         backup, see docs/runbooks/message-damaged.md",
+    ),
+    (
+        Code::BodiesUnrepaired,
+        "BODIES_UNREPAIRED",
+        "start the nodes that hold the other copies of DB, or repair their network; if one is \
+         permanently lost, remove or replace it",
+    ),
+    (
+        Code::DiskFailing,
+        "DISK_FAILING",
+        "run `dagctl node drain NODE`, and replace its disk as described in \
+         docs/runbooks/disk-replaced.md",
+    ),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -522,6 +545,7 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
     for database in state.databases.iter().filter(|db| db.id() != DatabaseId::CONTROL) {
         of_database(state, reports, database, &mut found);
         found.extend(of_witness_log(state, reports, database));
+        found.extend(damage::findings(state, reports, database));
     }
     found.extend(restrictions::blocked_nodes(state));
     found.extend(of_witness_disk(state, reports));
@@ -790,7 +814,7 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
         say(Code::ReplayQueueLong, format!("has {replay_queue} entries to apply, {age}"));
     }
     match (copy.ailment, status) {
-        // Reported for the node, and as the replay queue of a passive copy.
+        // Reported for the node, with the damage, and as the replay queue of a passive copy.
         (None | Some(Ailment::LowDisk | Ailment::FailingDisk), _) => {}
         (Some(ailment), CopyStatus::Mounted) => say(Code::WritesStalled, format!("{ailment}")),
         (Some(slow @ Ailment::SlowDisk), _) => say(Code::DiskSlow, format!("{slow}")),

@@ -63,6 +63,23 @@ pub struct CopyReport {
     pub erasure_overdue: Option<String>,
     /// What keeps its node from working off the index's backlog, and for how long it has done so.
     pub index_obstacle: Option<(String, Millis)>,
+    /// Its bad message bodies; none if it has had none, or does not report them.
+    pub damage: Option<DamageReport>,
+}
+
+/// The bad message bodies of one copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DamageReport {
+    /// Bodies that another copy may still have.
+    pub unrepaired: u64,
+    /// Those of them for which a node that has not answered is needed.
+    pub awaited: u64,
+    /// Messages in folders that are bad on every copy. Until they are found, it is the number of their bodies.
+    pub lost_messages: u64,
+    /// The first few of them, for people.
+    pub lost_names: Vec<String>,
+    /// Its disk keeps losing bodies.
+    pub is_disk_failing: bool,
 }
 
 /// A group as one of its copies sees it.

@@ -147,7 +147,25 @@ pub fn check_removal(
     checks.push(none_joins(state, database));
     checks.push(majority_after(state, reports, database, node));
     checks.push(idle(state, database, node));
+    checks.extend(bodies_whole(reports, database, node));
     checks
+}
+
+/// The one check of a removal that may be skipped.
+pub const BODIES_WHOLE: &str = "bodies-whole";
+
+/// A copy stays while another may need its message bodies. One whose node does not respond can be given up.
+fn bodies_whole(reports: &Reports, database: &DatabaseRecord, node: NodeId) -> Option<Check> {
+    let others = database.replicas.iter().map(|copy| copy.node()).filter(|other| *other != node);
+    let damage = others.filter_map(|other| reports.copy(database.id(), other)?.damage.as_ref());
+    let unrepaired: u64 = damage.map(|damage| damage.unrepaired).sum();
+    let value = format!("{unrepaired} unrepaired message bodies on the other copies");
+    let check = Check::new(BODIES_WHOLE, unrepaired == 0, value, "none that this copy may have").advice(
+        "wait for the repair, which needs every copy to answer, or use `--skip bodies-whole` and \
+         risk those messages",
+    );
+    (database.is_mailbox_database() && reports.reaches(node))
+        .then_some(Check { skippable: true, ..check })
 }
 
 pub(crate) fn control_majority(reports: &Reports) -> Check {

@@ -164,3 +164,18 @@ fn a_failed_copy_is_built_by_itself_after_the_delay_and_not_on_a_busy_node() {
     scene.node(2).reachable = false;
     assert_eq!(due(&scene, 5 + DELAY_MS), []);
 }
+
+#[test]
+fn a_copy_that_may_have_a_damaged_body_stays_unless_its_node_is_lost() {
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
+    let damage = crate::report::DamageReport { unrepaired: 1, ..Default::default() };
+    scene.copy("DB1", 2).damage = Some(damage);
+    let stays = |scene: &Scene, node| {
+        let checks =
+            check_removal(&scene.control, &scene.reports, &scene.database("DB1"), NodeId(node));
+        checks.iter().any(|check| check.name == BODIES_WHOLE && !check.passed)
+    };
+    assert!(stays(&scene, 3) && !stays(&scene, 2));
+    scene.lose(3);
+    assert!(!stays(&scene, 3));
+}

@@ -100,6 +100,9 @@ pub async fn once(context: Arc<Context>, mirror: &Mirror, recorded: Saved) -> an
             "{count} retained objects are missing or corrupt; see `dagctl backup status`"
         ));
     }
+    if let Some(count @ 1..) = gauges.missing_bodies.filter(|_| failures.is_empty()) {
+        failures.push(crate::upkeep::describe_gaps(count));
+    }
     if let Some(count @ 1..) = gauges.unprotected.filter(|_| failures.is_empty()) {
         failures.push(format!("{count} mailboxes have no base yet"));
     }

@@ -67,8 +67,10 @@ pub struct Captured {
     pub taken: BTreeMap<MailboxId, Taken>,
     /// The changed rows.
     pub rows: Spool,
-    /// The bodies that each mailbox has gained. They are in `inline`, or have gone ahead.
+    /// The bodies that each mailbox has gained. They are in `inline`, have gone ahead, or are gaps.
     pub gained: Vec<(MailboxId, BodyReference)>,
+    /// Those of them that are damaged in the DAG, and are left out.
+    pub gaps: HashSet<BodyDigest>,
     /// Bodies by their hashes.
     pub inline: Spool,
     /// Whether mailboxes were left to the next capture.
@@ -116,6 +118,7 @@ impl Task {
                 None => missing.extend([hash]),
             }
         }
+        captured.gaps = missing.extract_if(|hash| bodies.is_damaged(hash)).collect();
         for (mailbox, _) in
             captured.gained.iter().filter(|(_, body)| missing.contains(&body.digest))
         {

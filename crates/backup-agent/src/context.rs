@@ -11,6 +11,7 @@ use backup_rules::{CLOCK_TOLERANCE_MS, Round, clock_offset_ms, is_clock_right};
 use dag_types::DatabaseId;
 use tokio::sync::{RwLock, Semaphore, watch};
 
+use crate::gaps::Gaps;
 use crate::health::Health;
 use crate::lock;
 use crate::mirror::{Saved, Snapshot};
@@ -43,6 +44,7 @@ pub struct Context {
     pub repository: Repository,
     pub health: Arc<Health>,
     pub damage: Mutex<Damage>,
+    pub gaps: Mutex<Gaps>,
     pub comparing: Semaphore,
     pub packing: Semaphore,
     /// Held exclusively while the repository is listed again. That would miss a base that is uploaded meanwhile, and
@@ -73,6 +75,7 @@ impl Context {
             repository: repository.with_object_bytes(OBJECT_BYTES),
             health,
             damage: Mutex::default(),
+            gaps: Mutex::default(),
             comparing: Semaphore::new(COMPARING),
             packing: Semaphore::new(PACKING),
             listing: RwLock::new(()),

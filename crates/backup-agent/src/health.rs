@@ -55,6 +55,7 @@ pub struct Gauges {
     /// When the first lock ends among the objects that the latest point needs; 0 if one has no lock.
     pub locked_until_ms: Option<u64>,
     pub damaged: Option<u64>,
+    pub missing_bodies: Option<u64>,
     pub last_drill_ms: Option<u64>,
     pub last_comparison_ms: Option<u64>,
     pub clock_offset_ms: Option<i64>,
@@ -169,6 +170,11 @@ fn register_gauges(registry: &mut Registry, gauges: &Gauges, now_ms: u64) {
         ),
         ("damaged_objects", "Retained objects that are missing or corrupt", count(gauges.damaged)),
         (
+            "missing_bodies",
+            "Message bodies that were damaged in the DAG, and could not be saved",
+            count(gauges.missing_bodies),
+        ),
+        (
             "last_drill_timestamp_seconds",
             "When the last drill passed; 0 if there was none, or if it failed",
             gauges.last_drill_ms.map(seconds),
@@ -220,6 +226,7 @@ mod tests {
             is_locked: Some(true),
             locked_until_ms: Some(1),
             damaged: Some(0),
+            missing_bodies: Some(0),
             last_drill_ms: Some(1),
             last_comparison_ms: Some(1),
             clock_offset_ms: Some(0),

@@ -8,12 +8,14 @@
 //! | [`rounds`], [`capture`] | restore points; the changes of one database |
 //! | [`mirror`], [`resume`] | the local copy of the rows; its repair at the start |
 //! | [`upkeep`] | bases, verification, rollups, expiry and locks |
+//! | [`gaps`] | the bodies that could not be saved |
 //! | [`health`], [`status`], [`web`] | metrics and failures; the report to the DAG; HTTP |
 #![forbid(unsafe_code)]
 
 mod agent;
 mod capture;
 mod context;
+mod gaps;
 mod health;
 mod listing;
 mod mirror;

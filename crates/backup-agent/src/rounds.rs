@@ -22,8 +22,10 @@ pub use self::guard::SecondAgent;
 use self::segment::{Prepared, Reading};
 use crate::capture::{Ahead, Captured, Check, Task};
 use crate::context::{Context, Point, millis};
+use crate::gaps::Gaps;
 use crate::health::Job;
 use crate::listing::Listings;
+use crate::lock;
 use crate::mirror::{Mirror, Saved, is_mirror_fault};
 use crate::source::Overview;
 
@@ -60,6 +62,7 @@ pub struct Rounds<'a> {
 impl<'a> Rounds<'a> {
     /// The mirror must be at this point; see [`crate::resume`].
     pub fn new(context: Arc<Context>, mirror: &'a Mirror, saved: Saved) -> Self {
+        *lock(&context.gaps) = Gaps::open(mirror.directory());
         let point = Point { saved, rows: mirror.snapshot(), round: None, views: BTreeMap::new() };
         Self {
             point: context.publish(point),

@@ -32,7 +32,15 @@ pub fn assess(context: &Context, point: &Point, names: &BTreeMap<DatabaseId, Str
         Some((name.clone(), saved.ledger.databases.get(database)?.complete_until_ms))
     };
     let complete_until_ms = saved.ledger.all_complete_until_ms(directory);
+    let missing_bodies = {
+        let mut gaps = lock(&context.gaps);
+        gaps.retain(saved.number(), |slot| {
+            saved.has_rows(slot) && !repository.is_erased(slot.mailbox)
+        });
+        gaps.count()
+    };
     let mut gauges = context.health.gauges();
+    gauges.missing_bodies = Some(missing_bodies);
     gauges.complete_until_ms = Some(complete_until_ms).filter(|time| *time > 0);
     gauges.databases = names.iter().filter_map(until_ms).collect();
     gauges.point = Some(saved.number());

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use backup::ROLLUP_SPANS;
 
+pub use self::base::describe_gaps;
 pub use self::damage::Damage;
 use self::expiry::Expiry;
 use self::locks::Locks;

@@ -47,6 +47,8 @@ impl Division {
 pub struct Batch {
     pub bodies: Vec<Bytes>,
     pub rows: Vec<RestoredRow>,
+    /// The hashes of the bodies that the backup lacks.
+    pub lost_bodies: Vec<Bytes>,
     /// The length of all bodies, keys and values.
     pub bytes: usize,
 }

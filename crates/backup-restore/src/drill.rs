@@ -87,6 +87,11 @@ pub async fn run(
     let restore_ms = started.elapsed().as_millis() as u64;
     let mut drilled = Drilled { point, point_time, restore_ms, ..Drilled::default() };
     progress(Event::Comparing);
+    let without_content = |note: &Note| Note {
+        why: format!("the backup lacks the content of {}", note.why),
+        ..note.clone()
+    };
+    report.failed.extend(report.damaged_messages.iter().map(without_content));
     let client = connect(admin).await?;
     for mailbox in mailboxes {
         if report.has_failed(mailbox) {

@@ -186,11 +186,12 @@ fn note(
     report.was_rejected |= matches!(result, Err(Fault::Rejected(_)));
     report.found_damage |= matches!(result, Err(Fault::Damaged(_)));
     match result {
-        Ok(Restored { held_messages, emptied_because, warnings }) => {
+        Ok(Restored { held_messages, emptied_because, warnings, damaged }) => {
             progress(Event::Restored);
             report.restored += 1;
             report.held_messages += held_messages;
             report.empty.extend(emptied_because.map(|why| Note::new(mailbox, why)));
+            report.damaged_messages.extend(damaged.into_iter().map(|it| Note::new(mailbox, it)));
             report.warnings.extend(warnings.iter().map(|it| format!("{}: {it}", mailbox.name())));
         }
         Err(Fault::Damaged(why) | Fault::Rejected(why)) => {

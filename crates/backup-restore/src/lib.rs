@@ -27,6 +27,8 @@
 //! | [`saved`] | mail as a repository has it, and its history |
 //! | [`restore`] | messages from a backup or a snapshot |
 //! | [`deletions`] | every message that has disappeared since some time |
+//!
+//! [`repair`] puts the content of damaged messages back, under their own UIDs.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]
@@ -44,6 +46,7 @@ pub mod job;
 pub mod mailboxes;
 mod queue;
 mod record;
+pub mod repair;
 pub mod report;
 pub mod repository;
 pub mod request;

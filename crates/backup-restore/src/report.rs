@@ -41,6 +41,8 @@ pub struct Report {
     pub skipped: Vec<Note>,
     /// Mailboxes that could not be restored.
     pub failed: Vec<Note>,
+    /// Messages that were restored without their content, which was lost before it could be saved.
+    pub damaged_messages: Vec<Note>,
     /// The problems that do not stop the restore.
     pub warnings: Vec<String>,
     /// The checks that the restore has to pass.

@@ -125,7 +125,7 @@ impl Source<'_> {
         Ok(originals)
     }
 
-    /// The content of each message, or why the backup has lost it.
+    /// The content of each message, or why its source has lost it.
     async fn contents(
         self,
         folder: &Folder,
@@ -135,7 +135,12 @@ impl Source<'_> {
             Self::Snapshot { reader, mailbox_id } => {
                 let fetch = async |message: &MessageMeta| {
                     let fetched = reader.fetch(mailbox_id, &folder.folder_id, message.uid).await;
-                    fetched.map(|fetched| Ok(fetched.content))
+                    match fetched {
+                        Err(failure) if failure.is_damaged_message() => {
+                            Ok(Err(failure.why.join("; ")))
+                        }
+                        fetched => fetched.map(|fetched| Ok(fetched.content)),
+                    }
                 };
                 stream::iter(messages).map(fetch).buffered(IN_FLIGHT).try_collect().await
             }
@@ -225,7 +230,7 @@ pub struct Restored {
     pub bytes: u64,
     /// Folders that were made.
     pub folders_made: u64,
-    /// The messages whose content the backup has lost.
+    /// The messages whose content the source has lost.
     pub problems: Vec<String>,
 }
 

@@ -1,17 +1,22 @@
 //! Restores one mailbox. `restore.proto` describes the steps; the node reports which of them are still to be done.
 
 use std::cell::Cell;
+use std::collections::HashSet;
 
 use backup::{Body, Highest, MailboxRef, Point, SavedBodies, SavedMailbox, Scanned};
+use bytes::Bytes;
 use dag_admin::failure::Failure;
 use dag_api::admin::v1::{
     AdoptRowsRequest, BeginMailboxRequest, FinishMailboxRequest, HandOverMailboxRequest,
     HeldMessage, MergeHeldMessagesRequest, RestoreStep, RestoredRow,
 };
+use dag_types::Write;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use jiff::Timestamp;
-use mailbox::backup::{Damage, Preparation, Prepared, empty, held_messages, prepare};
-use mailbox::keys;
+use mailbox::backup::{Damage, Preparation, Prepared, body_of, empty, held_messages, prepare};
+use mailbox::keys::{self, BodyDigest};
+use mailbox::map_view::MapView;
+use mailbox::query::{self, BodyOwner};
 use mailbox::records::{MailboxRecord, MailboxSettings};
 use prost::Message as _;
 use tokio::sync::Semaphore;
@@ -87,6 +92,8 @@ pub struct Restored {
     /// The damage because of which it was created empty.
     pub emptied_because: Option<String>,
     pub warnings: Vec<String>,
+    /// The messages that are restored without their content, which the backup never had.
+    pub damaged: Vec<String>,
 }
 
 /// The restore of one mailbox.
@@ -172,7 +179,11 @@ impl<'a> Transfer<'a> {
             let adopted = async {
                 let (prepared, bodies) = self.read(state, how.clone()).await?;
                 settings = prepared.saved.record.settings();
-                self.adopt(attempt, prepared, Some(&bodies)).await
+                let unlocated = self.unlocated(&prepared, &bodies)?;
+                let lost = self.adopt(attempt, prepared, Some(&bodies)).await?;
+                let damaged = unlocated.iter().filter(|owner| lost.contains(&owner.digest));
+                restored.damaged = damaged.flat_map(names).collect();
+                Ok(())
             };
             match adopted.await {
                 Err(Fault::Damaged(why)) if self.context.job.options.empty_if_damaged => {
@@ -184,7 +195,29 @@ impl<'a> Transfer<'a> {
             attempt = next;
         }
         let prepared = empty(mailbox.id, mailbox.addresses.clone(), Some(settings), &how)?;
-        self.adopt(attempt, prepared, None).await
+        self.adopt(attempt, prepared, None).await.map(drop)
+    }
+
+    /// The emails whose bodies this state of the mailbox has no location for. Another base may still have them.
+    fn unlocated(
+        &self,
+        prepared: &Prepared,
+        bodies: &SavedBodies,
+    ) -> Result<Vec<BodyOwner>, Damage> {
+        let is_unlocated = |hash: &BodyDigest| bodies.location(hash).is_none();
+        let mut referenced =
+            prepared.rows.iter().filter_map(|(key, value)| body_of(key, value).ok()?);
+        if !referenced.any(|body| is_unlocated(&body.digest)) {
+            return Ok(Vec::new());
+        }
+        let (record, mut view) =
+            ((keys::mailbox(self.task.mailbox.id), prepared.record.clone()), MapView::default());
+        let rows = prepared.rows.iter().cloned().chain([record]);
+        view.write(rows.map(|(key, value)| Write::Put { key, value }).collect());
+        let emails = query::emails_with_bodies(&view, is_unlocated, None, usize::MAX)?.items;
+        let owners =
+            emails.into_iter().filter_map(|email| query::body_owner(&view, email).transpose());
+        Ok(owners.collect::<Result<_, _>>()?)
     }
 
     async fn preparation(&self, restored: &mut Restored) -> Result<Preparation, Fault> {
@@ -247,24 +280,31 @@ impl<'a> Transfer<'a> {
         Ok((prepared?, bodies))
     }
 
+    /// Returns the bodies that the backup lacks. Their messages are stored as damaged ones.
     async fn adopt(
         &self,
         attempt: u64,
         prepared: Prepared,
         bodies: Option<&SavedBodies>,
-    ) -> Result<(), Fault> {
+    ) -> Result<HashSet<BodyDigest>, Fault> {
         // The database may add request rows of its own while the mailbox arrives.
         let mut sum = mailbox::backup::RowSum::from_digest(prepared.digest);
         let requests = prepared.rows.iter().filter(|row| row.0[0] == keys::table::REQUEST);
         requests.for_each(|(key, value)| sum.subtract(key, value));
         let Division { mut emails, others } = Division::of(prepared.rows)?;
-        let mut open = Batch::default();
+        let (mut open, mut lost) = (Batch::default(), HashSet::new());
         if let Some(bodies) = bodies {
             let order = bodies.in_stored_order(emails.keys().copied());
             let add = |Body { hash, content }| {
-                let full = content.map(|content| {
+                let full = unless_gap(content).map(|content| {
                     let email = emails.remove(&hash).expect("each body is requested once");
-                    open.add(email, Some(content))
+                    let is_lost = content.is_none();
+                    let full = open.add(email, content);
+                    if is_lost {
+                        open.lost_bodies.push(Bytes::copy_from_slice(&hash));
+                        lost.insert(hash);
+                    }
+                    full
                 });
                 std::future::ready(full.map_err(Fault::from).transpose())
             };
@@ -286,13 +326,18 @@ impl<'a> Transfer<'a> {
             last_uid_validity: prepared.last_uid_validity,
             reason: self.context.job.service.admin().way().reason.clone(),
         };
-        self.call(self.task.to, &request, Client::finish_mailbox).await.map(drop)
+        self.call(self.task.to, &request, Client::finish_mailbox).await.map(|_| lost)
     }
 
-    async fn send(&self, attempt: u64, Batch { bodies, rows, bytes }: Batch) -> Result<(), Fault> {
+    async fn send(
+        &self,
+        attempt: u64,
+        Batch { bodies, rows, lost_bodies, bytes }: Batch,
+    ) -> Result<(), Fault> {
         let body_bytes: usize = bodies.iter().map(|body| body.len()).sum();
         let (database_id, mailbox_id) = (self.task.to, self.task.mailbox.id.0.to_vec().into());
-        let request = AdoptRowsRequest { database_id, mailbox_id, attempt, bodies, rows };
+        let request =
+            AdoptRowsRequest { database_id, mailbox_id, attempt, bodies, rows, lost_bodies };
         let permit = self.context.in_flight.acquire_many(bytes.min(IN_FLIGHT_BYTES) as u32);
         let _permit = permit.await.expect("the semaphore is never closed");
         self.call(database_id, &request, Client::adopt_rows).await?;
@@ -319,11 +364,20 @@ impl<'a> Transfer<'a> {
         };
         let (mut pairs, mut bytes) = (stream::iter(&messages).zip(bodies), 0);
         while let Some((message, Body { content, .. })) = pairs.next().await {
-            let (key, body) = (keys::email(id, message.id), content?);
+            let (key, body) = (keys::email(id, message.id), unless_gap(content)?);
+            let (body_lost, body) = (body.is_none(), body.unwrap_or_default());
+            if body_lost {
+                restored.damaged.push(format!("a held message from <{}>", message.email.sender));
+            }
             let value = view.rows()[&key].clone();
             bytes += value.len() + body.len();
             let email = Some(RestoredRow { key, value });
-            request.messages.push(HeldMessage { email, body, system_flags: message.flags });
+            request.messages.push(HeldMessage {
+                email,
+                body,
+                system_flags: message.flags,
+                body_lost,
+            });
             if bytes >= BATCH_BYTES || messages.last().is_some_and(|last| last.id == message.id) {
                 let response =
                     self.call(self.task.to, &request, Client::merge_held_messages).await?;
@@ -349,5 +403,20 @@ impl<'a> Transfer<'a> {
         let bytes = bytes.min(self.unreported.get());
         self.unreported.set(self.unreported.get() - bytes);
         (self.context.progress)(Event::Advanced(bytes));
+    }
+}
+
+/// A body that no object has was damaged before it could be saved. A damaged object, by contrast, may be put back.
+fn unless_gap(content: Result<Bytes, backup::Error>) -> Result<Option<Bytes>, backup::Error> {
+    match content {
+        Err(backup::Error::UnknownBody(_)) => Ok(None),
+        content => content.map(Some),
+    }
+}
+
+fn names(owner: &BodyOwner) -> Vec<String> {
+    match &owner.places[..] {
+        [] => vec!["an expunged message".to_owned()],
+        places => places.iter().map(|(path, uid)| format!("folder {path}, UID {uid}")).collect(),
     }
 }

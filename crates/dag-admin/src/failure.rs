@@ -111,6 +111,11 @@ impl Failure {
         self.reason == Some(reason.as_str())
     }
 
+    /// Whether the content of one stored message cannot be read, so that a command can continue with the others.
+    pub fn is_damaged_message(&self) -> bool {
+        self.check.as_deref() == Some(Problem::BODY_DAMAGED)
+    }
+
     /// Whether a node refused the caller, so that any other call would fail too.
     pub fn is_about_caller(&self) -> bool {
         self.reason.and_then(Reason::from_name).is_some_and(Reason::is_about_caller)

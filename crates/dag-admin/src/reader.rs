@@ -2,7 +2,7 @@
 
 use dag_client::v1::{Folder, ListMessagesRequest, MessageMeta, MessageView};
 use dag_client::{Client, Fetched};
-use futures::stream::{StreamExt as _, TryStreamExt as _};
+use futures::stream::StreamExt as _;
 
 use crate::connect::cannot;
 use crate::exit::Exit;
@@ -66,22 +66,22 @@ pub async fn list_with_headers(
     }
 }
 
-/// Fetches these messages and hands each over, ascending by UID.
+/// Fetches these messages and hands each over with its UID, or why it cannot be fetched, ascending by UID.
 pub async fn fetch_all(
     client: &Client,
     address: &str,
     folder: &Folder,
     messages: &[MessageMeta],
-    mut take: impl FnMut(Fetched) -> Result,
+    mut take: impl FnMut(u32, Result<Fetched>) -> Result,
 ) -> Result {
     let fetch = |uid| async move {
         let fetched = client.fetch(address, &folder.folder_id, uid).await;
-        fetched.map_err(cannot(format!("fetch message {uid} of mailbox {address}")))
+        (uid, fetched.map_err(cannot(format!("fetch message {uid} of mailbox {address}"))))
     };
     let uids: Vec<u32> = messages.iter().map(|message| message.uid).collect();
     let mut fetched = futures::stream::iter(uids).map(fetch).buffered(FETCHES);
-    while let Some(message) = fetched.try_next().await? {
-        take(message)?;
+    while let Some((uid, message)) = fetched.next().await {
+        take(uid, message)?;
     }
     Ok(())
 }

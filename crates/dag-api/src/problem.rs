@@ -48,6 +48,9 @@ pub struct Facts {
 }
 
 impl Problem {
+    /// The check of [`Reason::DigestMismatch`] for a stored message whose content cannot be read.
+    pub const BODY_DAMAGED: &str = "body-damaged";
+
     /// A problem without facts.
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into(), retry_after: None, facts: Box::default() }

@@ -16,6 +16,7 @@ mod homes;
 mod lint;
 mod listing;
 mod reindex;
+mod repair;
 pub mod restore;
 
 use std::sync::Arc;

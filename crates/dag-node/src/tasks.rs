@@ -42,6 +42,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(space::run(here()));
     node.spawn(presence::run(here()));
     node.spawn(repair::run(here()));
+    node.spawn(repair::census::run(here()));
     node.spawn(compare::run(here()));
     node.spawn(time::run(here()));
     node.spawn(sweep::run(here()));

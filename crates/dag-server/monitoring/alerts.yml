@@ -89,6 +89,36 @@ groups:
           description: "The copy has not been repaired automatically. Run `dagctl copies` to see the cause."
           runbook: docs/runbooks/copy-failed.md
 
+      - alert: HoldfastMessageLost
+        expr: max by (code) (holdfast_health{code="MESSAGE_LOST"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Messages are damaged on every copy"
+          description: "All other mail is served. Run `dagctl mail repair --plan` to list the messages, and `dagctl mail repair --from-backup` to put them back."
+          runbook: docs/runbooks/message-damaged.md
+
+      - alert: HoldfastBodiesUnrepaired
+        expr: max by (code) (holdfast_health{code="BODIES_UNREPAIRED"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The repair of damaged messages is waiting for another copy"
+          description: "These messages may be unreadable until that copy answers. Run `dagctl status` to see which node is missing."
+          runbook: docs/runbooks/message-damaged.md
+
+      - alert: HoldfastDiskFailing
+        expr: max by (code) (holdfast_health{code="DISK_FAILING"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A disk keeps losing message bodies"
+          description: "Its databases move to other copies. Run `dagctl status` to see the node, drain it, and replace the disk."
+          runbook: docs/runbooks/disk-replaced.md
+
       # Fires at twice the reserve, before the node starts to reject writes.
       - alert: HoldfastDiskLow
         expr: min without (path) (holdfast_volume_free_bytes or holdfast_disk_free_bytes) < 2 * holdfast_disk_reserve_bytes

@@ -1,7 +1,7 @@
 //! What a node says to Prometheus: its own numbers, and what it knows of the DAG, without asking anybody.
 //!
 //! All of it is looked up when somebody asks; only calls are counted as they come (see [`crate::calls`]).
-//! Of each database that has a copy here there are up to ten series, and one more for each reason for which calls
+//! Of each database that has a copy here there are up to twenty series, and one more for each reason for which calls
 //! to it were refused, so that a node with hundreds of them stays readable. No series names a mailbox or an
 //! address. `docs/reference/metrics.md` lists them all; a test compares.
 
@@ -267,6 +267,7 @@ fn of_databases(node: &Node, survey: &Survey, page: &mut Page<'_>) -> fmt::Resul
     let help = "Log entries that this copy has received but not yet applied";
     page.gauges("holdfast_replay_queue_entries", help, rows(|copy| copy.replay_queue_length))?;
     of_indexes(copies.values().copied(), page)?;
+    of_damage(copies.values().copied(), page)?;
     let known: Vec<_> = copies
         .values()
         .filter_map(|copy| Some((copy.database_name.as_str(), node.calls.known(database(copy))?)))
@@ -315,6 +316,32 @@ fn of_indexes<'a>(
     page.gauges("holdfast_index_words_enabled", help, enabled)?;
     let help = "Corrupt index files of this copy that were discarded";
     page.counters("holdfast_index_corrupt_files", help, rows(|index| Some(index.corrupt_files)))
+}
+
+fn of_damage<'a>(
+    copies: impl Iterator<Item = &'a api::DatabaseCopy>,
+    page: &mut Page<'_>,
+) -> fmt::Result {
+    let of_mail = copies.filter(|copy| copy.database_id >= DatabaseId::FIRST_MAILBOX_DATABASE.0);
+    let copies: Vec<_> = of_mail.collect();
+    let rows = |value: fn(&api::CopyDamage) -> u64| {
+        copies.iter().map(move |copy| {
+            (
+                [("database", copy.database_name.as_str())],
+                copy.damage.as_ref().map_or(0, value) as f64,
+            )
+        })
+    };
+    let help = "Damaged message bodies of this copy that were repaired";
+    page.counters("holdfast_body_repairs", help, rows(|it| it.repairs))?;
+    let help = "Bytes that other nodes have sent to repair message bodies of this copy";
+    page.counters("holdfast_body_repair_bytes", help, rows(|it| it.fetched_bytes))?;
+    let help = "Damaged message bodies of this copy that another copy may still have";
+    page.gauges("holdfast_bodies_unrepaired", help, rows(|it| it.unrepaired_bodies))?;
+    let help = "Message bodies that this copy has found damaged on every copy";
+    page.gauges("holdfast_bodies_lost", help, rows(|it| it.lost_bodies))?;
+    let help = "Whether the disk of this copy keeps losing message bodies (1 or 0)";
+    page.gauges("holdfast_disk_failing", help, rows(|it| it.disk_failing.into()))
 }
 
 fn of_health(survey: &Survey, page: &mut Page<'_>) -> fmt::Result {

@@ -247,7 +247,7 @@ impl Story<'_> {
             let address = address(number);
             let inbox = reader::folder(client, &address, None).await?;
             let messages = reader::list(client, &address, &inbox).await?;
-            let take = |fetched: dag_client::Fetched| {
+            let mut take = |fetched: dag_client::Fetched| {
                 times.mails_compared += 1;
                 times.bytes_compared += fetched.content.len() as u64;
                 match expected.get_mut(&(address.clone(), fetched.content)) {
@@ -264,7 +264,7 @@ impl Story<'_> {
                     )),
                 }
             };
-            reader::fetch_all(client, &address, &inbox, &messages, take).await?;
+            reader::fetch_all(client, &address, &inbox, &messages, |_, it| take(it?)).await?;
         }
         let missing: u64 = expected.values().sum();
         if missing > 0 {

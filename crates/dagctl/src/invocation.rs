@@ -14,7 +14,7 @@ pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certifi
 
 /// Commands whose work grows with their input or with the data, even in a plan, and those that contact no node.
 /// An entry includes its subcommands.
-const BULK: [&str; 34] = [
+const BULK: [&str; 35] = [
     "backup",
     "cert",
     "completion",
@@ -34,6 +34,7 @@ const BULK: [&str; 34] = [
     "mail list",
     "mail recover",
     "mail recoverable",
+    "mail repair",
     "mail restore",
     "mailbox apply-retention",
     "mailbox list",

@@ -36,6 +36,8 @@ pub struct Account<'a> {
 pub struct Matches {
     pub uids: Ranges,
     pub size_bytes: u64,
+    /// The damaged messages that may or may not match.
+    pub damaged: Ranges,
 }
 
 /// The complete state of a folder that is being selected.
@@ -148,6 +150,7 @@ impl Account<'_> {
             folder_id: folder.folder_id.clone(),
             expected_uid_validity: folder.uid_validity,
             query: Some(api::Query { condition: Some(condition) }),
+            skip_damaged: true,
             read: self.read.clone(),
             ..Default::default()
         };
@@ -161,6 +164,7 @@ impl Account<'_> {
             all = Matches {
                 uids: all.uids.union(&ranges(&page.uids)),
                 size_bytes: all.size_bytes + page.size_bytes,
+                damaged: all.damaged.union(&page.damaged_uids.into_iter().collect()),
             };
             request.after_uid = page.next_after_uid;
             if request.after_uid == 0 {

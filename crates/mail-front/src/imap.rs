@@ -119,11 +119,14 @@ async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
     let keeps_numbers = command.keeps_numbers();
     let adds_messages = matches!(command, Command::Append(_) | Command::Copy(..));
     let is_read = command.is_read();
+    let is_fetch = matches!(command, Command::Fetch(_));
     session.start_command();
     if !command.reports_news() {
         return carry_out(session, tag, command).await;
     }
     let result = match carry_out(session, tag, command).await {
+        // The other messages have been sent, with the flags that this has set.
+        result @ Err(Failure::No(Code::Corruption, _)) if is_fetch => result,
         Err(Failure::No(_, why) | Failure::Bad(why)) if session.has_changed => {
             return Err(Failure::Bye(format!("the command was only partly executed: {why}")));
         }
@@ -190,8 +193,19 @@ async fn carry_out(session: &mut Session<'_>, tag: &str, command: Command) -> Re
         }
         Command::Append(append) => return session.append(append).await,
         Command::Expunge(set) => return session.expunge(set.as_ref()).await,
-        Command::Fetch(fetch) => session.fetch(fetch).await?,
-        Command::Search(search) => session.search(tag, search).await?,
+        Command::Fetch(fetch) => {
+            session.fetch(fetch).await?;
+            if let Some(why) = session.describe_damage() {
+                return Err(Failure::No(Code::Corruption, why));
+            }
+        }
+        Command::Search(search) => {
+            session.search(tag, search).await?;
+            // An untagged NO is a warning (RFC 9051 7.1.2).
+            if let Some(why) = session.describe_damage() {
+                session.connection.line(format_args!("* NO [{}] {why}", Code::Corruption));
+            }
+        }
         Command::Store(store) => return session.store(store).await,
         Command::Copy(set, name) => return session.copy(&set, &name).await,
         Command::Move(set, name) => return session.move_to(&set, &name).await,

@@ -51,7 +51,7 @@ impl GuardedRows<'_> {
 
     fn note(&self, error: &StateError) {
         if let StateError::BadBody { key, .. } = error {
-            self.bad_rows.lock().unwrap_or_else(PoisonError::into_inner).push(key.clone());
+            self.note_bad_body(key);
         }
     }
 
@@ -79,6 +79,13 @@ impl StateRead for GuardedRows<'_> {
 
     fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
         self.rows()?.scan_back(from, to, limit)
+    }
+
+    fn note_bad_body(&self, key: &Bytes) {
+        let mut bad_rows = self.bad_rows.lock().unwrap_or_else(PoisonError::into_inner);
+        if bad_rows.last() != Some(key) {
+            bad_rows.push(key.clone());
+        }
     }
 }
 

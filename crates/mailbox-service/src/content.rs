@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dag_api::mailbox::v1::BodyPart;
-use dag_node::store::bodies::{damaged, read_body, read_stretch};
+use dag_node::store::bodies::{damaged, read_body, read_stretch, unless_bad};
 use dag_node::store::machine::{ReadFault, View};
 use dag_node::store::{parsed, summary};
 use mail_mime::limits::{HEADER_BYTES, LOOK_AHEAD_BYTES};
@@ -108,14 +108,21 @@ impl<'a> Content<'a> {
         Ok(if self.is_converted { mail_mime::to_crlf(&header) } else { header.into_owned() }.into())
     }
 
-    /// Replaces an envelope that an earlier release may have misread.
+    /// Replaces an envelope that an earlier release may have misread. A damaged message keeps its stored one.
     pub fn correct_envelope(&mut self) -> Result<(), ReadFault> {
         if parse::is_envelope_doubtful(&self.email) {
-            let length = self.stored_header_length()?.min(HEADER_BYTES as u64);
-            let envelope = mail_mime::envelope(&self.stored_with_look_ahead(length)?);
-            self.email.envelope = envelope.encode_to_vec().into();
+            let length = self.stored_header_length().map(|it| it.min(HEADER_BYTES as u64));
+            let header = length.and_then(|length| self.stored_with_look_ahead(length));
+            if let Some(header) = unless_bad(header)? {
+                self.email.envelope = mail_mime::envelope(&header).encode_to_vec().into();
+            }
         }
         Ok(())
+    }
+
+    /// Fails unless all of the body can be read.
+    pub fn check_whole(&mut self) -> Result<(), ReadFault> {
+        self.all_stored().map(drop)
     }
 
     pub fn tree(&mut self) -> Result<Arc<BodyPart>, ReadFault> {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem};
 use dag_node::request::text::need_folder_id;
+use dag_node::store::bodies::unless_bad;
 use dag_node::store::index::CopyIndex;
 use dag_node::store::machine::{ReadFault, View};
 use dag_node::store::summary::{self, FieldChoice, Summaries};
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 use super::content::{Content, part_of};
 use super::list::{check_ranges, ranges};
 use super::meta::{api_message, readable};
-use super::{Found, MailboxServer, Place, Seen, check_live};
+use super::{Found, MailboxServer, Place, Seen, check_damage_is_wanted, check_live};
 use crate::cancellation::Cancellation;
 
 /// A page ends with the message that takes it beyond this; one message has no more content either.
@@ -52,7 +53,7 @@ impl MailboxServer {
             changed_since: request.changed_since,
             ..MessageFilter::default()
         };
-        let node = self.node.clone();
+        let (node, skips_damaged) = (self.node.clone(), request.skip_damaged);
         let read =
             self.read_at(place, options.as_ref(), deadline, move |view, at, cancellation| {
                 if !request.content_token.is_empty() {
@@ -63,11 +64,18 @@ impl MailboxServer {
                         Ok(folder) => folder.highest_modseq,
                         Err(problem) => return Ok(Err(problem)),
                     };
-                let (mut messages, mut bytes) = (Vec::new(), 0);
+                let (mut messages, mut damaged_uids, mut bytes) = (Vec::new(), Vec::new(), 0);
+                let is_suspect = |digest: &[u8]| node.bad_bodies.contains(place.database, digest);
                 let mut ready = Ready::new(view, place, &request, || node.index(&at));
                 let next_after_uid =
                     visit(view, place, folder, &filter, request.after_uid, |message| {
-                        let message = fetch(message, &request, &mut ready, cancellation)?;
+                        let uid = message.uid;
+                        let fetched =
+                            fetch(message, &request, &mut ready, &is_suspect, cancellation);
+                        let Some(message) = unless_bad(fetched)? else {
+                            damaged_uids.push(uid);
+                            return Ok(ControlFlow::Continue(()));
+                        };
                         bytes += message.encoded_len() + size_of_val(&message);
                         messages.push(message);
                         Ok(if bytes < PAGE_BYTES {
@@ -81,10 +89,12 @@ impl MailboxServer {
                     next_after_uid,
                     highest_modseq,
                     messages_read: ready.messages_read,
+                    damaged_uids,
                     ..Default::default()
                 }))
             });
         let Seen { value, token, staleness } = read.await?;
+        check_damage_is_wanted(place, &value.damaged_uids, skips_damaged)?;
         Ok(api::FetchMessagesResponse { token, staleness, ..value })
     }
 }
@@ -183,6 +193,7 @@ fn fetch(
     message: Message,
     request: &api::FetchMessagesRequest,
     ready: &mut Ready<'_>,
+    is_suspect: &dyn Fn(&[u8]) -> bool,
     cancellation: &Cancellation,
 ) -> Result<api::FetchedMessage, ReadFault> {
     let (view, place, wanted) = (ready.view, ready.place, request.view());
@@ -192,6 +203,10 @@ fn fetch(
     }
     let mut content = Content::open(view, place, message.email_id, request.crlf)?;
     let fetched = sections(&mut content, &request.sections, ready, cancellation)?;
+    // A gateway that has started to send a message can only report a later failure by closing the connection.
+    if !fetched.content_token.is_empty() && is_suspect(&content.email.digest) {
+        content.check_whole()?;
+    }
     if wanted == api::MessageView::Flags {
         ready.messages_read += u32::from(content.was_read());
         let message = Some(api_message(place, (message, None), wanted));

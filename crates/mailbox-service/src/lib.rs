@@ -377,6 +377,11 @@ impl MailboxServer {
     }
 }
 
+/// A caller that does not ask for the list of damaged messages would take a result without them for a complete one.
+fn check_damage_is_wanted(place: Place, uids: &[u32], skips: bool) -> Result<(), Problem> {
+    if skips || uids.is_empty() { Ok(()) } else { Err(status::bad_body(place.database)) }
+}
+
 /// What one run of a read has found.
 struct Attempt<T> {
     found: Found<T>,

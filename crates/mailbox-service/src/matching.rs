@@ -8,7 +8,7 @@ use dag_node::request::text::need_folder_id;
 use tokio::time::Instant;
 
 use super::meta::readable;
-use super::{MailboxServer, Seen, query_plans};
+use super::{MailboxServer, Seen, check_damage_is_wanted, query_plans};
 
 impl MailboxServer {
     pub(super) async fn matches(
@@ -50,6 +50,7 @@ impl MailboxServer {
             },
         );
         let Seen { value, token, staleness } = read.await?;
+        check_damage_is_wanted(place, &value.damaged_uids, request.skip_damaged)?;
         Ok(api::QueryMessagesResponse { token, staleness, ..value })
     }
 }

@@ -3,9 +3,10 @@
 //! What was staged stays for an hour, whoever staged it: an attempt that is given up half way leaves
 //! its chunks to the next one, through whichever node that comes.
 
+use active_manager::damage::BodyVerdict;
 use dag_api::Problem;
 use dag_node::store::bodies::compress_chunk;
-use dag_types::DatabaseId;
+use dag_types::{DagVersion, DatabaseId};
 use mailbox::command::StageChunk;
 use mailbox::limits::{BODY_CHUNK_BYTES, STAGED_KEPT_MS};
 use mailbox::records::BodyRecord;
@@ -59,10 +60,17 @@ impl MailboxServer {
         database: DatabaseId,
         chunks: &[StageChunk],
     ) -> Result<(), Problem> {
+        let repair = || {
+            let rows = chunks.iter().filter_map(StageChunk::key).collect::<Vec<_>>();
+            self.node.repair_bodies(database, rows, Instant::now() + self.node.settings.attempt)
+        };
+        // An earlier DAG version cannot replace a body, but another copy may have it.
+        let is_settled = |it: &BodyVerdict| matches!(it, BodyVerdict::Whole | BodyVerdict::Removed);
+        if self.node.dag_version() < DagVersion::GAPS && repair().await?.values().all(is_settled) {
+            return Ok(());
+        }
         self.anywhere.put_body_back(database, chunks).await?;
-        let deadline = Instant::now() + self.node.settings.attempt;
-        let rows = chunks.iter().filter_map(StageChunk::key).collect::<Vec<_>>();
-        self.node.repair_bodies(database, rows, deadline).await.map(drop)
+        repair().await.map(drop)
     }
 
     /// How many chunks of a body can be skipped, according to this copy. The state machine checks that again.

@@ -1,6 +1,6 @@
 //! What became of messages: the trace of one database.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -9,6 +9,7 @@ use dag_api::{BadMessage, Problem};
 use dag_node::request::text::{PageToken, email_id, folder_id, page_size};
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId, Millis};
+use mailbox::keys::BodyDigest;
 use mailbox::query::{self, TraceFilter, TracePosition, Traced, Whereabouts};
 use mailbox::records::{TraceKind, TracePlace};
 use tokio::time::Instant;
@@ -63,6 +64,8 @@ impl MailboxServer {
         let count_only = request.count_only;
         let size = if count_only { usize::MAX } else { page_size(request.page_size) };
         let (place, options) = (super::Place::whole(database), request.read.as_ref());
+        let damaged: BTreeSet<BodyDigest> =
+            self.node.bad_bodies.verdicts(database).into_keys().collect();
         let read =
             self.read_on(&self.pools.searches, place, options, deadline, move |view, _, _| {
                 let (found, next) = query::search_trace(&view, &filter, after, size)?;
@@ -74,7 +77,7 @@ impl MailboxServer {
                     for place in &traced.record.places {
                         let mut event = event(traced, place);
                         if !filter.deliveries_only {
-                            add_present_state(view, place, &mut event)?;
+                            add_present_state(view, place, &damaged, &mut event)?;
                         }
                         events.push(event);
                     }
@@ -136,10 +139,11 @@ fn reason(place: &TracePlace) -> &'static str {
     }
 }
 
-/// Adds what the folders are called now, and where the message is.
+/// Adds what the folders are called now, where the message is, and whether it can be read.
 fn add_present_state(
     view: View<'_>,
     place: &TracePlace,
+    damaged: &BTreeSet<BodyDigest>,
     event: &mut api::TraceEvent,
 ) -> Result<(), ReadFault> {
     let Some(mailbox) = MailboxId::from_slice(&place.mailbox_id) else { return Ok(()) };
@@ -160,6 +164,12 @@ fn add_present_state(
         Whereabouts::MailboxGone => api::MessageState::MailboxGone,
     };
     event.set_state(state);
+    if !damaged.is_empty()
+        && matches!(state, api::MessageState::Stored | api::MessageState::Recoverable)
+    {
+        let email = query::get_email(&view, mailbox, place.email)?;
+        event.damaged = email.is_some_and(|email| damaged.contains(&email.digest));
+    }
     Ok(())
 }
 

@@ -755,6 +755,17 @@ impl Content {
         (0..body_chunks(self.size)).map(chunk).collect()
     }
 
+    /// The same for a message whose body is lost: each chunk is a gap.
+    pub fn stage_as_lost(&mut self) -> Vec<StageChunk> {
+        (self.body, self.compressed, self.staged) = (Bytes::new(), false, true);
+        let chunk = |chunk| {
+            let (blake3, size, crc32) = (self.blake3.clone(), self.size, self.crc32);
+            let lost_bytes = chunk_bytes(size, chunk);
+            StageChunk { blake3, size, crc32, chunk, lost_bytes, ..StageChunk::default() }
+        };
+        (0..body_chunks(self.size)).map(chunk).collect()
+    }
+
     /// Measures a body. The CRC-32 comes from the caller, who has it from the upload.
     pub fn new(body: Bytes, crc32: u32, parsed: Parsed) -> Self {
         let digest = blake3::hash(&body);

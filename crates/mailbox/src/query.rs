@@ -12,6 +12,7 @@ mod folders;
 mod items;
 mod merge;
 mod messages;
+mod owners;
 mod relocation;
 mod search;
 mod trace;
@@ -38,6 +39,7 @@ pub use messages::{
     Email, Message, MessageFilter, find_delivery, get_email, get_message, get_messages,
     list_keywords, list_messages, uid_ranges,
 };
+pub use owners::{BodyOwner, body_owner, emails_with_bodies};
 pub use relocation::{ChangedRows, Shipment, changed_rows};
 pub use search::{Search, search_messages};
 pub use trace::{TraceFilter, TracePosition, Traced, search_trace};

@@ -143,6 +143,8 @@ pub trait StateRead: Send + Sync {
     }
     /// The same from the end: the greatest keys first.
     fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError>;
+    /// Notes a row of a body that was read without an error, and then failed a check of its reader.
+    fn note_bad_body(&self, _key: &Bytes) {}
 }
 
 /// Plain rows without frames, for the tests of what reads a state.

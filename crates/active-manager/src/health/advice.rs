@@ -88,6 +88,7 @@ impl<'a> Adviser<'a> {
             }),
             Code::ActivationBlocked | Code::NoFailoverTarget => self.for_restriction(finding),
             Code::NotInPreferredSite => self.with_preferred_site(finding),
+            Code::MessageLost => Some(self.for_lost_message()),
             _ => None,
         };
         special.unwrap_or_else(|| Advice::words(finding.advice(state)))
@@ -119,6 +120,20 @@ impl<'a> Adviser<'a> {
             _ => "",
         };
         Some(Advice::run(condition, found.into_iter().next()?.command))
+    }
+
+    fn for_lost_message(&self) -> Advice {
+        match self.state.backups.is_empty() && self.reports.backups.is_empty() {
+            true => Advice::run(
+                "no backup is known, so follow docs/runbooks/message-damaged.md; to list the \
+                 messages, ",
+                "dagctl mail repair --plan".into(),
+            ),
+            false => Advice::run(
+                "on a machine that has the backup's key, ",
+                "dagctl mail repair --from-backup".into(),
+            ),
+        }
     }
 
     fn with_preferred_site(&self, finding: &Finding) -> Option<Advice> {

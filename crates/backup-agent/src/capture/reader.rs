@@ -54,6 +54,7 @@ impl<'a> Reader<'a> {
             taken: BTreeMap::new(),
             rows: spool()?,
             gained: Vec::new(),
+            gaps: Default::default(),
             inline: spool()?,
             has_backlog: false,
             check: task.check,

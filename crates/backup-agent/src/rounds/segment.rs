@@ -12,6 +12,7 @@ use mailbox::backup::mailbox_of;
 
 use crate::capture::{Ahead, Captured, Check};
 use crate::context::Context;
+use crate::lock;
 use crate::mirror::{DirectoryRows, Mirror, MirrorFault, Saved, reference};
 use crate::source::Overview;
 
@@ -185,8 +186,13 @@ async fn add_bodies(
             inline.insert(key, value);
         }
     }
+    let mut gaps = Vec::new();
     for (mailbox, body) in &captured.gained {
         let Some(slot) = accepted(effects, &captured.capture, *mailbox) else { continue };
+        if captured.gaps.contains(&body.digest) {
+            gaps.push((slot, body.digest));
+            continue;
+        }
         let (mailbox, hash) = (reference(slot), &body.digest);
         if let Some(location) = ahead.location(hash) {
             writer.add_location(mailbox, hash, &location);
@@ -200,7 +206,7 @@ async fn add_bodies(
         }
         context.upload_all(writer.take_ready()).await?;
     }
-    Ok(())
+    lock(&context.gaps).add(writer.number(), gaps).context("cannot write to the mirror's disk")
 }
 
 fn header(context: &Context, reading: &Reading, saved: &Saved) -> PointHeader {

@@ -1,6 +1,6 @@
 //! Whole, verified message bodies from whichever copy of a database can give them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
@@ -29,6 +29,7 @@ pub struct Bodies<'a> {
     wanted: VecDeque<BodyDigest>,
     /// The bodies that had the wrong hash in the current view.
     corrupt: Vec<BodyDigest>,
+    damaged: BTreeSet<BodyDigest>,
     chunks: VecDeque<BodyChunk>,
     /// The start of the first wanted body.
     partial: BytesMut,
@@ -53,6 +54,7 @@ impl<'a> Bodies<'a> {
             unasked: copies,
             wanted: wanted.into(),
             corrupt: Vec::new(),
+            damaged: BTreeSet::new(),
             chunks: VecDeque::new(),
             partial: BytesMut::new(),
             next_page: JoinSet::new(),
@@ -77,6 +79,7 @@ impl<'a> Bodies<'a> {
                 "the node sent a body that was not requested"
             );
             if chunk.missing {
+                self.damaged.extend(chunk.damaged.then_some(hash));
                 self.finish_one();
                 return Ok(Some((hash, None)));
             }
@@ -98,6 +101,11 @@ impl<'a> Bodies<'a> {
             tracing::warn!(db = %self.database, "a copy sent a corrupt message body; run `dagctl db verify`");
             self.corrupt.push(hash);
         }
+    }
+
+    /// Whether a body that came without content is one that the database has, and that the nodes cannot repair.
+    pub fn is_damaged(&self, hash: &BodyDigest) -> bool {
+        self.damaged.contains(hash)
     }
 
     /// The bodies that have not been returned.

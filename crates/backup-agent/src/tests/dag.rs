@@ -46,6 +46,8 @@ pub struct State {
     pub delay: Duration,
     /// This node sends bodies with wrong content.
     pub rotten: Option<NodeId>,
+    /// This body is damaged on every copy.
+    pub lost: Option<&'static str>,
     /// The journal leaves out the rows of this mailbox.
     pub overlooked: Option<MailboxId>,
     pub report: Option<BackupProgress>,
@@ -227,6 +229,9 @@ impl Copy {
         let Some(body) = self.view().rows().get(&keys::body(hash[..].try_into()?, 0)) else {
             return Ok(BodyChunk { hash, missing: true, ..BodyChunk::default() });
         };
+        if self.dag.state().lost.is_some_and(|lost| body == lost) {
+            return Ok(BodyChunk { hash, missing: true, damaged: true, ..BodyChunk::default() });
+        }
         let mut data = body.slice(offset..body.len().min(offset + CHUNK_BYTES));
         if self.dag.state().rotten == Some(self.node) {
             data = vec![b'?'; data.len()].into();

@@ -123,6 +123,48 @@ async fn a_body_that_is_corrupt_on_one_copy_comes_from_another() -> Result<()> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lost_body_is_a_gap_until_the_dag_has_it_again() -> Result<()> {
+    // One is met by the first base, and the other by a segment.
+    for lost in ["second", "third"] {
+        let world = World::new().await?;
+        world.dag.state().lost = Some(lost);
+        assert_eq!(world.once().await.is_ok(), lost == "third");
+        world.dag.deliver("ann", "third");
+        world.dag.deliver("ann", "fourth");
+        for _ in 0..2 {
+            world.fails("lacks the content of 1 message").await?;
+        }
+        let repository = world.repository().await?;
+        let saved = repository.mailbox(&repository.point_at(None).await?, id("ann")).await?;
+        ensure!(*saved.rows() == world.dag.rows("ann"));
+        for body in ["first", "second", "third", "fourth"] {
+            let read =
+                repository.body(&saved.bodies, blake3::hash(body.as_bytes()).as_bytes()).await;
+            assert_eq!(read.err().map(|it| it.code()), (body == lost).then_some("BODY_MISSING"));
+        }
+
+        world.dag.state().lost = None;
+        assert_eq!(world.once().await?.gauges().missing_bodies, Some(0));
+        world.expect("ann", &["first", "second", "third", "fourth"]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_that_the_dag_loses_outlives_the_objects_that_first_had_it() -> Result<()> {
+    let world = World::new().await?;
+    world.once().await?;
+    world.dag.state().lost = Some("second");
+    let first_bases = world.names("bases/");
+    for _ in 0..4 {
+        world.wait(31 * DAY);
+        world.once().await?;
+    }
+    ensure!(world.names("bases/").iter().all(|name| !first_bases.contains(name)));
+    world.expect("ann", &["first", "second"]).await
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_first_base_has_a_message_that_is_deleted_right_after_its_point() -> Result<()> {
     let world = World::new().await?;
     let agent = world.start(&world.mirror("mirror")).await?;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, anyhow, ensure};
-use backup::{BaseWriter, Error, Kind, MailboxEntry, ObjectName, Scanned};
+use anyhow::{Context as _, anyhow, bail, ensure};
+use backup::{BaseWriter, Body, Error, Kind, MailboxEntry, ObjectName, Scanned};
 use backup_rules::Slot;
 use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use mailbox::backup::body_of;
 use mailbox::keys::BodyDigest;
 
@@ -29,9 +30,13 @@ pub async fn tend(context: &Context, slot: Slot, need: Need) -> anyhow::Result<(
         return Ok(());
     };
     let entry = point.saved.entries[&slot];
+    if need == Need::Gaps && !can_fill_gap(context, &point, slot, &entry).await? {
+        return Ok(());
+    }
     let is_anchored = anchor(&context.repository, &entry).is_some();
     if is_anchored && !lock(&context.damage).broken.contains(&slot) {
-        match verify(context, point.saved.number(), &entry).await {
+        let gaps = lock(&context.gaps).of(slot, point.saved.number());
+        match verify(context, point.saved.number(), &entry, &gaps).await {
             Ok(()) if need == Need::Verification => {
                 lock(&context.damage).suspects.remove(&slot);
                 return Ok(());
@@ -56,9 +61,53 @@ pub async fn tend(context: &Context, slot: Slot, need: Need) -> anyhow::Result<(
     Ok(())
 }
 
-/// Rebuilds the rows, which must have the mirror's digest. Every body must be in an object that is not known to be
-/// damaged, and some are read.
-async fn verify(context: &Context, point: u64, entry: &MailboxEntry) -> Result<(), Error> {
+/// Whether the DAG or the repository has one of a mailbox's gaps by now. It fails while gaps are left and neither has.
+async fn can_fill_gap(
+    context: &Context,
+    point: &Point,
+    slot: Slot,
+    entry: &MailboxEntry,
+) -> anyhow::Result<bool> {
+    let (known, mut gaps) = (lock(&context.gaps).of(slot, point.saved.number()), BTreeSet::new());
+    for hash in known {
+        gaps.extend(point.rows.references(slot, &hash)?.then_some(hash));
+    }
+    lock(&context.gaps).replace(slot, point.saved.number(), &gaps)?;
+    if gaps.is_empty() {
+        return Ok(false);
+    }
+    let mut bodies = from_dag(context, point, slot, entry, Vec::from_iter(gaps.clone()));
+    while let Some((_, body)) = bodies.next().await? {
+        if body.is_some() {
+            return Ok(true);
+        }
+    }
+    let mut saved = search_repository(context, entry, &gaps).await?;
+    while let Some(body) = saved.next().await {
+        if body.content.is_ok() {
+            return Ok(true);
+        }
+    }
+    bail!("{}", describe_gaps(gaps.len() as u64))
+}
+
+/// For an operator.
+pub fn describe_gaps(count: u64) -> String {
+    format!(
+        "the backup lacks the content of {}, which the DAG has lost; everything else is saved; \
+         `dagctl mail repair --plan` lists the damaged messages",
+        dag_admin::words::messages(count)
+    )
+}
+
+/// Rebuilds the rows, which must have the mirror's digest. Every body but the gaps must be in an object that is not
+/// known to be damaged, and some are read.
+async fn verify(
+    context: &Context,
+    point: u64,
+    entry: &MailboxEntry,
+    gaps: &BTreeSet<BodyDigest>,
+) -> Result<(), Error> {
     let repository = &context.repository;
     let _not_listing = context.listing.read().await;
     let mut hashes: Vec<BodyDigest> = Vec::new();
@@ -74,6 +123,7 @@ async fn verify(context: &Context, point: u64, entry: &MailboxEntry) -> Result<(
     if !repository.is_protected(point, entry) {
         return Err(Error::Unprotected { mailbox: entry.mailbox, point });
     }
+    hashes.retain(|hash| !gaps.contains(hash));
     let wanted: Vec<BodyDigest> =
         sample(point, hashes.len()).take(SAMPLE_BODIES).map(|at| hashes[at]).collect();
     let mut read = repository.bodies(&bodies, wanted);
@@ -122,47 +172,75 @@ async fn write(
         upload_ready(context, &mut writer).await?;
         tokio::task::yield_now().await;
     }
-    let (missing, why) = add_from_dag(context, point, slot, entry, &mut writer).await?;
+    let Unread { missing, why, damaged } =
+        add_from_dag(context, point, slot, entry, &mut writer).await?;
     if !missing.is_empty() {
         let count = missing.len();
         add_from_repository(context, point, entry, missing, &mut writer).await.with_context(|| {
             format!("{count} of its message bodies are not available from the DAG ({why}) or the repository")
         })?;
     }
+    let gaps = add_damaged(context, entry, &damaged, &mut writer).await?;
     let objects = writer.finish()?;
+    let number = point.saved.number();
+    // Whether or not the upload succeeds, every gap of the repository is in the list.
+    lock(&context.gaps).add(number, gaps.iter().map(|hash| (slot, *hash)).collect())?;
     let _not_listing = context.listing.read().await;
     context.upload_all(objects).await?;
     context.health.bases.inc();
-    Ok(())
+    Ok(lock(&context.gaps).replace(slot, number, &gaps)?)
 }
 
-/// Returns the bodies that the DAG did not give, and why.
+/// The bodies that the DAG did not give.
+struct Unread {
+    missing: Vec<BodyDigest>,
+    why: String,
+    /// The DAG has these, but cannot repair them.
+    damaged: BTreeSet<BodyDigest>,
+}
+
+fn from_dag<'a>(
+    context: &'a Context,
+    point: &Point,
+    slot: Slot,
+    entry: &MailboxEntry,
+    wanted: Vec<BodyDigest>,
+) -> Bodies<'a> {
+    let listing = point.round.as_ref().and_then(|round| round.directory().listing(slot));
+    let database = listing.map_or(entry.database, |listing| listing.database);
+    Bodies::new(&*context.source, database, point.views.get(&database).cloned(), wanted)
+}
+
 async fn add_from_dag(
     context: &Context,
     point: &Point,
     slot: Slot,
     entry: &MailboxEntry,
     writer: &mut BaseWriter,
-) -> anyhow::Result<(Vec<BodyDigest>, String)> {
+) -> anyhow::Result<Unread> {
     let mut wanted = writer.missing_bodies();
     // Without an earlier base, a message that is deleted after the view has expired fails the whole attempt. Users
     // mostly delete recent messages, so these go first.
     if entry.size_bytes > LONG_BYTES && anchor(&context.repository, entry).is_none() {
         wanted.reverse();
     }
-    let listing = point.round.as_ref().and_then(|round| round.directory().listing(slot));
-    let database = listing.map_or(entry.database, |listing| listing.database);
-    let mut bodies =
-        Bodies::new(&*context.source, database, point.views.get(&database).cloned(), wanted);
-    let mut missing = Vec::new();
+    let mut bodies = from_dag(context, point, slot, entry, wanted);
+    let (mut missing, mut damaged) = (Vec::new(), BTreeSet::new());
     loop {
         match bodies.next().await {
             Ok(Some((hash, Some(body)))) => add_body(context, writer, &hash, &body).await?,
+            Ok(Some((hash, None))) if bodies.is_damaged(&hash) => damaged.extend([hash]),
             Ok(Some((hash, None))) => missing.push(hash),
-            Ok(None) => return Ok((missing, "they were deleted meanwhile, or are corrupt".into())),
+            Ok(None) => {
+                return Ok(Unread {
+                    missing,
+                    why: "they were deleted meanwhile, or are corrupt".into(),
+                    damaged,
+                });
+            }
             Err(error) => {
                 missing.extend(bodies.into_rest());
-                return Ok((missing, format!("{error:#}")));
+                return Ok(Unread { missing, why: format!("{error:#}"), damaged });
             }
         }
     }
@@ -185,6 +263,41 @@ async fn add_from_repository(
         add_body(context, writer, &body.hash, &body.content?).await?;
     }
     Ok(())
+}
+
+/// Carries damaged bodies over from older objects, which expire after this base. Returns those that none has.
+async fn add_damaged(
+    context: &Context,
+    entry: &MailboxEntry,
+    damaged: &BTreeSet<BodyDigest>,
+    writer: &mut BaseWriter,
+) -> Result<BTreeSet<BodyDigest>, Error> {
+    let mut gaps = BTreeSet::new();
+    if damaged.is_empty() {
+        return Ok(gaps);
+    }
+    let mut saved = search_repository(context, entry, damaged).await?;
+    while let Some(Body { hash, content }) = saved.next().await {
+        match content {
+            Ok(body) => add_body(context, writer, &hash, &body).await?,
+            Err(error) if error.is_damage() => {
+                writer.add_gap(hash);
+                gaps.insert(hash);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(gaps)
+}
+
+async fn search_repository(
+    context: &Context,
+    entry: &MailboxEntry,
+    hashes: &BTreeSet<BodyDigest>,
+) -> Result<BoxStream<'static, Body>, Error> {
+    let _not_listing = context.listing.read().await;
+    let saved = context.repository.search_bodies(entry.mailbox, hashes).await?;
+    Ok(context.repository.bodies(&saved, hashes.clone()))
 }
 
 async fn add_body(

@@ -52,6 +52,8 @@ pub enum Need {
     Renewal {
         due_ms: u64,
     },
+    /// It gets a base only if one of the bodies that could not be saved is available now.
+    Gaps,
 }
 
 struct Running {
@@ -196,7 +198,11 @@ fn need(
     let due_ms = base_due_ms(slot.mailbox, anchor.time_ms, millis(context.settings.cycle));
     match due_ms <= now_ms && anchor.point < point {
         true => Some(Need::Renewal { due_ms }),
-        false => is_suspect.then_some(Need::Verification),
+        false if is_suspect => Some(Need::Verification),
+        false => {
+            let has_gaps = !lock(&context.gaps).of(slot, point).is_empty();
+            (has_gaps && anchor.point < point).then_some(Need::Gaps)
+        }
     }
 }
 

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use mailbox::keys::BodyDigest;
 
 use super::Repository;
 use super::fetch::{blocking, joined};
-use super::listing::Link;
+use super::listing::{Link, Overlap};
 use super::walk::Piece;
 use crate::{BodyLocation, Damage, Error, Kind, MailboxRef, ObjectName, archive};
 
@@ -108,6 +109,30 @@ impl Repository {
         stream::iter(batches).map(read).buffered(BATCHES_AHEAD).flat_map(stream::iter).boxed()
     }
 
+    /// Looks for bodies in every retained segment of a mailbox, whatever its restore point. [`Self::bodies`] then
+    /// also tries every base. Damaged objects are passed over.
+    pub async fn search_bodies(
+        &self,
+        mailbox: MailboxRef,
+        wanted: &BTreeSet<BodyDigest>,
+    ) -> Result<SavedBodies, Error> {
+        let last = self.latest().map_or(0, |point| point.number);
+        let search = || {
+            async move {
+                let links = self.listing().cover(1..=last, Overlap::Allowed);
+                let mut found = SavedBodies::new(mailbox);
+                let mut note = |_, mut piece: Piece| {
+                    piece.bodies.retain(|(hash, _)| wanted.contains(hash));
+                    found.extend(piece.bodies);
+                };
+                self.walk(mailbox, links, &mut note).await?;
+                Ok(found)
+            }
+            .boxed()
+        };
+        self.with_fallback(search).await
+    }
+
     /// Reads one body.
     pub async fn body(&self, saved: &SavedBodies, hash: &BodyDigest) -> Result<Bytes, Error> {
         let body = self.bodies(saved, [*hash]).next().await;
@@ -137,8 +162,14 @@ impl Repository {
                 piece.bodies.retain(|(hash, _)| lost.contains(hash));
                 spare.extend(piece.bodies);
             };
-            // A base that cannot be read leaves the first error in place.
-            drop(self.walk(mailbox, vec![Link::Object(base)], &mut note).await);
+            // A damaged base leaves the first error in place. Of an unreachable one, it is unknown what it has.
+            if let Err(error @ Error::Target(_)) =
+                self.walk(mailbox, vec![Link::Object(base)], &mut note).await
+            {
+                let unknown =
+                    bodies.iter_mut().filter(|it| matches!(it.content, Err(Error::UnknownBody(_))));
+                unknown.for_each(|body| body.content = Err(error.clone()));
+            }
             let untried =
                 |at: usize| spare.location(&batch[at].0).filter(|it| !batch[at].1.contains(it));
             self.read_into(&mut bodies, untried).await;

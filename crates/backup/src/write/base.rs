@@ -14,7 +14,7 @@ use crate::text::Hex;
 use crate::{Error, HEAD, Kind, MailboxEntry, ObjectName, wire};
 
 /// Writes a base. Add the rows, each once and in any order, and then the bodies that [`Self::missing_bodies`] lists.
-/// A base needs no other object, and it is finished only if it is complete.
+/// A base needs no other object, and it is finished only if every body was added or declared a gap.
 #[derive(Debug)]
 pub struct BaseWriter {
     packer: Packer,
@@ -22,6 +22,7 @@ pub struct BaseWriter {
     entry: MailboxEntry,
     sum: RowSum,
     list: MessageList,
+    gaps: HashSet<BodyDigest>,
 }
 
 impl BaseWriter {
@@ -39,6 +40,7 @@ impl BaseWriter {
             entry: *entry,
             sum: RowSum::default(),
             list: MessageList::default(),
+            gaps: HashSet::new(),
         })
     }
 
@@ -69,6 +71,11 @@ impl BaseWriter {
         self.packer.add_body(self.entry.mailbox, hash, body)
     }
 
+    /// Declares that a body exists nowhere. Readers get [`Error::UnknownBody`] for it, unless another base has it.
+    pub fn add_gap(&mut self, hash: BodyDigest) {
+        self.gaps.insert(hash);
+    }
+
     /// The parts that are full. They must be uploaded before the head.
     pub fn take_ready(&mut self) -> Vec<Sealed> {
         self.packer.take_ready()
@@ -83,7 +90,9 @@ impl BaseWriter {
                 format!("the rows of mailbox {mailbox} do not have the digest in its entry");
             return Err(Error::Invalid(detail));
         }
-        if let Some(hash) = self.list.bodies().find(|hash| !self.packer.has_body(hash)) {
+        let is_missing =
+            |hash: &BodyDigest| !self.packer.has_body(hash) && !self.gaps.contains(hash);
+        if let Some(hash) = self.list.bodies().find(is_missing) {
             return Err(Error::Invalid(format!("mailbox {mailbox} lacks the body {}", Hex(&hash))));
         }
         // The list comes last, so the head always has a file with the addresses.

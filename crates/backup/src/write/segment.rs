@@ -16,7 +16,7 @@ use crate::{Error, Kind, MailboxEntry, MailboxRef, ObjectName, PointHeader};
 /// writes to one key, the later counts.
 ///
 /// A mailbox with rows or bodies also needs [`Self::set_mailbox`]. It needs a body, or its location, for every hash
-/// that its rows reference now and did not reference at the previous point.
+/// that its rows reference now and did not reference at the previous point, unless that body exists nowhere.
 #[derive(Debug)]
 pub struct SegmentWriter {
     packer: Packer,

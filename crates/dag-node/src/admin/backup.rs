@@ -13,6 +13,7 @@ mod views;
 
 use std::sync::Arc;
 
+use active_manager::damage::BodyVerdict;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::backup_service_server::{BackupService, BackupServiceServer};
 use dag_api::{BadMessage, Problem, Reason, limits};
@@ -68,6 +69,23 @@ impl BackupServer {
             })
         });
         respond(reading.await.unwrap_or_else(|| Err(status::shutting_down())))
+    }
+
+    /// Repairs the damaged bodies of a page. Returns whether any of them can be read now.
+    async fn repairs_any(
+        &self,
+        database: DatabaseId,
+        page: &api::ReadBodiesResponse,
+        deadline: Instant,
+    ) -> Result<bool, Problem> {
+        let damaged = page.chunks.iter().filter(|chunk| chunk.damaged);
+        let digests = damaged.filter_map(|chunk| chunk.hash[..].try_into().ok());
+        let rows: Vec<_> = digests.map(|digest| mailbox::keys::body(digest, 0)).collect();
+        if rows.is_empty() {
+            return Ok(false);
+        }
+        let verdicts = self.node.repair_bodies(database, rows, deadline).await?;
+        Ok(verdicts.values().any(|it| *it == BodyVerdict::Whole))
     }
 
     fn describe(node: &Node, with_audit: bool) -> Result<api::DescribeDagResponse, Problem> {
@@ -215,15 +233,23 @@ impl BackupService for BackupServer {
         &self,
         request: Request<api::ReadBodiesRequest>,
     ) -> Result<Response<api::ReadBodiesResponse>, Status> {
+        let deadline = self.deadline(&request);
         let api::ReadBodiesRequest { view, hashes, offset } = request.into_inner();
         let wanted = "at least one hash, each of 32 bytes";
         let (view, hashes) = (named(view)?, batch(&hashes, "hashes", wanted)?);
         if hashes.is_empty() {
             return Err(Problem::from(BadMessage { field: "hashes", wanted }).into());
         }
-        let page = self.read(view, move |view| bodies::page(view, &hashes, offset)).await?;
-        let beyond = BadMessage { field: "offset", wanted: "an offset within the first body" };
-        respond(page.into_inner().ok_or_else(|| beyond.into()))
+        loop {
+            let hashes = hashes.clone();
+            let page = self.read(view, move |view| bodies::page(view, &hashes, offset)).await?;
+            let beyond = BadMessage { field: "offset", wanted: "an offset within the first body" };
+            let page = page.into_inner().ok_or_else(|| Problem::from(beyond))?;
+            if !self.repairs_any(DatabaseId(view.database_id), &page, deadline).await? {
+                return Ok(Response::new(page));
+            }
+            deadline::check(deadline)?;
+        }
     }
 
     async fn describe_dag(

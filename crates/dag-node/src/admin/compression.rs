@@ -22,7 +22,7 @@ use crate::node::Node;
 use crate::request::admission::Kind;
 use crate::request::named::named;
 use crate::request::status;
-use crate::store::bodies::{compress_chunk, damaged, read_body};
+use crate::store::bodies::{compress_chunk, damaged, read_body, unless_bad};
 use crate::store::machine::{ReadFault, View};
 
 /// The records that one call examines.
@@ -129,7 +129,8 @@ fn page(
             page.response.plain_bytes += plain_bytes;
             continue;
         }
-        page.compress(view, body)?;
+        let is_bad = unless_bad(page.compress(view, body))?.is_none();
+        page.response.damaged_bodies += u64::from(is_bad);
         bodies_read += 1;
         if page.response.read_bytes >= max_bytes || bodies_read == BODIES_MAX {
             last = Some(body);

@@ -41,10 +41,13 @@ impl RestoreServer {
     }
 
     fn restore<T>(&self, request: &Request<T>) -> Result<Restore, Problem> {
-        let has_deadline = request.metadata().contains_key("grpc-timeout");
-        let longest = if has_deadline { PATIENCE_MAX } else { PATIENCE };
-        Restore::new(self.node.clone(), deadline::of_call(request.metadata(), longest))
+        Restore::new(self.node.clone(), deadline_of(request))
     }
+}
+
+fn deadline_of<T>(request: &Request<T>) -> Instant {
+    let has_deadline = request.metadata().contains_key("grpc-timeout");
+    deadline::of_call(request.metadata(), if has_deadline { PATIENCE_MAX } else { PATIENCE })
 }
 
 #[tonic::async_trait]
@@ -125,6 +128,22 @@ impl RestoreService for RestoreServer {
             drop(done.send(stopping.run_until_cancelled(work).await));
         });
         respond(result.await.ok().flatten().unwrap_or_else(|| Err(status::shutting_down())))
+    }
+
+    async fn list_damaged_messages(
+        &self,
+        request: Request<api::ListDamagedMessagesRequest>,
+    ) -> Result<Response<api::ListDamagedMessagesResponse>, Status> {
+        let (deadline, caller) = (deadline_of(&request), caller(&request, |it| &it.reason));
+        respond(self.node.list_damaged_messages(request.into_inner(), &caller, deadline).await)
+    }
+
+    async fn put_body_back(
+        &self,
+        request: Request<api::PutBodyBackRequest>,
+    ) -> Result<Response<api::PutBodyBackResponse>, Status> {
+        let (deadline, caller) = (deadline_of(&request), caller(&request, |it| &it.reason));
+        respond(self.node.put_body_back(request.into_inner(), &caller, deadline).await)
     }
 
     async fn empty_holding_database(

@@ -7,6 +7,7 @@
 //! ```
 //! A repair is local. It needs no log entry, changes no digest, and works on any copy while that copy serves and votes.
 
+pub mod census;
 mod draft;
 pub mod ledger;
 mod sources;
@@ -108,6 +109,18 @@ async fn save(node: &Arc<Node>) {
 }
 
 impl Node {
+    /// Asks the other nodes again for every body that this copy has found bad.
+    pub async fn repair_all_bodies(
+        self: &Arc<Self>,
+        database: DatabaseId,
+        deadline: Instant,
+    ) -> Result<Verdicts, Problem> {
+        collect(self, database, &*copy_of(self, database)?);
+        self.bad_bodies.expire_verdicts(database);
+        let rows = self.bad_bodies.all(database).into_iter().map(|digest| keys::body(&digest, 0));
+        self.repair_bodies(database, rows, deadline).await
+    }
+
     /// Repairs the bodies to which these rows belong. Every view of the copy can then read those that are
     /// [`BodyVerdict::Whole`]. The work continues after the deadline, so that a retry finds it done.
     pub async fn repair_bodies(

@@ -361,7 +361,7 @@ impl Snapshots {
     }
 
     /// A file of the snapshot that is damaged may be a file of the copy as well: then the copy is
-    /// as damaged.
+    /// as damaged. In a body file, a scrub finds the affected messages, and has them repaired.
     fn fail_sharer(
         &self,
         node: &Arc<Node>,
@@ -373,7 +373,12 @@ impl Snapshots {
         let Some(state) = node.store.path_of(database).map(|path| path.join("state")) else {
             return;
         };
-        if let Some(file) = damaged.iter().find(|file| shelf.shares(id, file, &state)) {
+        let shared = damaged.iter().filter(|file| shelf.shares(id, file, &state));
+        let (of_bodies, others): (Vec<_>, Vec<_>) = shared.partition(|it| it.ends_with(".body"));
+        if let Some(replica) = runs(node, database).filter(|_| !of_bodies.is_empty()) {
+            node.scrubs.built(replica);
+        }
+        if let Some(file) = others.first() {
             let why = format!(
                 "its file {file} is not as it was written: the verification of snapshot {id}, which \
                  has the same file, found it"

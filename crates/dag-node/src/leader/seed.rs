@@ -16,7 +16,7 @@ use active_manager::movement::PlanToken;
 use active_manager::seed::{self, FailedSince, SeedKind};
 use active_manager::seed_course::{MarkedCopy, NextPhase, next, verdict};
 use dag_api::admin::v1 as api;
-use dag_api::{Problem, Reason};
+use dag_api::{BadMessage, Problem, Reason};
 use dag_types::{DatabaseId, NodeId, ReplicaId};
 use tokio::time::Instant;
 
@@ -132,13 +132,23 @@ impl Leader {
     pub async fn remove_copy(
         &self,
         request: api::RemoveCopyRequest,
-        caller: Caller,
+        mut caller: Caller,
         deadline: Instant,
     ) -> Result<api::RemoveCopyResponse, Problem> {
         let lead = self.confirm(deadline).await?;
         let database = named(&lead.state, &request.database_name)?.clone();
         let (reports, node) = (self.node.ask_all(STALE).await, NodeId(request.node_id));
-        let checks = seed::check_removal(&lead.state, &reports, &database, node);
+        if request.skip.iter().any(|name| name != seed::BODIES_WHOLE) {
+            return Err(BadMessage { field: "skip", wanted: seed::BODIES_WHOLE }.into());
+        }
+        let mut checks = seed::check_removal(&lead.state, &reports, &database, node);
+        for check in checks
+            .iter_mut()
+            .filter(|it| !it.passed && request.skip.iter().any(|name| name == it.name))
+        {
+            check.skipped = true;
+            caller.reason = format!("{} (skipped {})", caller.reason, check.name).trim().to_owned();
+        }
         refuse(&checks, &copy_name(&lead.state, &database, node))?;
         let voters = reports.settled_voters(database.id()).ok_or_else(|| {
             let text = "the group is changing its voters; retry in a moment";

@@ -2,6 +2,7 @@
 //!
 //! One evaluator decides every result. A text condition is true, false or unknown according to the index, and the
 //! message is read only if the whole query is still unknown. Without an index, every text condition is unknown.
+//! A condition that needs a bad body stays unknown, and so may the query: that message is listed as damaged.
 //!
 //! | module | what it does |
 //! | --- | --- |
@@ -77,12 +78,14 @@ impl Search<'_> {
             for message in messages {
                 let mut candidate = Candidate::new(self, plan, &verdicts, &mut summaries, message);
                 let known = candidate.meets(&plan.root, false)?;
-                if known.map_or_else(|| candidate.meets(&plan.root, true), |it| Ok(Some(it)))?
-                    == Some(true)
-                {
-                    uids.push(message.uid);
-                    page.size_bytes += message.size;
-                    page.highest_modseq = page.highest_modseq.max(message.modseq);
+                match known.map_or_else(|| candidate.meets(&plan.root, true), |it| Ok(Some(it)))? {
+                    Some(true) => {
+                        uids.push(message.uid);
+                        page.size_bytes += message.size;
+                        page.highest_modseq = page.highest_modseq.max(message.modseq);
+                    }
+                    Some(false) => {}
+                    None => page.damaged_uids.push(message.uid),
                 }
                 page.messages_read += u32::from(candidate.was_read());
                 if uids.len() >= MATCHES_MAX || (known.is_none() && elapsed() >= end) {

@@ -255,12 +255,12 @@ pub fn fault(fault: &ReadFault, database: DatabaseId) -> Problem {
     Problem::new(reason, fault.to_string()).database(database)
 }
 
-/// A message cannot be read, and no copy that responds has it.
+/// A message cannot be read, and no copy that responds has it. Clients would retry `RECORD_CORRUPT` until they give up.
 pub fn bad_body(database: DatabaseId) -> Problem {
     let text =
         "this message is damaged on every copy that responds; other messages are not affected";
-    let problem = Problem::new(Reason::RecordCorrupt, text).check("body-damaged");
-    problem.database(database).next("run `dagctl status` to see how to get it back")
+    let problem = Problem::new(Reason::DigestMismatch, text).check(Problem::BODY_DAMAGED);
+    problem.database(database).next("dagctl mail repair --plan")
 }
 
 /// The repair of a message has outlasted the call.

@@ -39,9 +39,18 @@ pub fn read_body(view: View<'_>, rows: &[BodyRow], crc32: u32) -> Result<Bytes, 
     if crc32fast::hash(&body) != crc32 {
         let key = rows.first().map(|row| row.key.clone()).unwrap_or_default();
         let (kind, detail) = (DamageKind::Altered, "it does not match what was stored".into());
+        view.0.note_bad_body(&key);
         return Err(StateError::BadBody { key, kind, detail }.into());
     }
     Ok(body)
+}
+
+/// What a read has found, or nothing if it needed a bad body. The reader has to report that message.
+pub fn unless_bad<T>(read: Result<T, ReadFault>) -> Result<Option<T>, ReadFault> {
+    match read {
+        Err(ReadFault::Store(StateError::BadBody { .. })) => Ok(None),
+        read => read.map(Some),
+    }
 }
 
 /// Some of a body, out of those rows alone that have it.

@@ -28,6 +28,7 @@ use futures::{Stream, StreamExt as _, stream};
 use mailbox_service::pools::Pools;
 use mailbox_service::stored;
 use seeding::snapshot::{Kept, Shelf, SnapshotId};
+use storage::state::StateError;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -87,6 +88,12 @@ impl SnapshotServer {
             let (database, view) = node.snapshots.open(&node, id)?;
             let found = read(View(&cancellation.guard(&*view)), database);
             found.map_err(|fault| match cancellation.check() {
+                // The other messages of the snapshot stay readable.
+                Ok(()) if matches!(fault, ReadFault::Store(StateError::BadBody { .. })) => {
+                    let text =
+                        "this message is damaged in the snapshot; other messages are not affected";
+                    Problem::new(Reason::DigestMismatch, text).check(Problem::BODY_DAMAGED)
+                }
                 Ok(()) => node.snapshots.found_bad(&node, id, &fault.to_string()),
                 // A cancelled read says nothing about the snapshot.
                 Err(cancelled) => Problem::new(Reason::DeadlineExceeded, cancelled.to_string()),

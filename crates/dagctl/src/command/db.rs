@@ -1,6 +1,6 @@
 //! `dagctl db`: mailbox databases.
 
-mod bulk;
+pub(super) mod bulk;
 mod compress;
 mod deep;
 mod erase;

@@ -3,6 +3,7 @@
 pub mod export;
 mod import;
 mod recoverable;
+mod repair;
 mod restore;
 mod trace;
 
@@ -67,6 +68,11 @@ pub enum MailCommand {
     ///
     /// Restored messages get new UIDs. Running the same restore again does not create duplicates.
     Restore(restore::RestoreArgs),
+    /// List damaged messages, and get their content back from other copies or the backup
+    ///
+    /// A repaired message keeps its UID and its flags. The command exits with code 1 while a message
+    /// stays damaged.
+    Repair(repair::RepairArgs),
 }
 
 impl MailCommand {
@@ -102,6 +108,7 @@ pub async fn run(command: MailCommand, admin: &Admin, form: Form) -> Result {
         MailCommand::Recoverable(args) => recoverable::list(&args, admin, form).await,
         MailCommand::Recover(args) => recoverable::recover(&args, admin, form).await,
         MailCommand::Restore(args) => restore::run(&args, admin, form).await,
+        MailCommand::Repair(args) => repair::run(&args, admin, form).await,
         MailCommand::Export(args) => export::run(&args, admin, form).await,
     }
 }

@@ -44,6 +44,10 @@ pub enum Build {
     Remove {
         /// Database copy, as DATABASE@NODE
         copy: CopyName,
+        /// Skip this check. With bodies-whole, the copy is removed even though it may have messages
+        /// that are damaged on the others
+        #[arg(long, value_name = "CHECK", value_parser = [active_manager::seed::BODIES_WHOLE])]
+        skip: Vec<String>,
         #[command(flatten)]
         how: ChangeArgs,
     },
@@ -128,7 +132,9 @@ pub async fn run(build: Build, admin: &Admin, form: Form) -> Result {
         Build::Seed(args) => (SeedKind::Seed, args),
         Build::Reseed(args) => (SeedKind::Reseed, args),
         Build::Add(args) => (SeedKind::Add, args),
-        Build::Remove { copy, how } => return remove(&copy, how, &status, admin, form).await,
+        Build::Remove { copy, skip, how } => {
+            return remove(&copy, skip, how, &status, admin, form).await;
+        }
     };
     let seed = Seed {
         kind,
@@ -186,6 +192,7 @@ pub(super) async fn see(
 
 async fn remove(
     copy: &CopyName,
+    skip: Vec<String>,
     how: ChangeArgs,
     status: &GetStatusResponse,
     admin: &Admin,
@@ -193,7 +200,7 @@ async fn remove(
 ) -> Result {
     let (database_name, node_id) = (copy.database.clone(), Names::of(status).number(&copy.node)?);
     let warnings = Vec::from_iter(last_copy_warning(status, &database_name, node_id));
-    let request = RemoveCopyRequest { database_name, node_id, reason: how.reason };
+    let request = RemoveCopyRequest { database_name, node_id, reason: how.reason, skip };
     if how.plan {
         let mut plan = copy.plan("be removed", true, status)?;
         plan.warnings = warnings;

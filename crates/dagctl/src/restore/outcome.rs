@@ -31,6 +31,13 @@ pub fn conclude(report: &Report, outcome: Result, form: Form) -> Result {
     if let Err(failure) = outcome {
         return Err(failure.why("the restore is not finished").next(applying_command()));
     }
+    if report.failed.is_empty() && !report.damaged_messages.is_empty() {
+        let count = words::messages(report.damaged_messages.len() as u64);
+        let what = format!("The restore is finished, but the backup lacks the content of {count}.");
+        let failure =
+            Failure { why: lines(&report.damaged_messages), ..Failure::new(Exit::Failed, what) };
+        return Err(failure.next("dagctl mail repair --plan"));
+    }
     if report.failed.is_empty() {
         return Ok(());
     }
@@ -105,6 +112,7 @@ fn details(report: &Report, empty: &str, skipped: &str) -> String {
     for (title, lines) in [
         (empty, lines(&report.empty)),
         (skipped, lines(&report.skipped)),
+        ("Restored without their content", lines(&report.damaged_messages)),
         ("Warnings", shortened(warnings)),
     ] {
         if !lines.is_empty() {

@@ -30,6 +30,8 @@ pub enum Refusal {
     OverQuota,
     TooLarge,
     Limit,
+    /// The content of a message is damaged on every copy that responds.
+    Damaged,
     /// The same request may succeed later.
     Unavailable,
 }
@@ -69,6 +71,10 @@ impl Error {
             Some(Reason::TooLarge) => Refusal::TooLarge,
             Some(Reason::LimitExceeded) if check == Some("append_limit") => Refusal::TooLarge,
             Some(Reason::LimitExceeded | Reason::CounterExhausted) => Refusal::Limit,
+            Some(Reason::DigestMismatch) if check == Some(dag_api::Problem::BODY_DAMAGED) => {
+                let why = "the message is damaged and cannot be read; contact your administrator";
+                return Self::refused(Refusal::Damaged, why);
+            }
             Some(Reason::MailboxRestoring) => {
                 let why = "the mailbox is being restored from a backup; try again later";
                 return Self::refused(Refusal::Unavailable, why);

@@ -19,6 +19,7 @@ pub enum Code {
     CompressionActive,
     ContactAdmin,
     CopyUid { uid_validity: u32, source: Ranges, target: Ranges },
+    Corruption,
     ExpungeIssued,
     HasChildren,
     HighestModSeq(u64),
@@ -58,6 +59,7 @@ impl fmt::Display for Code {
             Self::CopyUid { uid_validity, source, target } => {
                 write!(f, "COPYUID {uid_validity} {source} {target}")
             }
+            Self::Corruption => write!(f, "CORRUPTION"),
             Self::ExpungeIssued => write!(f, "EXPUNGEISSUED"),
             Self::HasChildren => write!(f, "HASCHILDREN"),
             Self::HighestModSeq(modseq) => write!(f, "HIGHESTMODSEQ {modseq}"),
@@ -94,6 +96,7 @@ impl From<Refusal> for Code {
             Refusal::OverQuota => Self::OverQuota,
             Refusal::TooLarge => Self::TooBig,
             Refusal::Limit => Self::Limit,
+            Refusal::Damaged => Self::Corruption,
             Refusal::Unavailable => Self::Unavailable,
         }
     }

@@ -118,6 +118,7 @@ impl Session<'_> {
             if fetch.items.contains(&Item::Flags) {
                 page.keyword_sets.iter().for_each(|set| self.announce_keywords(&set.keywords));
             }
+            self.note_damaged(page.damaged_uids.iter().copied());
             self.note_modseq(page.highest_modseq)?;
             while let Some(selected) = &self.selected
                 && listing.write(&mut self.connection.output, &selected.view, OUTPUT_BYTES)?
@@ -149,6 +150,7 @@ impl Session<'_> {
         }
         let marked =
             if marks_seen { self.mark_seen(&mut page.messages).await? } else { Ranges::default() };
+        self.note_damaged(page.damaged_uids);
         self.note_modseq(page.highest_modseq)?;
         for message in page.messages {
             self.tell_message(fetch, message, &marked).await?;
@@ -251,6 +253,7 @@ fn request(folder: &Folder, fetch: &Fetch) -> FetchMessagesRequest {
     let sections = envelope.into_iter().chain(fetch.sections.iter().map(|it| it.request.clone()));
     FetchMessagesRequest {
         changed_since: fetch.changed_since.unwrap_or(0),
+        skip_damaged: true,
         ..fetch_request(folder, view, sections.collect())
     }
 }

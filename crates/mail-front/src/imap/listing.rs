@@ -19,6 +19,7 @@ pub fn request(folder: &Folder, fetch: &Fetch) -> Option<ScanMessagesRequest> {
         folder_id: folder.folder_id.clone(),
         expected_uid_validity: folder.uid_validity,
         changed_since: fetch.changed_since.unwrap_or(0),
+        skip_damaged: true,
         ..Default::default()
     };
     for item in &fetch.items {

@@ -10,7 +10,7 @@ use super::departure::while_connected;
 use super::failure::{Failure, Result};
 use super::session::{Selected, Session};
 use super::write::{self, Output as _};
-use crate::account::{Pages, uid_set};
+use crate::account::{Matches, Pages, uid_set};
 
 /// Ranges of UIDs in one query.
 const RANGES_MAX: usize = 200_000;
@@ -131,7 +131,9 @@ impl Session<'_> {
         let (folder, condition) =
             (selected.folder.clone(), condition(selected, &search.key, &mut 0)?);
         let query = Box::pin(self.account.query(&folder, condition));
-        let found = while_connected(self.connection, query).await??.uids;
+        let Matches { uids: found, damaged, .. } =
+            while_connected(self.connection, query).await??;
+        self.note_damaged(damaged.iter());
         if !has_uids && !has_numbers && found.iter().next_back() >= Some(folder.uid_next) {
             self.tell_news(false).await?;
         }

@@ -28,6 +28,8 @@ pub struct Session<'a> {
     pub has_changed: bool,
     /// This command has seen that the folder has no news.
     pub is_current: bool,
+    /// The messages that this command needed to read, and that are damaged.
+    damaged: Ranges,
     /// The connection's count of arrivals when a barrier was last required.
     barrier_arrivals: Option<u64>,
 }
@@ -64,6 +66,7 @@ impl<'a> Session<'a> {
             is_compressed: false,
             has_changed: false,
             is_current: false,
+            damaged: Ranges::default(),
             barrier_arrivals: None,
         }
     }
@@ -71,11 +74,29 @@ impl<'a> Session<'a> {
     /// Ensures that the command which has just been read sees everything that was acknowledged before it was sent.
     /// Pipelined commands share the barrier of an earlier one if they had arrived before that one started.
     pub fn start_command(&mut self) {
-        (self.has_changed, self.is_current) = (false, false);
+        (self.has_changed, self.is_current, self.damaged) = (false, false, Ranges::default());
         let arrivals = Some(self.connection.arrivals());
         if std::mem::replace(&mut self.barrier_arrivals, arrivals) != arrivals {
             self.account.require_barrier();
         }
+    }
+
+    /// Notes damaged messages of the selected folder, apart from those that the client does not know.
+    pub fn note_damaged(&mut self, uids: impl IntoIterator<Item = u32>) {
+        if let Some(Selected { view, .. }) = &self.selected {
+            let known: Ranges = uids.into_iter().filter(|uid| view.uids().contains(*uid)).collect();
+            if !known.is_empty() {
+                self.damaged = self.damaged.union(&known);
+            }
+        }
+    }
+
+    /// Names the damaged messages that this command has met, if there are any.
+    pub fn describe_damage(&self) -> Option<String> {
+        const NAMED: usize = 10;
+        let uids: Vec<String> = self.damaged.iter().map(|uid| uid.to_string()).collect();
+        let listed = (!uids.is_empty()).then(|| units::show::listed(&uids, NAMED))?;
+        Some(format!("damaged messages cannot be read: UID {listed}; contact your administrator"))
     }
 
     /// Adds the barriers since the last call to the metrics.

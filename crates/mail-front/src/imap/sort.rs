@@ -9,7 +9,7 @@ use mail_mime::order::{self, Sorter};
 use super::departure::while_connected;
 use super::failure::Result;
 use super::session::Session;
-use crate::account::{self, Pages, header_fields, uid_set};
+use crate::account::{self, Pages, fetch_request, header_fields, uid_set};
 
 /// More ranges might not fit into one request together with a query.
 pub const RANGES_MAX: usize = 100_000;
@@ -35,10 +35,12 @@ impl Session<'_> {
                 query: condition.clone().map(|it| api::Query { condition: Some(it) }),
                 criteria: criteria.iter().map(criterion).collect(),
                 read: self.account.read.clone(),
+                skip_damaged: true,
             };
             let response = self.account.client.sort_messages(self.account.place.mailbox, request);
             let response = while_connected(self.connection, Box::pin(response)).await?;
             if let Some(sorted) = if_implemented(response)?.filter(|it| !it.declined) {
+                self.note_damaged(sorted.damaged_uids);
                 return Ok(sorted.uids);
             }
         }
@@ -64,7 +66,8 @@ impl Session<'_> {
         Ok(tokio::task::block_in_place(|| sorter.finish()))
     }
 
-    /// Shows each of these messages that meets the condition to `each`, with some header fields in UTF-8.
+    /// Shows each of these messages that meets the condition to `each`, with some header fields in UTF-8. A damaged
+    /// message has none.
     pub async fn read_fields(
         &mut self,
         mut uids: Ranges,
@@ -74,22 +77,35 @@ impl Session<'_> {
     ) -> Result<()> {
         let folder = self.selected()?.folder.clone();
         let read = Box::pin(async {
+            let mut damaged = Vec::new();
             if let Some(condition) = condition {
-                uids = self.account.query(&folder, condition).await?.uids.intersection(&uids);
+                let found = self.account.query(&folder, condition).await?;
+                damaged.extend(found.damaged.intersection(&uids).iter());
+                uids = found.uids.intersection(&uids);
             }
             let section = SectionRequest { utf8: true, ..header_fields(names) };
             let sections = if names.is_empty() { Vec::new() } else { vec![section] };
-            let mut pages = Pages::new(&folder, uids, MessageView::Basic, sections);
+            let request = |sections| fetch_request(&folder, MessageView::Basic, sections);
+            let skipping = api::FetchMessagesRequest { skip_damaged: true, ..request(sections) };
+            let (mut pages, mut skipped) = (Pages::of(skipping, uids), Vec::new());
             while let Some(page) = self.account.next_page(&mut pages).await? {
+                skipped.extend(page.damaged_uids);
                 for mut found in page.messages {
                     let header = found.sections.pop().unwrap_or_default().data;
                     each(&found.message.unwrap_or_default(), &header)?;
                     tokio::task::consume_budget().await;
                 }
             }
-            Ok(())
+            let as_stored = api::FetchMessagesRequest { crlf: false, ..request(Vec::new()) };
+            let mut pages = Pages::of(as_stored, skipped.iter().copied().collect());
+            while let Some(page) = self.account.next_page(&mut pages).await? {
+                page.messages.iter().flat_map(|it| &it.message).try_for_each(|it| each(it, &[]))?;
+            }
+            Result::Ok([damaged, skipped].concat())
         });
-        while_connected(self.connection, read).await?
+        let damaged = while_connected(self.connection, read).await??;
+        self.note_damaged(damaged);
+        Ok(())
     }
 }
 

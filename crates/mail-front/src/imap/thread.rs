@@ -56,10 +56,12 @@ impl Session<'_> {
             query: condition.map(|it| api::Query { condition: Some(it) }),
             algorithm: algorithm.into(),
             read: self.account.read.clone(),
+            skip_damaged: true,
         };
         let response = self.account.client.thread_messages(self.account.place.mailbox, request);
         let response = while_connected(self.connection, Box::pin(response)).await?;
         let response = if_implemented(response)?.filter(|it| !it.declined);
+        self.note_damaged(response.iter().flat_map(|it| &it.damaged_uids).copied());
         Ok(response.map(|it| Threads { uids: it.uids, children: it.children }))
     }
 

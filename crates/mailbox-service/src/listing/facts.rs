@@ -1,9 +1,11 @@
 //! What lists, sorts and threads need to know of an email: from its summary, or else from its record and body.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dag_api::mailbox::v1::SortKey;
+use dag_node::store::bodies::unless_bad;
 use dag_node::store::index::SegmentFile;
 use dag_node::store::machine::{ReadFault, View};
 use dag_node::store::summary::{self, FieldChoice, Summaries};
@@ -27,6 +29,8 @@ struct Emails<'a> {
     current: Option<OpenEmail<'a>>,
     /// How many of the emails before it were read.
     read: u32,
+    /// The emails for which a sort key had to be guessed.
+    damaged: BTreeSet<u64>,
 }
 
 struct OpenEmail<'a> {
@@ -36,12 +40,18 @@ struct OpenEmail<'a> {
 
 impl<'a, S: Source + Clone> Facts<'a, S> {
     pub fn new(view: View<'a>, place: Place, summaries: Summaries<S>) -> Self {
-        Self { summaries, emails: Emails { view, place, current: None, read: 0 } }
+        let damaged = BTreeSet::new();
+        Self { summaries, emails: Emails { view, place, current: None, read: 0, damaged } }
     }
 
     /// The number of bodies that have been opened.
     pub fn messages_read(&self) -> u32 {
         self.emails.read()
+    }
+
+    /// Whether a sort key of this email needed a bad body. It was computed from an empty header, or the stored size.
+    pub fn is_damaged(&self, email: u64) -> bool {
+        self.emails.damaged.contains(&email)
     }
 
     pub fn has_summary(&self, email: u64) -> bool {
@@ -60,6 +70,14 @@ impl<'a, S: Source + Clone> Facts<'a, S> {
             Some(numbers) => Ok(numbers.size),
             None => self.emails.open(email)?.content.size(),
         }
+    }
+
+    pub fn size_key(&mut self, email: u64) -> Result<u64, ReadFault> {
+        if let Some(size) = unless_bad(self.size(email))? {
+            return Ok(size);
+        }
+        self.emails.damaged.insert(email);
+        Ok(self.emails.open(email)?.content.email.size)
     }
 
     pub fn sent(&mut self, email: u64) -> Result<i64, ReadFault> {
@@ -134,10 +152,13 @@ impl<'a> Emails<'a> {
         Ok(self.current.insert(open))
     }
 
+    /// For sort keys. It is empty if the body is bad.
     fn header(&mut self, email: u64) -> Result<Bytes, ReadFault> {
         let OpenEmail { content, header_in_utf8 } = self.open(email)?;
-        let header = header_in_utf8.take().map_or_else(|| content.header_in_utf8(), Ok)?;
-        Ok(header_in_utf8.insert(header).clone())
+        let read = unless_bad(header_in_utf8.take().map_or_else(|| content.header_in_utf8(), Ok))?;
+        let header = header_in_utf8.insert(read.clone().unwrap_or_default()).clone();
+        self.damaged.extend(read.is_none().then_some(email));
+        Ok(header)
     }
 }
 

@@ -18,7 +18,7 @@ use super::rows::FolderRows;
 use super::selection::Selection;
 use crate::folder_cache::FolderState;
 use crate::meta::readable;
-use crate::{MailboxServer, Seen, actor, query_plans};
+use crate::{MailboxServer, Seen, actor, check_damage_is_wanted, query_plans};
 
 /// Of one call. The response then fits into one gRPC message.
 const MESSAGES_MAX: u64 = 500_000;
@@ -40,6 +40,15 @@ struct Scope {
     uids: Option<api::UidSet>,
     query: Option<api::Query>,
     read: Option<api::ReadOptions>,
+    skip_damaged: bool,
+}
+
+/// The result of a [`Method`].
+#[derive(Default)]
+struct Ordering<T> {
+    output: T,
+    messages_read: u32,
+    damaged_uids: Vec<u32>,
 }
 
 /// A way to order messages.
@@ -92,14 +101,23 @@ impl MailboxServer {
             uids,
             query,
             read,
+            skip_damaged,
             ..
         } = request;
-        let scope = Scope { mailbox, folder_id, expected_uid_validity, uids, query, read };
+        let scope =
+            Scope { mailbox, folder_id, expected_uid_validity, uids, query, read, skip_damaged };
         let method = Sorting { criteria, sorter: Sorter::default() };
         let Seen { value, token, staleness } = self.order(scope, method, deadline).await?;
         let declined = value.is_none();
-        let (uids, messages_read) = value.unwrap_or_default();
-        Ok(api::SortMessagesResponse { uids, declined, messages_read, token, staleness })
+        let Ordering { output: uids, messages_read, damaged_uids } = value.unwrap_or_default();
+        Ok(api::SortMessagesResponse {
+            uids,
+            declined,
+            messages_read,
+            token,
+            staleness,
+            damaged_uids,
+        })
     }
 
     pub(crate) async fn thread(
@@ -118,13 +136,16 @@ impl MailboxServer {
             uids,
             query,
             read,
+            skip_damaged,
             ..
         } = request;
-        let scope = Scope { mailbox, folder_id, expected_uid_validity, uids, query, read };
+        let scope =
+            Scope { mailbox, folder_id, expected_uid_validity, uids, query, read, skip_damaged };
         let method = Threading { algorithm, threader: Threader::default(), ids: Vec::new() };
         let Seen { value, token, staleness } = self.order(scope, method, deadline).await?;
         let declined = value.is_none();
-        let (Threads { uids, children }, messages_read) = value.unwrap_or_default();
+        let Ordering { output: Threads { uids, children }, messages_read, damaged_uids } =
+            value.unwrap_or_default();
         Ok(api::ThreadMessagesResponse {
             uids,
             children,
@@ -132,17 +153,19 @@ impl MailboxServer {
             messages_read,
             token,
             staleness,
+            damaged_uids,
         })
     }
 
-    /// The result and the number of bodies that were opened, unless the work is declined.
+    /// The result, unless the work is declined.
     async fn order<M: Method>(
         &self,
         scope: Scope,
         method: M,
         deadline: Instant,
-    ) -> Result<Seen<Option<(M::Output, u32)>>, Problem> {
-        let Scope { mailbox, folder_id, expected_uid_validity, uids, query, read } = scope;
+    ) -> Result<Seen<Option<Ordering<M::Output>>>, Problem> {
+        let Scope { mailbox, folder_id, expected_uid_validity, uids, query, read, skip_damaged } =
+            scope;
         let place = self.database_of(mailbox.as_ref())?;
         let (folder, actor) = (need_folder_id(&folder_id)?, actor(mailbox.as_ref()));
         let node = self.node.clone();
@@ -165,9 +188,12 @@ impl MailboxServer {
                 let (index, check) = (node.index(&at), || cancellation.check());
                 let (mailbox, index) = (place.mailbox, index.as_ref());
                 let search = Search { view, mailbox, folder: &folder, index, check: &check };
-                let work = || -> Result<(M::Output, u32), Stop> {
+                let work = || -> Result<Ordering<M::Output>, Stop> {
+                    let mut damaged_uids = Vec::new();
                     let selected = Selection::new(uids);
-                    let found = plan.map(|plan| matching(&search, &plan, end)).transpose()?;
+                    let found = plan
+                        .map(|plan| matching(&search, &plan, end, &mut damaged_uids))
+                        .transpose()?;
                     let (walked, searched) =
                         found.as_ref().map_or((&selected, 0), |(found, read)| (found, *read));
                     let count = walked.count().min(selected.count()).min(folder.exists.into());
@@ -179,11 +205,19 @@ impl MailboxServer {
                     let state = FolderState::new(view, at, mailbox, &folder)?;
                     let messages = by_email(&state, walked, &selected, end)?;
                     let mut facts = Facts::new(view, place, Summaries::open(index, view, mailbox)?);
-                    let result = apply(method, &mut facts, &messages, end)?;
-                    Ok((result, searched + facts.messages_read()))
+                    let output = apply(method, &mut facts, &messages, end)?;
+                    damaged_uids.retain(|uid| selected.contains(*uid));
+                    let guessed = messages.iter().filter(|(email, _)| facts.is_damaged(*email));
+                    damaged_uids.extend(guessed.map(|(_, uid)| *uid));
+                    damaged_uids.sort_unstable();
+                    let messages_read = searched + facts.messages_read();
+                    Ok(Ordering { output, messages_read, damaged_uids })
                 };
                 match work() {
-                    Ok(result) => Ok(Ok(Some(result))),
+                    Ok(result) => {
+                        Ok(check_damage_is_wanted(place, &result.damaged_uids, skip_damaged)
+                            .map(|()| Some(result)))
+                    }
                     Err(Stop::Declined) => Ok(Ok(None)),
                     Err(Stop::Fault(fault)) => Err(fault),
                 }
@@ -197,13 +231,19 @@ fn check_time(end: Instant) -> Result<(), Stop> {
     if Instant::now() < end { Ok(()) } else { Err(Stop::Declined) }
 }
 
-/// All matches of a query, and the number of bodies that it opened.
-fn matching(search: &Search<'_>, plan: &Plan, end: Instant) -> Result<(Selection, u32), Stop> {
+/// All matches of a query, and the number of bodies that it opened. It adds the undecided messages to `damaged`.
+fn matching(
+    search: &Search<'_>,
+    plan: &Plan,
+    end: Instant,
+    damaged: &mut Vec<u32>,
+) -> Result<(Selection, u32), Stop> {
     let (mut found, mut after, mut read) = (api::UidSet::default(), 0, 0);
     loop {
         let start = Instant::now();
         let page = search.page(plan, after, &|| start.elapsed())?;
         found.ranges.extend(page.uids.unwrap_or_default().ranges);
+        damaged.extend(page.damaged_uids);
         (after, read) = (page.next_after_uid, read + page.messages_read);
         if after == 0 {
             return Ok((Selection::new(Some(found)), read));
@@ -276,7 +316,7 @@ impl Method for Sorting {
             match key {
                 SortKey::Arrival => sorter.number(facts.arrival(email)?, reverse),
                 SortKey::Date => sorter.number(facts.sent(email)?, reverse),
-                SortKey::Size => sorter.number(facts.size(email)?.cast_signed(), reverse),
+                SortKey::Size => sorter.number(facts.size_key(email)?.cast_signed(), reverse),
                 SortKey::Subject => sorter.text(&facts.subject(email)?.0, reverse),
                 _ => sorter.text(&facts.address_key(email, key)?, reverse),
             }

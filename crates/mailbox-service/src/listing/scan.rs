@@ -8,6 +8,7 @@ use std::time::Duration;
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem};
 use dag_node::request::text::need_folder_id;
+use dag_node::store::bodies::unless_bad;
 use dag_node::store::machine::ReadFault;
 use dag_node::store::summary::{FieldChoice, Summaries};
 use tokio::time::Instant;
@@ -17,7 +18,7 @@ use super::rows::{FolderRows, Row, keyword_bytes};
 use super::selection::Selection;
 use crate::folder_cache::FolderState;
 use crate::meta::readable;
-use crate::{MailboxServer, Seen, actor};
+use crate::{MailboxServer, Seen, actor, check_damage_is_wanted};
 
 /// No further batch is started once a page has this size. One that reaches twice the size ends within its batch.
 const PAGE_BYTES: usize = 1 << 20;
@@ -45,6 +46,7 @@ impl MailboxServer {
             return Err(BadMessage { field: "headers", wanted }.into());
         }
         let (node, options) = (self.node.clone(), request.read.take());
+        let skips_damaged = request.skip_damaged;
         let read = self.read_at(place, options.as_ref(), deadline, move |view, at, _| {
             let found = readable(view, place, folder, &actor, request.expected_uid_validity)?;
             let folder = match found {
@@ -72,6 +74,7 @@ impl MailboxServer {
             Ok(Ok(api::ScanMessagesResponse { next_after_uid, highest_modseq, ..page.finish() }))
         });
         let Seen { value, token, staleness } = read.await?;
+        check_damage_is_wanted(place, &value.damaged_uids, skips_damaged)?;
         Ok(api::ScanMessagesResponse { token, staleness, ..value })
     }
 }
@@ -136,7 +139,14 @@ impl<'a> Page<'a> {
                 let known = ahead.next().flatten();
                 // The clock is read for a sample only, unless a body had to be opened.
                 let read = self.facts.messages_read();
-                let details = known.map_or_else(|| self.details(message.email_id), Ok)?;
+                let details = known.map_or_else(|| self.details(message.email_id), Ok);
+                let Some(details) = unless_bad(details)? else {
+                    self.columns.damaged_uids.push(uid);
+                    if self.start.elapsed() >= PAGE_TIME {
+                        return Ok(Some(uid));
+                    }
+                    continue;
+                };
                 let is_sampled =
                     self.facts.messages_read() > read || self.columns.uids.len().is_multiple_of(64);
                 is_late = is_sampled && self.start.elapsed() >= PAGE_TIME;
@@ -168,8 +178,10 @@ impl<'a> Page<'a> {
             if bytes >= 2 * PAGE_BYTES || self.start.elapsed() >= PAGE_TIME / 2 {
                 break;
             }
-            if self.facts.has_summary(email) {
-                bytes += ahead[position].insert(self.details(email)?).header_bytes;
+            if self.facts.has_summary(email)
+                && let Some(details) = unless_bad(self.details(email))?
+            {
+                bytes += ahead[position].insert(details).header_bytes;
             }
         }
         Ok(ahead)

@@ -111,6 +111,7 @@ impl Saved {
             attempt,
             bodies,
             rows,
+            lost_bodies: Vec::new(),
         }
     }
 
@@ -382,6 +383,7 @@ async fn a_mailbox_that_is_incomplete_or_in_use_is_refused() -> anyhow::Result<(
             email: email.clone(),
             body: body.clone(),
             system_flags: 0,
+            body_lost: false,
         }],
     };
     let wrong = call!(nodes, merge_held_messages, merge(&ann.bodies[0]));

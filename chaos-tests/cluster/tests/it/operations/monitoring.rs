@@ -204,6 +204,8 @@ async fn each_alert_fires_by_its_fault_and_the_dashboard_is_answered() -> anyhow
 fn has_rule_test(alert: &str) -> bool {
     ["Gateway", "Backup", "Console"].iter().any(|program| alert.contains(program))
         || alert == "HoldfastErasureOverdue"
+        || ["HoldfastMessageLost", "HoldfastBodiesUnrepaired", "HoldfastDiskFailing"]
+            .contains(&alert)
         || ["Probes", "Budget", "Deletion", "Quiet", "Notice", "Rehearsal", "StatusPage"]
             .iter()
             .any(|finding| alert.contains(finding))

@@ -154,6 +154,8 @@ const IN_ORDER: &[Case] = &[
     ("mailbox apply-retention", true),
     ("db compress DB77", false),
     ("db compress DB1 DB2", true),
+    ("mail repair DB77", false),
+    ("mail repair DB1", true),
     ("db erase DB77", false),
     ("db erase DB1", true),
     ("db reindex DB77", false),

@@ -191,9 +191,14 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_the_copy_with_the_same_file_is
     }
     let listed = ask::json(&cluster, "snapshot list DB1")?;
     ensure!(listed["snapshots"][0]["state"] == "Bad", "{listed}");
-    // The file was the copy's as well: it is replaced by one built from the others.
+    // The file was the copy's as well. A message is repaired, and other damage has the copy built from the others.
     wait_event(&cluster, "snapshot damaged")?;
-    wait_event(&cluster, "admit copy")?;
+    if name.ends_with(".body") {
+        let is_repaired = || Ok(cluster::damage::repairs(&cluster, &node)? > 0);
+        ask::eventually("the message is repaired", Duration::from_secs(60), is_repaired)?;
+    } else {
+        wait_event(&cluster, "admit copy")?;
+    }
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     ask::expect_equal(&cluster, "DB1", 3)?;
     filed.check("nothing of it was lost").await

@@ -291,6 +291,7 @@ impl MessageRow {
     fn new(Story { first, later }: &Story) -> Self {
         let state = match (first.kind(), first.state()) {
             (TraceEventKind::Fail, _) => Icon::STOP.with("Rejected"),
+            _ if first.damaged => Icon::STOP.with("Damaged"),
             (_, MessageState::Stored) => Icon::OK.with("Stored"),
             (_, MessageState::Recoverable) => Icon::WARN.with("Deleted, recoverable"),
             (_, MessageState::Removed) => Icon::GONE.with("Removed"),

@@ -12,7 +12,7 @@ use mailbox::records::BodyRecord;
 use prost::Message as _;
 use storage::state::StateRead;
 
-use crate::store::bodies::{damaged, read_stretch};
+use crate::store::bodies::{damaged, read_stretch, unless_bad};
 use crate::store::machine::{ReadFault, View};
 
 /// A page takes no further chunk once it has this many bytes.
@@ -31,7 +31,13 @@ pub(super) fn page(
         match whole_body(view, hash)? {
             None => chunk.missing = true,
             Some(body) if page.next_offset >= body.record.size.max(1) => return Ok(None),
-            Some(body) => fill(&mut chunk, view, &body, page.next_offset)?,
+            Some(body) => {
+                if unless_bad(fill(&mut chunk, view, &body, page.next_offset))?.is_none() {
+                    // An earlier agent knows only `missing`, and keeps what it has of the mailbox.
+                    let (hash, missing, damaged) = (chunk.hash, true, true);
+                    chunk = api::BodyChunk { hash, missing, damaged, ..Default::default() };
+                }
+            }
         }
         bytes += chunk.data.len();
         page.next_offset = chunk.offset + chunk.length;

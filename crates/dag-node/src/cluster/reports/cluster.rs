@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use active_manager::report::{
-    ControlReport, CopyReport, GateReport, GroupReport, NodeReport, Reports, SeedProgress,
-    SeedReport,
+    ControlReport, CopyReport, DamageReport, GateReport, GroupReport, NodeReport, Reports,
+    SeedProgress, SeedReport,
 };
 use dag_api::admin::v1 as api;
 use dag_types::{
@@ -187,6 +187,13 @@ fn copy_report(copy: &api::DatabaseCopy, newest: &BTreeMap<u64, (u32, u64)>) -> 
             .filter(|index| !index.obstacle.is_empty())
             .map(|index| (index.obstacle.clone(), Millis(index.obstacle_ms))),
         old: super::seeds::old_copy_report(copy),
+        damage: copy.damage.as_ref().map(|it| DamageReport {
+            unrepaired: it.unrepaired_bodies,
+            awaited: it.awaited_bodies,
+            lost_messages: it.lost_messages.unwrap_or(it.lost_bodies),
+            lost_names: it.lost_names.clone(),
+            is_disk_failing: it.disk_failing,
+        }),
     }
 }
 

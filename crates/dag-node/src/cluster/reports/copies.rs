@@ -145,6 +145,7 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
         scrub: scrub(node, record.id(), replica.id()),
         erasure: node.erasure_progress(record.id(), replica.id()),
         index: index_status(node, record.id()),
+        damage: node.copy_damage(record.id()).filter(|_| record.is_mailbox_database()),
         last_log_term: status.last.map_or(0, |at| at.term),
         group_voters: status.members.iter().filter(|m| m.voter).map(|m| m.replica.0).collect(),
         ailment: status.ailment.map_or(0, dag_api::ailment::to_number),

@@ -39,6 +39,9 @@ impl Node {
             self.publications.load(Ordering::Acquire).hash(&mut hasher);
             self.hash_nodes(member, &mut hasher);
             hash_own_copies(member, &mut hasher);
+            for database in self.store.copies().into_keys() {
+                self.copy_damage(database).as_ref().map(damage_findings).hash(&mut hasher);
+            }
         }
         hasher.finish().max(1)
     }
@@ -54,9 +57,21 @@ impl Node {
             for copy in &report.copies {
                 let seed = copy.seed.as_ref().map(|seed| (seed.phase, seed.failed));
                 (copy.replica_id, copy.status, copy.term, copy.ailment, seed).hash(hasher);
+                copy.damage.as_ref().map(damage_findings).hash(hasher);
             }
         }
     }
+}
+
+/// Without the counters, which change with every repair.
+fn damage_findings(damage: &api::CopyDamage) -> impl Hash {
+    (
+        damage.awaited_bodies,
+        damage.lost_bodies,
+        &damage.lost_names,
+        damage.lost_messages,
+        damage.disk_failing,
+    )
 }
 
 fn hash_own_copies(member: &Member, hasher: &mut impl Hasher) {

@@ -7,7 +7,7 @@ use mail_index::{Fault, Header, Sink, summary, words};
 use mailbox::query;
 
 use super::output::IndexError;
-use crate::store::bodies::{damaged, read_body};
+use crate::store::bodies::{damaged, read_body, unless_bad};
 use crate::store::index::Kind;
 use crate::store::index::coverage::Build;
 use crate::store::index::name::FileName;
@@ -67,17 +67,20 @@ impl Built {
     fn add(&mut self, view: View<'_>, id: u64) -> Result<(), IndexError> {
         let email = query::get_email(&view, self.mailbox, id)?;
         let email = email.ok_or_else(|| damaged("a listed email is missing"))?;
-        let body = read_body(view, &query::body_rows(&view, &email)?, email.crc32)?;
+        // Of a bad body the segments say nothing, so readers go to the message, which may have been repaired by then.
+        let body = unless_bad(read_body(view, &query::body_rows(&view, &email)?, email.crc32))?;
         if let Some(builder) = &mut self.words {
             let mut words = builder.email(id)?;
-            let _ = mail_mime::search::visit_sections(&body, &mut |section, piece| {
-                words.push(words::Section::ALL[section as usize], piece);
-                ControlFlow::Continue(())
-            });
-            words.finish();
+            if let Some(body) = &body {
+                let _ = mail_mime::search::visit_sections(body, &mut |section, piece| {
+                    words.push(words::Section::ALL[section as usize], piece);
+                    ControlFlow::Continue(())
+                });
+                words.finish();
+            }
         }
         if let Some(builder) = &mut self.summaries {
-            builder.add(id, &summarize(&email, &body))?;
+            builder.add(id, &body.map(|body| summarize(&email, &body)).unwrap_or_default())?;
         }
         self.emails += 1;
         Ok(())

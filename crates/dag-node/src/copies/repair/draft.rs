@@ -140,7 +140,7 @@ mod tests {
     fn rows_of_two_copies_make_one_body_and_each_is_asked_for_once() {
         let (mut draft, [first, second]) = two_bad_rows();
         assert_eq!(draft.complete_with(&[first.clone()].into()), None);
-        assert_eq!(draft.wanted_rows().collect::<Vec<_>>(), [second.0.clone()]);
+        assert_eq!(draft.wanted_rows().collect::<Vec<_>>(), std::slice::from_ref(&second.0));
         assert_eq!(draft.complete_with(&[second.clone()].into()), Some(vec![first, second]));
     }
 

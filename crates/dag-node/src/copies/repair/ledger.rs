@@ -37,6 +37,7 @@ struct CopyLedger {
     repairs: u64,
     fetched_bytes: u64,
     is_unflushed: bool,
+    lost_messages: Option<LostMessages>,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -54,12 +55,22 @@ struct Entry {
 pub struct DamageSummary {
     /// Bad bodies that another copy may still have.
     pub unrepaired: u64,
+    /// Those of them for which a node that has not answered is needed.
+    pub awaited: u64,
     /// Bodies that are bad on every copy.
     pub lost: u64,
     /// Bodies that were repaired.
     pub repairs: u64,
     /// Bytes that other nodes have sent for that.
     pub fetched_bytes: u64,
+}
+
+/// The messages in folders that have lost bodies.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct LostMessages {
+    pub(super) count: u64,
+    /// The first few.
+    pub(super) names: Vec<String>,
 }
 
 /// The content of the file: the digests of each database, one after the other. Verdicts are found again after a start.
@@ -100,9 +111,16 @@ impl BadBodies {
         self.read(database, |CopyLedger { bodies, repairs, fetched_bytes, .. }| {
             let is_lost = |it: &&Entry| matches!(it.verdict, Some((BodyVerdict::Lost, _)));
             let lost = bodies.values().filter(is_lost).count() as u64;
-            let (repairs, fetched_bytes) = (*repairs, *fetched_bytes);
-            DamageSummary { unrepaired: bodies.len() as u64 - lost, lost, repairs, fetched_bytes }
+            let awaited = bodies.values().filter(|it| it.verdict.is_some()).count() as u64 - lost;
+            let (unrepaired, repairs, fetched_bytes) =
+                (bodies.len() as u64 - lost, *repairs, *fetched_bytes);
+            DamageSummary { unrepaired, awaited, lost, repairs, fetched_bytes }
         })
+    }
+
+    /// Whether any disk has had a bad body.
+    pub(super) fn has_disk_faults(&self) -> bool {
+        !self.table().disks.is_empty()
     }
 
     /// Whether the disk with this file system keeps failing.
@@ -126,9 +144,26 @@ impl BadBodies {
         })
     }
 
+    /// None while they are being looked for.
+    pub(super) fn lost_messages(&self, database: DatabaseId) -> Option<LostMessages> {
+        self.read(database, |copy| copy.lost_messages.clone())
+    }
+
+    pub(super) fn set_lost_messages(&self, database: DatabaseId, found: Option<LostMessages>) {
+        self.change(database, |copy| copy.lost_messages = found);
+    }
+
     /// Held during a repair, so that no body is fetched twice.
     pub(super) fn turn(&self, database: DatabaseId) -> Arc<tokio::sync::Mutex<()>> {
         self.table().copies.entry(database).or_default().turn.clone()
+    }
+
+    /// Makes the next repair ask the other nodes, however recently it has.
+    pub(super) fn expire_verdicts(&self, database: DatabaseId) {
+        if let Some(copy) = self.table().copies.get_mut(&database) {
+            let verdicts = copy.bodies.values_mut().flat_map(|entry| &mut entry.verdict);
+            verdicts.for_each(|(_, asked)| *asked = Millis(0));
+        }
     }
 
     pub(super) fn postpone(&self, database: DatabaseId, digest: BodyDigest, now: Millis) {

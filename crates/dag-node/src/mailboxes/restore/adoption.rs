@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DagVersion, DatabaseId, MailboxId};
 use mailbox::backup::{self, BodyReference, Checker, Damage, State};
 use mailbox::command::{
     AdoptMailbox, AdoptRows, AdoptedRow, Content, Parsed, StageChunk, id_bytes,
@@ -80,6 +80,10 @@ impl Restore {
         let database = self.active(request.database_id, Purpose::Target).await?;
         let _permit = self.admit(database, request.encoded_len())?;
         let (view, compresses) = (self.node.group(database)?.view(), self.node.compresses());
+        if !request.lost_bodies.is_empty() {
+            self.node.check_dag_version(DagVersion::GAPS)?;
+        }
+        let node = self.node.clone();
         let commands = self.apart(move || {
             let view = View(&*view);
             let here = read_record(view, id).map_err(unreadable(database))?;
@@ -87,7 +91,12 @@ impl Restore {
                 return Err(superseded(database, id));
             }
             check_rows(view, (database, id), &request.rows)?;
-            let chunks = chunks_of(request.bodies, compresses)?;
+            let mut chunks = chunks_of(request.bodies, compresses)?;
+            for chunk in chunks.iter_mut().filter(|_| node.dag_version() >= DagVersion::GAPS) {
+                // A restored message would otherwise share the damage of an equal one.
+                chunk.replaces = node.bad_bodies.contains(database, &chunk.blake3);
+            }
+            chunks.extend(gaps_of(&request.lost_bodies, &request.rows)?);
             Ok(pack(&no_rows(id, request.attempt), chunks, request.rows))
         });
         for command in commands.await? {
@@ -266,6 +275,24 @@ fn chunks_of(bodies: Vec<Bytes>, compresses: bool) -> Result<Vec<StageChunk>, Pr
         chunks.iter_mut().for_each(compress_chunk);
     }
     Ok(chunks)
+}
+
+/// The chunks that stand for these bodies, whose sizes the email rows have.
+fn gaps_of(hashes: &[Bytes], rows: &[api::RestoredRow]) -> Result<Vec<StageChunk>, Problem> {
+    let mut wanted: BTreeSet<&[u8]> = hashes.iter().map(|hash| &hash[..]).collect();
+    let mut chunks = Vec::new();
+    let rows = rows.iter().filter(|_| !hashes.is_empty());
+    for body in rows.filter_map(|row| backup::body_of(&row.key, &row.value).ok()?) {
+        if body.size <= limits::MESSAGE_BYTES.max && wanted.remove(&body.digest[..]) {
+            let (blake3, BodyReference { size, crc32, .. }) =
+                (Bytes::copy_from_slice(&body.digest), body);
+            chunks.extend(Content { size, blake3, crc32, ..Content::default() }.stage_as_lost());
+        }
+    }
+    match wanted.is_empty() {
+        true => Ok(chunks),
+        false => Err(BadMessage { field: "lost_bodies", wanted: "bodies of these rows" }.into()),
+    }
 }
 
 /// Divides chunks and rows among commands. No row comes before a chunk.

@@ -1,13 +1,14 @@
 //! A finished mailbox gets the messages that were held for it, and takes its place in the directory.
 
+use active_manager::damage::BodyVerdict;
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DagVersion, DatabaseId, MailboxId};
 use mailbox::backup::{self, HeldMessage};
-use mailbox::command::{ChangeAddresses, DeleteMailbox, SealMailbox};
+use mailbox::command::{ChangeAddresses, Content, DeleteMailbox, SealMailbox, StageChunk};
 use mailbox::response::Merged;
-use mailbox::{Operation, Outcome, Rejection, query};
+use mailbox::{Operation, Outcome, Rejection, keys, query};
 use prost::Message as _;
 
 use super::adoption::{content_of, invalid_rows};
@@ -15,7 +16,7 @@ use super::{
     Entry, Purpose, Restore, all_taken, mailbox_id, taken_addresses, unexpected, unreadable,
 };
 use crate::request::status;
-use crate::store::bodies::{compress_chunk, compress_content, damaged, read_body};
+use crate::store::bodies::{compress_chunk, compress_content, damaged, read_body, unless_bad};
 use crate::store::machine::{ReadFault, View};
 
 /// A holding mailbox is sealed when at most this many of its messages remain to be transferred.
@@ -163,9 +164,28 @@ impl Restore {
             let Transfer { mailbox, done, .. } = *transfer;
             let next = move || next_held(View(&*view), mailbox, done).map_err(unreadable(holding));
             let Some((message, body)) = self.apart(next).await? else { break };
-            self.merge(transfer, message, body).await?;
+            if body.is_some() || self.is_lost(holding, &message).await? {
+                self.merge(transfer, message, body).await?;
+            }
         }
         Ok(())
+    }
+
+    /// Tries to repair a held message. False means that it can be read now. The holding mailbox is purged afterwards,
+    /// so a message goes without its body only if no copy has that.
+    async fn is_lost(&self, holding: DatabaseId, message: &HeldMessage) -> Result<bool, Problem> {
+        let row = message.email.blake3[..].try_into().ok().map(|digest| keys::body(digest, 0));
+        let verdicts = self.node.repair_bodies(holding, row, self.deadline).await?;
+        match verdicts.values().next() {
+            Some(BodyVerdict::Whole | BodyVerdict::Removed) => Ok(false),
+            Some(BodyVerdict::Lost) => Ok(true),
+            Some(BodyVerdict::Awaiting(_)) | None => {
+                let text = "a held message is damaged, and a copy that may have it does not respond; \
+                            run the restore again once that node is back, or has been removed";
+                Err(Problem::new(Reason::CheckFailed, text)
+                    .check(active_manager::seed::BODIES_WHOLE))
+            }
+        }
     }
 
     /// Adds the messages of a saved holding mailbox to a finished mailbox.
@@ -179,22 +199,33 @@ impl Restore {
         drop(self.admit(target, request.encoded_len())?);
         let holding_created_ms = request.holding_created_ms;
         let mut transfer = Transfer { mailbox, target, holding_created_ms, done: 0, added: 0 };
-        for api::HeldMessage { email, body, system_flags } in request.messages {
+        for api::HeldMessage { email, body, system_flags, body_lost } in request.messages {
             let api::RestoredRow { key, value } = email.unwrap_or_default();
             let message = HeldMessage::of_row(mailbox, (&key, &value), system_flags);
             let message = message.map_err(|damage| invalid_rows(mailbox, &damage))?;
-            self.merge(&mut transfer, message, body).await?;
+            self.merge(&mut transfer, message, (!body_lost).then_some(body)).await?;
         }
         Ok(api::MergeHeldMessagesResponse { added: transfer.added })
     }
 
+    /// Without a body, the message is stored as a damaged one.
     async fn merge(
         &self,
         transfer: &mut Transfer,
         message: HeldMessage,
-        body: Bytes,
+        body: Option<Bytes>,
     ) -> Result<(), Problem> {
         let (id, at, compresses) = (message.id, *transfer, self.node.compresses());
+        match &body {
+            None => self.node.check_dag_version(DagVersion::GAPS)?,
+            // The message would otherwise share the damage of an equal one.
+            Some(body) if self.node.bad_bodies.contains(at.target, &message.email.blake3) => {
+                let body = body.clone();
+                let chunks = self.apart(move || Ok(content_of(body)?.stage_any_size())).await?;
+                self.anywhere.put_body_back(at.target, &chunks).await?;
+            }
+            Some(_) => {}
+        }
         for command in self.apart(move || commands(&message, body, at, compresses)).await? {
             match self.ask(at.target, command).await? {
                 Outcome::Staged(_) => {}
@@ -227,31 +258,54 @@ impl Restore {
 /// The check that fails if the target does not have the mailbox as a live one.
 const FINISHED: &str = "mailbox-finished";
 
+/// The next message, with its body unless that is bad.
 fn next_held(
     view: View<'_>,
     mailbox: MailboxId,
     after: u64,
-) -> Result<Option<(HeldMessage, Bytes)>, ReadFault> {
+) -> Result<Option<(HeldMessage, Option<Bytes>)>, ReadFault> {
     let Some(message) = backup::held_messages(&view, mailbox, after, 1)?.pop() else {
         return Ok(None);
     };
     let email = query::get_email(&view, mailbox, message.id)?;
     let email = email.ok_or_else(|| damaged("a message record is missing"))?;
-    let body = read_body(view, &query::body_rows(&view, &email)?, email.crc32)?;
+    let body = unless_bad(read_body(view, &query::body_rows(&view, &email)?, email.crc32))?;
     Ok(Some((message, body)))
 }
 
 /// The commands that store a held message: the chunks of a large body, and then the message.
 fn commands(
     message: &HeldMessage,
-    body: Bytes,
+    body: Option<Bytes>,
     transfer: Transfer,
     compresses: bool,
 ) -> Result<Vec<Operation>, Problem> {
+    let (chunks, content) = match body {
+        Some(body) => verified(message, body, transfer.mailbox, compresses)?,
+        None if message.email.size > mailbox::limits::MESSAGE_BYTES.max => {
+            return Err(
+                dag_api::BadMessage { field: "email", wanted: "a size within the limit" }.into()
+            );
+        }
+        None => {
+            let mut content = message.content(Bytes::new());
+            (content.stage_as_lost(), content)
+        }
+    };
+    let merge = message.merge(transfer.mailbox, transfer.holding_created_ms, content);
+    Ok(chunks.into_iter().map(Operation::from).chain([merge.into()]).collect())
+}
+
+fn verified(
+    message: &HeldMessage,
+    body: Bytes,
+    mailbox: MailboxId,
+    compresses: bool,
+) -> Result<(Vec<StageChunk>, Content), Problem> {
     let found = content_of(body.clone())?;
     let mut content = message.content(body);
     if (found.size, &found.blake3, found.crc32) != (content.size, &content.blake3, content.crc32) {
-        let text = format!("a held message of the mailbox {} has the wrong body", transfer.mailbox);
+        let text = format!("a held message of the mailbox {mailbox} has the wrong body");
         return Err(Problem::new(Reason::DigestMismatch, text).check("body"));
     }
     let mut chunks = content.stage();
@@ -260,6 +314,5 @@ fn commands(
     } else if compresses {
         chunks.iter_mut().for_each(compress_chunk);
     }
-    let merge = message.merge(transfer.mailbox, transfer.holding_created_ms, content);
-    Ok(chunks.into_iter().map(Operation::from).chain([merge.into()]).collect())
+    Ok((chunks, content))
 }

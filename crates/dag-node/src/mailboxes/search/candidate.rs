@@ -14,7 +14,7 @@ use super::plan::{Node, Plan, Scope, Term};
 use super::term_set::Pass;
 use super::verdicts::Verdicts;
 use crate::request::text::{email_id, thread_id};
-use crate::store::bodies::{damaged, read_body, read_stretch};
+use crate::store::bodies::{damaged, read_body, read_stretch, unless_bad};
 use crate::store::machine::ReadFault;
 use crate::store::parsed;
 use crate::store::summary::{self, FieldChoice, Summaries};
@@ -32,7 +32,7 @@ pub(super) struct Candidate<'c, 's> {
     message: &'c Message,
     email: Option<Email>,
     start: Option<Bytes>,
-    whole: Option<Bytes>,
+    whole: Option<Result<Bytes, ReadFault>>,
     /// The finished passes, by the position of their set in the plan.
     passes: BTreeMap<usize, Pass<'c>>,
 }
@@ -55,8 +55,12 @@ impl<'c, 's> Candidate<'c, 's> {
     }
 
     /// The value of a condition. Unless it `may_read`, only the message's row and the index are used, which can
-    /// leave the value unknown.
+    /// leave the value unknown. So can a bad body.
     pub fn meets(&mut self, node: &Node, may_read: bool) -> Result<Option<bool>, ReadFault> {
+        Ok(unless_bad(self.evaluate(node, may_read))?.flatten())
+    }
+
+    fn evaluate(&mut self, node: &Node, may_read: bool) -> Result<Option<bool>, ReadFault> {
         let (message, mailbox) = (self.message, self.search.mailbox);
         Ok(Some(match node {
             Node::All(nodes) => return Node::combine(nodes, false, |it| self.meets(it, may_read)),
@@ -188,12 +192,12 @@ impl<'c, 's> Candidate<'c, 's> {
 
     fn whole(&mut self) -> Result<Bytes, ReadFault> {
         if let Some(whole) = &self.whole {
-            return Ok(whole.clone());
+            return whole.clone();
         }
         let view = self.search.view;
         let email = self.email()?;
-        let whole = read_body(view, &query::body_rows(&view, email)?, email.crc32)?;
-        Ok(self.whole.insert(whole).clone())
+        let whole = read_body(view, &query::body_rows(&view, email)?, email.crc32);
+        self.whole.insert(whole).clone()
     }
 
     fn email(&mut self) -> Result<&Email, ReadFault> {

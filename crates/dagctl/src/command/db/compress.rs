@@ -106,6 +106,7 @@ impl Run<'_> {
         let call = async |client: &mut Client, request: CompressBodiesRequest| {
             client.compress_bodies(request).await.map_err(explain_old_node)
         };
+        let mut damaged = 0;
         loop {
             tokio::time::sleep_until(self.next_batch).await;
             let begun = Instant::now();
@@ -113,6 +114,14 @@ impl Run<'_> {
             self.next_batch = begun + time_for(batch.read_bytes, *rate);
             line.counts.add(&batch);
             self.total.add(&batch);
+            damaged += batch.damaged_bodies;
+            if batch.cursor.is_empty() && damaged > 0 {
+                return Err(Failure::new(Exit::Failed, what).why(format!(
+                    "the bodies of {} are damaged and were skipped; `dagctl mail repair --plan` \
+                     lists those that the nodes cannot repair",
+                    dag_admin::words::messages(damaged)
+                )));
+            }
             if batch.cursor.is_empty() {
                 return Ok(());
             }

@@ -64,11 +64,14 @@ pub struct ExportArgs {
 
 /// Where it is read from.
 enum Source<'a> {
-    Mailbox(Box<Client>),
-    Snapshot { reader: Box<Reader>, mailbox_id: String },
+    Mailbox { client: Box<Client>, problems: &'a Problems },
+    Snapshot { reader: Box<Reader>, mailbox_id: String, problems: &'a Problems },
     Stopped { node: &'a StoppedNode, mailbox: &'a Mailbox },
-    Backup { saved: &'a Saved<'a>, problems: &'a RefCell<Vec<String>> },
+    Backup { saved: &'a Saved<'a>, problems: &'a Problems },
 }
+
+/// The messages that were left out, each with its cause.
+type Problems = RefCell<Vec<String>>;
 
 /// What was written.
 #[derive(Debug, Default, Clone, Copy)]
@@ -80,12 +83,27 @@ struct Count {
 /// Carries the command out.
 pub async fn run(args: &ExportArgs, admin: &Admin, form: Form) -> Result {
     check_is_free(&args.into)?;
-    let (source, folders) = open(args, admin).await?;
+    let problems = Problems::default();
+    let (source, folders) = open(args, admin, &problems).await?;
     let Count { messages, bytes: size } = source.export_wanted(args, &folders, &args.into).await?;
-    let answer = serde_json::json!({ "messages": messages, "bytes": size, "into": args.into });
+    let problems = problems.take();
+    let answer = serde_json::json!({
+        "messages": messages, "bytes": size, "into": args.into, "problems": problems,
+    });
     form.print(&answer, |_| {
         let into = args.into.display();
         format!("{messages} messages ({}) of {} in {into}", bytes(size), args.address)
+    })?;
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let next = match args.from_snapshot {
+        Some(_) => "dagctl snapshot list",
+        None => "dagctl mail repair --plan",
+    };
+    Err(Failure {
+        why: problems,
+        ..Failure::new(Exit::Failed, "The export is incomplete.").next(next)
     })
 }
 
@@ -97,12 +115,16 @@ fn check_is_free(into: &Path) -> Result {
         .why("it already exists and will not be overwritten"))
 }
 
-async fn open(args: &ExportArgs, admin: &Admin) -> Result<(Source<'static>, Vec<Folder>)> {
+async fn open<'a>(
+    args: &ExportArgs,
+    admin: &Admin,
+    problems: &'a Problems,
+) -> Result<(Source<'a>, Vec<Folder>)> {
     if let Some(id) = &args.from_snapshot {
         let reader = Reader::open(admin, id).await?;
         let (mailbox, folders) = reader.folders(&args.address).await?;
         return Ok((
-            Source::Snapshot { reader: Box::new(reader), mailbox_id: mailbox.mailbox_id },
+            Source::Snapshot { reader: Box::new(reader), mailbox_id: mailbox.mailbox_id, problems },
             folders,
         ));
     }
@@ -111,14 +133,14 @@ async fn open(args: &ExportArgs, admin: &Admin) -> Result<(Source<'static>, Vec<
         .folders(args.address.as_str())
         .await
         .map_err(cannot(format!("read mailbox {}", args.address)))?;
-    Ok((Source::Mailbox(Box::new(client)), folders))
+    Ok((Source::Mailbox { client: Box::new(client), problems }, folders))
 }
 
 impl Source<'_> {
     /// Whose folders it has.
     fn name(&self, address: &str) -> String {
         match self {
-            Self::Mailbox(_) => format!("Mailbox {address}"),
+            Self::Mailbox { .. } => format!("Mailbox {address}"),
             Self::Snapshot { .. } => format!("Mailbox {address}, in the snapshot,"),
             Self::Stopped { .. } => format!("Mailbox {address}, in the data directory,"),
             Self::Backup { .. } => format!("Mailbox {address}, in the backup,"),
@@ -154,15 +176,27 @@ impl Source<'_> {
             count.bytes += fetched.content.len() as u64;
             target.put(&fetched)
         };
+        let left_out = |problems: &Problems, uid: u32, why: String| {
+            problems.borrow_mut().push(format!("folder {}, UID {uid}: {why}", folder.display_name));
+        };
+        let mut take_unless_damaged = |problems, uid, fetched: Result<Fetched>| match fetched {
+            Err(failure) if failure.is_damaged_message() => {
+                left_out(problems, uid, failure.why.join("; "));
+                Ok(())
+            }
+            fetched => take(fetched?),
+        };
         match self {
-            Self::Mailbox(client) => {
+            Self::Mailbox { client, problems } => {
                 let messages = reader::list(client, address, folder).await?;
+                let take = |uid, fetched| take_unless_damaged(problems, uid, fetched);
                 reader::fetch_all(client, address, folder, &messages, take).await?;
             }
-            Self::Snapshot { reader, mailbox_id } => {
+            Self::Snapshot { reader, mailbox_id, problems } => {
                 let folder = &folder.folder_id;
                 for message in reader.messages(mailbox_id, folder).await? {
-                    take(reader.fetch(mailbox_id, folder, message.uid).await?)?;
+                    let fetched = reader.fetch(mailbox_id, folder, message.uid).await;
+                    take_unless_damaged(problems, message.uid, fetched)?;
                 }
             }
             Self::Stopped { node, mailbox } => node.fetch_all(mailbox, folder, take)?,
@@ -174,10 +208,7 @@ impl Source<'_> {
                 {
                     match content {
                         Ok(content) => take(Fetched { message, content })?,
-                        Err(why) => {
-                            let (name, uid) = (&folder.display_name, message.uid);
-                            problems.borrow_mut().push(format!("folder {name}, UID {uid}: {why}"));
-                        }
+                        Err(why) => left_out(problems, message.uid, why),
                     }
                 }
             }

@@ -69,6 +69,8 @@ struct Line {
     /// Where the message is now; null if the event concerns no single message.
     state: Option<&'static str>,
     present_folders: Vec<String>,
+    /// Its content is known to be damaged on every copy that responds.
+    damaged: bool,
 }
 
 /// Shows the events, oldest first.
@@ -179,6 +181,7 @@ fn line(database: DatabaseId, event: &TraceEvent, possibly_stale: bool) -> Line 
             .filter(|state| *state != MessageState::Unspecified)
             .map(|state| state.as_str_name().trim_start_matches("MESSAGE_STATE_")),
         present_folders: event.present_folders.clone(),
+        damaged: event.damaged,
         possibly_stale,
     }
 }
@@ -204,6 +207,7 @@ fn show(lines: &[Line]) -> String {
             Some("MAILBOX_GONE") => "mailbox deleted or moved".to_owned(),
             state => state.unwrap_or_default().to_lowercase(),
         };
+        let now = if line.damaged { format!("DAMAGED, {now}") } else { now };
         [
             line.time.clone().unwrap_or_default(),
             line.event.clone(),

@@ -191,4 +191,8 @@ impl StateRead for BodyView {
     fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
         self.scan_visible(Scan::Backward, from, to, limit)
     }
+
+    fn note_bad_body(&self, key: &Bytes) {
+        self.damage.note_row(key);
+    }
 }
