@@ -21,6 +21,7 @@ pub mod identity;
 pub mod indexing;
 pub mod joins;
 mod liveness;
+pub mod lost_bodies;
 pub mod lost_numbers;
 pub mod mail_recovered;
 pub mod mailboxes;
