@@ -1,11 +1,16 @@
 //! What disks do to files: a flipped bit, a cut end.
 
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use testkit::scratch::ScratchCluster;
+
+use crate::{ask, node, wait};
 
 /// All files below a folder, the largest first. A running node may delete some of them meanwhile.
 pub fn files_below(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
@@ -78,4 +83,65 @@ pub fn in_log(log: &Path, text: &[u8]) -> anyhow::Result<Option<(PathBuf, u64)>>
         }
     }
     Ok(None)
+}
+
+/// A message of about this size whose text occurs in no other. It is stored as it is with `compression=false`.
+pub fn numbered(number: u64, bytes: usize) -> Vec<u8> {
+    let lines = "The rest is the same in every message.\r\n".repeat(bytes / 40);
+    format!("From: a@example.org\r\nSubject: number {number}\r\n\r\n<<{number}>>\r\n{lines}").into()
+}
+
+/// Where the [`numbered`] messages lie in the body files of a running node's copy. It takes a snapshot, which flushes
+/// the state and then shares these files.
+pub fn locate_bodies(
+    cluster: &ScratchCluster,
+    node: &str,
+    database: &str,
+) -> anyhow::Result<BTreeMap<u64, (PathBuf, u64)>> {
+    let snapshot = format!("snapshot create {database} --node {node}");
+    wait::for_success(Duration::from_secs(60), || ask::json(cluster, &snapshot))?;
+    let is_live = |file: &PathBuf| {
+        let folder = file
+            .parent()
+            .and_then(Path::parent)
+            .filter(|it| !it.parent().is_some_and(|it| it.ends_with("trash")));
+        file.extension().is_some_and(|it| it == "body")
+            && file.parent().is_some_and(|it| it.ends_with("state"))
+            && folder
+                .and_then(Path::file_name)
+                .is_some_and(|it| it.to_string_lossy().starts_with("gen-"))
+    };
+    let mut found = BTreeMap::new();
+    for file in files_below(&node::copies_of(cluster, node, database)?)?.into_iter().filter(is_live)
+    {
+        let content = fs::read(&file)?;
+        for at in (0..content.len()).filter(|at| content[*at..].starts_with(b"\r\n\r\n<<")) {
+            let digits = content[at + 6..].split(|byte| *byte == b'>').next().unwrap_or_default();
+            if let Ok(number) = String::from_utf8_lossy(digits).parse() {
+                found.insert(number, (file.clone(), at as u64));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Flips a bit in each of these [`numbered`] messages in a running node's copy. Each must have at least 1 KiB.
+pub fn flip_bodies(
+    cluster: &ScratchCluster,
+    node: &str,
+    database: &str,
+    numbers: impl IntoIterator<Item = u64>,
+) -> anyhow::Result<()> {
+    let places = locate_bodies(cluster, node, database)?;
+    numbers.into_iter().try_for_each(|number| {
+        let (file, at) =
+            places.get(&number).with_context(|| format!("no file has message {number}"))?;
+        flip_bit(file, *at)
+    })
+}
+
+/// How many bodies a node has repaired, according to its log.
+pub fn repairs(cluster: &ScratchCluster, node: &str) -> anyhow::Result<usize> {
+    let log = fs::read_to_string(&cluster.node(node)?.log)?;
+    Ok(log.matches("repaired a damaged message body").count())
 }

@@ -18,7 +18,7 @@
 //! | [`chromium`] | a real browser in front of the console |
 //! | [`console`] | `holdfast-console`, and a client that speaks HTTP to it |
 //! | [`correspondent`] | delivers over LMTP and checks over IMAP that nothing acknowledged is missing |
-//! | [`damage`] | flips bits and cuts files of a node that is down |
+//! | [`damage`] | flips bits and cuts files of a node, or of chosen messages |
 //! | [`dovecot`] | another mail server, whose mail comes here |
 //! | [`front`], [`gateway`] | `holdfast-front` before a cluster, and clients of its protocols; its process |
 //! | [`imap_proxy`], [`scripted_imap`] | an IMAP server that misbehaves as a test says |

@@ -117,7 +117,9 @@ impl Server {
         match problem.reason {
             Reason::MailboxMoved => Reply::NoMailbox,
             Reason::RecordCorrupt if has_failed => Reply::Refused(None),
-            Reason::RecordCorrupt | Reason::InvalidRequest => Reply::Broken(problem.message),
+            Reason::RecordCorrupt | Reason::DigestMismatch | Reason::InvalidRequest => {
+                Reply::Broken(problem.message)
+            }
             reason if reason.retry() == Retry::SameId => Reply::Unknown(problem.message),
             _ => Reply::Refused(problem.facts.active_node.map(|node| node.0)),
         }

@@ -258,3 +258,25 @@ fn a_multiple_append_refers_to_small_staged_bodies_from_version_11_on() {
     let bodies = [1, 2, 3, 4].map(|uid| String::from_utf8(stored(&world, ANNA, uid)).unwrap());
     assert_eq!(bodies, ["one", "two", "one", "inline"]);
 }
+
+#[test]
+fn a_gap_counts_as_its_row_and_only_real_bytes_replace_it() {
+    let mut world = anna_and_ben();
+    let whole = large(CHUNK + 500, 1);
+    let (chunks, content) = staged(whole.clone());
+    let gap =
+        StageChunk { bytes: Bytes::new(), lost_bytes: 99, compressed: true, ..chunks[1].clone() };
+    assert_eq!(Command::new("", Millis(1), gap.clone().into()).version, 12);
+    stage_all(&mut world, &[chunks[0].clone(), gap.clone()]);
+    world.deliver(mailbox::command::Deliver { content, ..deliver("d", &[ANNA], "") });
+    assert_digest(&world);
+    let key = gap.key().expect("a digest");
+    assert_eq!(world.view.rows()[&key], dag_types::gap::value(&key));
+
+    for chunk in [chunks[1].clone(), gap] {
+        assert_eq!(present(&mut world, &StageChunk { replaces: true, ..chunk }), 2);
+        assert_eq!(stored(&world, ANNA, 1), whole.body);
+        assert_eq!(world.rows(table::BODY), 2);
+        assert_digest(&world);
+    }
+}

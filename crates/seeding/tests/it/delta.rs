@@ -197,3 +197,18 @@ fn damage(content: &mut DeltaContent) {
         },
     }
 }
+
+#[test]
+fn a_gap_of_the_source_never_replaces_a_body_that_the_old_copy_has() {
+    let whole = bodies(0, 3, 100);
+    let (mut damaged, mut old) = (whole.clone(), whole.clone());
+    damaged.iter_mut().take(2).for_each(|(key, value)| *value = key.clone().into());
+    let (lost, _) = old.pop_first().unwrap();
+    let target = state(&Rows::new(), None);
+    let mut delta = DeltaTarget::new(target.clone(), Some(state(&old, Some(1)).snapshot()));
+    assert!(run(&mut delta, &DeltaSource::new(state(&damaged, Some(2)).snapshot()), usize::MAX));
+    for (key, value) in whole {
+        let expected = if key == lost { key.clone().into() } else { value };
+        assert_eq!(target.get(&key).unwrap(), Some(expected));
+    }
+}

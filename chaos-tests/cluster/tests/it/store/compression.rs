@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, ensure};
-use cluster::damage::{ZSTD_MAGIC, files_below, find, flip_bit};
+use cluster::damage::{ZSTD_MAGIC, files_below, find, flip_bit, repairs};
 use cluster::front::Front;
 use cluster::{ANN, ask, node};
 use dag_client::v1::FetchMessageRequest;
@@ -202,19 +202,19 @@ async fn both_forms_survive_moves_reseeds_restores_and_exports() -> anyhow::Resu
 
 /// A ranged read has no digest of the whole message that could reveal the damage.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flipped_bit_in_a_frame_fails_its_copy_and_the_client_gets_the_message()
--> anyhow::Result<()> {
-    expect_rebuilt(1_000).await
+async fn a_flipped_bit_in_a_frame_is_repaired_and_the_client_gets_the_message() -> anyhow::Result<()>
+{
+    expect_repaired(1_000).await
 }
 
 /// This byte holds part of the size to which the frame claims to expand, or that of its first block.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frame_with_a_wrong_size_fails_its_copy_and_the_client_gets_the_message()
+async fn a_frame_with_a_wrong_size_is_repaired_and_the_client_gets_the_message()
 -> anyhow::Result<()> {
-    expect_rebuilt(6).await
+    expect_repaired(6).await
 }
 
-async fn expect_rebuilt(offset_in_frame: u64) -> anyhow::Result<()> {
+async fn expect_repaired(offset_in_frame: u64) -> anyhow::Result<()> {
     let mut cluster = Scratch::shape("three-node").formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     let message = sent.deliver(ANN, text(0, 200_000)).await?;
@@ -232,7 +232,7 @@ async fn expect_rebuilt(offset_in_frame: u64) -> anyhow::Result<()> {
 
     expect_ranges(&sent, &message).await?;
     sent.expect_all().await?;
-    ask::wait_rebuilt(&cluster, &victim, Some(before))?;
+    ensure!(repairs(&cluster, &victim)? == 1 && replica(&cluster, "DB1", &victim)? == before);
     ask::expect_equal(&cluster, "DB1", 3)?;
     sent.expect_all_on(&cluster, &victim).await
 }

@@ -170,8 +170,9 @@ async fn what_rots_in_a_passive_copy_is_found_by_reading_it_through() -> anyhow:
             && ask::copies(status, "DB1").all(|copy| copy["scrub"]["sound_at_ms"].is_u64())
     };
     ask::wait_for(&cluster, "every copy is read through", Duration::from_secs(30), read)?;
-    let (file, at) = mail_in(&cluster, &victim, "state")?;
-    flip_bit(&file, at)?;
+    let files = files_of(&cluster, &victim, "state")?;
+    let table = files.iter().find(|path| name(path).ends_with(".sst")).context("a table")?;
+    flip_bit(table, std::fs::metadata(table)?.len() / 2)?;
     ask::wait_rebuilt(&cluster, &victim, before)?;
     let log = std::fs::read_to_string(&cluster.node(&victim)?.log)?;
     ensure!(log.contains("scrub: "), "{victim} does not say how it was found");

@@ -13,6 +13,7 @@ use storage::body_file::{BodyFile, BodyRules};
 use storage::disk::Disk;
 use storage::log::{BodyConsumer, LogEntry, LogExpectations, LogFault, LogOpenFault};
 use storage::state::bodies::BodyEngine;
+use storage::state::gaps::GapView;
 use storage::state::map::MapEngine;
 use storage::state::{Row, StateEngine, StateError, StateRead, StateStore};
 use storage::volume::VolumeOptions;
@@ -213,11 +214,11 @@ fn a_part_of_a_body_is_read_and_checked_without_the_rest() {
         assert_eq!(read(range.clone()), Ok(Some(body.slice(range))));
     }
     assert_eq!(read(99_000..200_000), Ok(Some(body.slice(99_000..))));
-    assert!(matches!(read(35_000..35_001), Err(StateError::Damaged { .. })));
+    assert!(matches!(read(35_000..35_001), Err(StateError::BadBody { .. })));
 }
 
 #[test]
-fn a_body_file_that_is_cut_flipped_or_missing_is_damage_to_log_and_state() {
+fn a_body_file_that_is_cut_flipped_or_missing_costs_the_state_only_its_bodies() {
     for damage in ["cut", "flipped", "missing", "misdirected"] {
         let mut store = Store::new(1);
         store.deliver(5_000, false);
@@ -233,16 +234,57 @@ fn a_body_file_that_is_cut_flipped_or_missing_is_damage_to_log_and_state() {
             "missing" => store.files("/").iter().for_each(|file| disk.remove_file(file).unwrap()),
             _ => {}
         }
-        assert!(matches!(store.state.get(&key(0)), Err(StateError::Damaged { .. })), "{damage}");
-        assert_eq!(
-            engine(&store.rig).open(Path::new(STATE)).is_ok(),
-            damage == "flipped",
-            "{damage}"
-        );
+        assert!(matches!(store.state.get(&key(0)), Err(StateError::BadBody { .. })), "{damage}");
+        assert_eq!(store.state.take_damage().rows, [key(0)].into(), "{damage}");
+        let reopened = engine(&store.rig).open(Path::new(STATE)).unwrap();
+        assert_eq!(reopened.take_damage().has_cut_file, damage != "flipped", "{damage}");
+        assert_eq!(GapView(reopened).scan(&[0x80], &[0x81], 9).unwrap().len(), 2, "{damage}");
         store.rig.kill();
         let opened = store.rig.open(LogExpectations::default());
         assert!(matches!(opened, Err(LogOpenFault::BodyDamaged { .. })), "{damage}: {opened:?}");
     }
+}
+
+/// Three bodies in one file, of which the second is bad.
+fn with_bad_body() -> Store {
+    let mut store = Store::new(1);
+    (0..3).for_each(|_| drop(store.deliver(5_000, false)));
+    store.flush_and_purge();
+    store.rig.disk.flip_bit(&store.files(STATE)[0], 9_000, 3).unwrap();
+    store
+}
+
+#[test]
+fn a_mended_body_is_whole_in_older_views_and_a_deleted_one_never_returns() {
+    let mut store = with_bad_body();
+    let view = store.state.snapshot();
+    let mut with_gap = store.model.clone();
+    with_gap.insert(key(1), key(1));
+    assert!(rows(&GapView(view.clone())) == with_gap);
+    assert_eq!(store.state.mend_body(key(1), store.model[&key(1)].clone()), Ok(true));
+    store.state.take_damage();
+    assert!(rows(&*view) == store.model);
+    assert!(store.state.take_damage().rows.is_empty());
+
+    let deleted = store.model[&key(2)].clone();
+    store.delete(key(2));
+    assert_eq!(store.state.mend_body(key(2), deleted), Ok(false));
+    store.state.flush().unwrap();
+    store.crash_and_open();
+    assert!(rows(&*store.state) == store.model);
+}
+
+#[test]
+fn an_erasure_keeps_the_file_of_a_bad_body_until_that_is_replaced() {
+    let mut store = with_bad_body();
+    store.delete(key(0));
+    let refused = store.state.erase_bodies(0);
+    assert!(matches!(refused, Err(StateError::BadBody { .. })), "{refused:?}");
+    assert_eq!(store.state.mend_body(key(1), dag_types::gap::value(&key(1))), Ok(true));
+    store.state.erase_bodies(0).unwrap();
+    let gap = store.state.get_range(&key(1), 0..1);
+    assert!(matches!(gap, Err(StateError::BadBody { .. })), "{gap:?}");
+    assert_eq!(store.state.get(&key(2)), Ok(store.model.get(&key(2)).cloned()));
 }
 
 #[test]
