@@ -71,7 +71,8 @@ fn a_node_of_the_last_release_keeps_every_older_dag_at_its_version() {
     assert_eq!((plan.from, plan.to, plan.is_possible()), (DagVersion(2), DagVersion(2), false));
     scene.node(2).reads = ReadableVersions::OURS;
     let plan = plan_raising(&scene.control, &scene.reports);
-    assert_eq!((plan.from, plan.to, plan.is_possible()), (DagVersion(2), DagVersion(3), true));
+    let newest = ReadableVersions::OURS.newest;
+    assert_eq!((plan.from, plan.to, plan.is_possible()), (DagVersion(2), newest, true));
 }
 
 #[test]

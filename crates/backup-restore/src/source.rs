@@ -301,7 +301,8 @@ impl Source {
         let needed = self.header.dag_version.max(DagVersion::BACKUP.0);
         let limit = format!("version {needed} or later");
         CheckLine {
-            advice: "install a newer release on every node".to_owned(),
+            advice: "install a newer release on every node, then run `dagctl dag version --raise`"
+                .to_owned(),
             ..CheckLine::new("dag-version", format!("version {version}"), &limit, version >= needed)
         }
     }

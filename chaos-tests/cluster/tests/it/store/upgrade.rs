@@ -24,7 +24,6 @@ pub const FIRST_RELEASE: &str = "5eecefc";
 pub const SECOND_RELEASE: &str = "6445618";
 /// The release that writes version 3.
 pub const LAST_RELEASE: &str = "7755771";
-const LAST_RELEASED_VERSION: u64 = 3;
 const CALM: Duration = Duration::from_secs(120);
 const DATABASES: [&str; 3] = ["DB1", "DB2", "DB3"];
 const CATHY: &str = "cathy@example.org";
@@ -109,8 +108,6 @@ async fn upgrade_from_the_second_release() -> anyhow::Result<()> {
 
 async fn upgrade_from(release: &str) -> anyhow::Result<()> {
     let old = released(release)?;
-    let has_new_version = release != LAST_RELEASE
-        || u64::from(ReadableVersions::OURS.newest.0) > LAST_RELEASED_VERSION;
     let promise = Promise {
         reproduce: "make chaos ONLY=upgrade",
         faults: &["upgrade", "killed"],
@@ -131,9 +128,7 @@ async fn upgrade_from(release: &str) -> anyhow::Result<()> {
     // The newer program leads, with older copies behind it.
     move_to(&trial.cluster, "DB1", &nodes[0]).await?;
     work.progress(100, Duration::from_secs(60)).await?;
-    if has_new_version {
-        ask::refused_with(&trial.cluster, "dag version --raise", "an older program runs")?;
-    }
+    ask::refused_with(&trial.cluster, "dag version --raise", "an older program runs")?;
     exchange(&mut trial, &nodes[1], &new).await?;
     // Half way: a snapshot, and a copy that is built by one program from the other's.
     snapshots::create(&trial.cluster, "--protect --reason half-way")?;
@@ -173,9 +168,7 @@ async fn upgrade_from(release: &str) -> anyhow::Result<()> {
     trial.fault("upgrade", &nodes, from, Some(now()))?;
 
     mail::expect_inbox(&client(&trial.cluster, CALM)?, CATHY, sent, mixed).await?;
-    if has_new_version {
-        raise(&mut trial, release, sent).await?;
-    }
+    raise(&mut trial, release, sent).await?;
 
     trial.phase(Phase::After)?;
     work.progress(100, Duration::from_secs(60)).await?;
@@ -198,6 +191,11 @@ async fn raise(trial: &mut Trial, release: &str, sent: u64) -> anyhow::Result<()
         let shown = ask::json(&trial.cluster, "dag version");
         shown.is_ok_and(|shown| shown["newest_dag_version"] == newest)
     })?;
+    let mut releases = [FIRST_RELEASE, SECOND_RELEASE, LAST_RELEASE].into_iter().zip(1..newest);
+    let (_, written) =
+        releases.find(|(it, _)| *it == release).context("the release writes an older version")?;
+    let before = ask::json(&trial.cluster, "dag version")?;
+    ensure!(before["dag_version"] == written, "{before}");
     trial.cluster.stop(&nodes[3])?;
     ask::refused_by_check(&trial.cluster, "dag version --raise", "nodes-answer")?;
     trial.cluster.restart(&nodes[3..4]).await?;
