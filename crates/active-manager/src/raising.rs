@@ -1,15 +1,18 @@
 //! Whether the DAG's version may be raised, and to which.
 //!
 //! What is new is read by nobody else than the new program, so every node has to run it: one that is away may
-//! come back with the old one. Once the version is raised, no node can go back.
+//! come back with the old one. Once the version is raised, no node can go back. Gateways and backup agents
+//! that would mishandle the new version hold up the raise too.
 
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use dag_types::{DagVersion, Millis, NodeId};
 
 use crate::check::Check;
-use crate::control::ControlState;
+use crate::control::{ControlState, backup};
+use crate::lint::drift::ledger::Ledger;
 use crate::reform::names;
 use crate::report::{NodeReport, Reports};
 use crate::seed;
@@ -17,6 +20,11 @@ use crate::seed;
 /// How long all nodes run the newer program before the version is raised without anybody asking: long enough
 /// to notice that it does not do, and to put the old one back.
 pub const BY_ITSELF: Millis = Millis(24 * 3_600_000);
+
+/// A gateway or an agent that has been silent for this long is taken to be gone.
+const CLIENT_GONE: Millis = Millis(24 * 3_600_000);
+/// The version of a gateway or an agent that reports none.
+const UNREPORTED: DagVersion = DagVersion(3);
 
 /// What raising the version takes, and what comes of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,11 +40,48 @@ pub struct Raising {
 impl Raising {
     /// Whether it would change something, and nothing forbids it.
     pub fn is_possible(&self) -> bool {
-        self.to > self.from && self.checks.iter().all(|check| check.passed)
+        self.to > self.from && self.checks.iter().all(|check| check.passed || check.skipped)
+    }
+
+    /// Adds the check that no gateway or backup agent in use is too old for the new version.
+    pub fn with_clients(
+        mut self,
+        state: &ControlState,
+        reports: &Reports,
+        ledger: &Ledger,
+        skip: &[String],
+    ) -> Self {
+        let is_old = |reported_ms: u64, version: u32| {
+            let newest = if version == 0 { UNREPORTED } else { DagVersion(version) };
+            let is_in_use = reports.at_ms.saturating_sub(reported_ms) < CLIENT_GONE.0;
+            is_in_use && newest < self.to && self.from < self.to
+        };
+        let gateways = ledger.gateways().filter(|it| is_old(it.taken_ms, it.newest_dag_version));
+        let mut old: Vec<String> = gateways.map(|it| format!("gateway {}", it.gateway)).collect();
+        for record in backup::current(&state.backups, &reports.backups) {
+            let Some(last) = &record.progress else { continue };
+            let heard = reports.backups.iter().filter(|it| it.repository == record.repository);
+            let heard = heard.filter(|it| it.progress.as_ref() == Some(last));
+            if is_old(last.reported_ms, heard.map(|it| it.newest_dag_version).max().unwrap_or(0)) {
+                old.push(format!("the backup agent of {}", record.name()));
+            }
+        }
+        let value = match old.is_empty() {
+            true => "no older gateway or backup agent".into(),
+            false => format!("an older release runs on {}", old.join(", ")),
+        };
+        let limit = format!("gateways and backup agents that support version {}", self.to);
+        let check = Check::new("newer-clients", old.is_empty(), value, limit).advice(
+            "install the new release there first; if it is no longer used, run `dagctl lint \
+             forget` or `dagctl backup forget`, or add `--skip newer-clients`",
+        );
+        let skipped = !check.passed && skip.iter().any(|name| name == check.name);
+        self.checks.push(Check { skippable: true, skipped, ..check });
+        self
     }
 }
 
-/// Plans it.
+/// Plans it as far as the nodes are concerned. See [`Raising::with_clients`].
 pub fn plan_raising(state: &ControlState, reports: &Reports) -> Raising {
     let from = state.dag.version();
     // A node that was met a moment ago may not have said yet what it runs.
@@ -118,7 +163,7 @@ impl TentativeRaise {
     }
 }
 
-/// Whether all nodes have run the newer program for long enough.
+/// Whether all nodes have run the newer program for long enough. The clients remain to be checked.
 pub fn is_due(state: &ControlState, reports: &Reports) -> bool {
     let long = |report: &NodeReport| report.running >= BY_ITSELF;
     reports.nodes.iter().all(long) && plan_raising(state, reports).is_possible()

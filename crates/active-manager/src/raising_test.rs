@@ -5,8 +5,10 @@ use dag_types::ReadableVersions;
 use super::*;
 use crate::check::refusal;
 use crate::control::Order;
+use crate::control::backup::{BackupRecord, NoteBackup, Progress};
 use crate::control::command::RaiseVersion;
-use crate::scene::{Scene, TERM};
+use crate::lint::drift::inventory::Inventory;
+use crate::scene::{NOW, Scene, TERM};
 
 const OLD: ReadableVersions =
     ReadableVersions { oldest: DagVersion::FIRST, newest: DagVersion::FIRST };
@@ -84,4 +86,41 @@ fn only_the_leader_that_asked_for_a_raise_withdraws_it() {
     assert_eq!(raise.decide(third, third, 7), third, "a retry");
     assert_eq!(raise.decide(third, second, 8), third, "a later leader may lack the raise");
     assert_eq!(raise.decide(third, first, 7), second, "no further back than it was");
+}
+
+#[test]
+fn an_old_gateway_or_agent_that_reported_within_a_day_blocks_the_raise() {
+    let mut scene = Scene::of_version(3, "A1 A2 A3", &["DB1"]);
+    let newest = ReadableVersions::OURS.newest.0;
+    let is_possible = |scene: &Scene, ledger: &Ledger, skip: &[String]| {
+        let plan = plan_raising(&scene.control, &scene.reports);
+        plan.with_clients(&scene.control, &scene.reports, ledger, skip).is_possible()
+    };
+    let gateway = |newest_dag_version, taken_ms| {
+        let gateway = "mx1".into();
+        let it = Inventory { gateway, newest_dag_version, taken_ms, ..Inventory::default() };
+        Ledger { inventories: alloc::vec![it], ..Ledger::default() }
+    };
+    scene.reports.at_ms = NOW + CLIENT_GONE.0;
+    assert!(!is_possible(&scene, &gateway(0, NOW + 1), &[]));
+    assert!(is_possible(&scene, &gateway(0, NOW + 1), &["newer-clients".into()]));
+    assert!(is_possible(&scene, &gateway(0, NOW), &[]));
+    assert!(is_possible(&scene, &gateway(newest, NOW + 1), &[]));
+
+    let agent = |serial, newest_dag_version| BackupRecord {
+        repository: "r".into(),
+        progress: Some(Progress { serial, reported_ms: NOW + 1, ..Progress::default() }),
+        drill: None,
+        newest_dag_version,
+    };
+    scene.done(Order::NoteBackup(NoteBackup { record: agent(1, 0), only_if_known: false }));
+    scene.reports.at_ms = NOW + 2;
+    for (heard, expected) in [
+        (alloc::vec![], false),
+        (alloc::vec![agent(1, 0), agent(2, newest)], true),
+        (alloc::vec![agent(3, 0), agent(2, newest)], false),
+    ] {
+        scene.reports.backups = heard;
+        assert_eq!(is_possible(&scene, &Ledger::default(), &[]), expected);
+    }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use backup_rules::{Directory, is_awaited};
 use bytes::Bytes;
 use dag_api::admin::v1::{BackupProgress, ReportBackupRequest};
-use dag_types::{DagId, DatabaseId};
+use dag_types::{DagId, DatabaseId, ReadableVersions};
 
 use crate::context::{Context, Point, millis};
 use crate::health::Job;
@@ -53,6 +53,7 @@ pub async fn report(context: &Context, dag: DagId) -> anyhow::Result<()> {
         locked: repository.config().locked && gauges.locked_until_ms != Some(0),
         damaged_objects: gauges.damaged.unwrap_or(0),
         failure: failures.into_iter().next().unwrap_or_default(),
+        newest_dag_version: ReadableVersions::OURS.newest.0,
     };
     let request = ReportBackupRequest {
         dag_id: Bytes::copy_from_slice(&dag.0),

@@ -97,7 +97,7 @@ impl Request<'_> {
         finished: impl Fn(&MailboxLine),
     ) -> Result<Report> {
         let Self { whose, since, .. } = *self;
-        let start = repository.point_at(Some(since)).await;
+        let start = repository.point_at(Some(since)).await.and_then(Point::understood);
         let start =
             start.map_err(cannot_use(format!("read the backup as it was at {since:.0}")))?;
         let mut notes = whose.aliases_only(end);

@@ -130,7 +130,8 @@ impl Source {
 
     /// Reads a point, and the earlier ones that it depends on. It reads the rows of unlisted mailboxes only.
     pub async fn read(repository: &Repository, marks: &Marks, number: u64) -> Result<Self> {
-        let point = repository.point(number).await.map_err(cannot_use("read the restore point"))?;
+        let point = repository.point(number).await.and_then(Point::understood);
+        let point = point.map_err(cannot_use("read the restore point"))?;
         let ordinary = point.header.databases.iter().filter(|database| !database.is_holding);
         let mut source = Self {
             number,

@@ -67,6 +67,11 @@ pub enum Error {
          Holdfast."
     )]
     NewerFormat(u64),
+    #[error(
+        "The restore point is from a DAG of version {0}, and may hold data that this program does \
+         not know. Use a newer release of Holdfast."
+    )]
+    NewerPoint(u32),
     #[error("The object {object} {damage}.")]
     Damaged { object: ObjectName, damage: Damage },
     #[error("{}", gap(*.first, *.last))]
@@ -110,6 +115,7 @@ impl Error {
             Self::Exists { .. } => "REPOSITORY_EXISTS",
             Self::WrongKey { .. } => "BACKUP_KEY_WRONG",
             Self::NewerFormat(_) => "REPOSITORY_TOO_NEW",
+            Self::NewerPoint(_) => "POINT_TOO_NEW",
             Self::Damaged { damage, .. } => match damage {
                 Damage::Missing => "OBJECT_MISSING",
                 Damage::Truncated => "OBJECT_TRUNCATED",

@@ -525,7 +525,7 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::RaiseDagVersionResponse>, Status> {
         let deadline = self.deadline(&request);
         let caller = caller(&request, |request| &request.reason);
-        respond(self.leader.raise_version(request.into_inner().plan_only, caller, deadline).await)
+        respond(self.leader.raise_version(request.into_inner(), caller, deadline).await)
     }
 
     async fn require_dag_version(

@@ -89,7 +89,7 @@ impl PointArgs {
     /// Opens the repository and finds the restore point.
     pub async fn open(&self) -> Result<(Repository, Point)> {
         let repository = self.repository.open().await?;
-        let point = repository.point_at(self.at).await;
+        let point = repository.point_at(self.at).await.and_then(Point::understood);
         Ok((repository, point.map_err(cannot_use("read the restore point"))?))
     }
 }

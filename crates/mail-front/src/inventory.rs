@@ -29,6 +29,7 @@ pub async fn report(gateway: Arc<Gateway>) {
         instance: uuid::Uuid::new_v4().as_u64_pair().1,
         interval_ms: drift.interval.0.as_millis() as u64,
         items: Vec::new(),
+        newest_dag_version: dag_types::ReadableVersions::OURS.newest.0,
     };
     let mut surveyor = Surveyor {
         system: System::new(&drift.system_root, &drift.packages),

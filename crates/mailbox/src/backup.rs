@@ -2,7 +2,7 @@
 //!
 //! | Item | Purpose |
 //! | --- | --- |
-//! | [`mailbox_of`], [`body_of`], [`state_of`] | interpret a single row |
+//! | [`mailbox_of`], [`owner_of`], [`body_of`], [`state_of`] | interpret a single row |
 //! | [`RowSum`] | the digest of a mailbox's rows, which can be updated row by row |
 //! | [`page`], [`sum`], [`next_mailbox`] | read mailboxes from a copy |
 //! | [`check_row`], [`Checker`], [`check`] | verify rows before a database adopts them |
@@ -78,6 +78,15 @@ pub fn mailbox_of(key: &[u8]) -> Option<MailboxId> {
     let (table, rest) = key.split_first()?;
     let id = rest.first_chunk::<16>().filter(|_| keys::OF_MAILBOXES.contains(table))?;
     Some(MailboxId(*id))
+}
+
+/// The mailbox of a row that a node has sent for a backup. A newer node may have tables that this release does not
+/// know. Their keys also begin with the mailbox, and their rows are saved unchanged.
+pub fn owner_of(key: &[u8]) -> Option<MailboxId> {
+    match key.split_first()? {
+        (table, rest) if !table::ALL.contains(table) => rest.first_chunk().copied().map(MailboxId),
+        _ => mailbox_of(key),
+    }
 }
 
 /// The body of a message, as its email row describes it.

@@ -33,6 +33,10 @@ pub struct BackupRecord {
     /// The last drill.
     #[prost(message, optional, tag = "3")]
     pub drill: Option<Drill>,
+    /// The newest DAG version that the agent supports; 0 if it reports none. Only the nodes' memory has it. It is
+    /// always 0 in the log, because an older node would store the record without it.
+    #[prost(uint32, tag = "13")]
+    pub newest_dag_version: u32,
 }
 
 /// A report of an agent. Times are milliseconds since 1970.
@@ -198,6 +202,7 @@ pub(super) fn note<V: StateView>(
         repository: record.repository.clone(),
         progress: newest(&record.repository, before.into_iter().chain([record])).cloned(),
         drill: record.drill.clone().or_else(|| before?.drill.clone()),
+        newest_dag_version: 0,
     };
     change.put(text_key(BACKUPS, &record.repository), &after);
     Ok(Verdict::Audited)

@@ -7,7 +7,7 @@ use crate::scene::{NOW, Scene};
 
 fn report(repository: &str, serial: u64, reported_ms: u64) -> BackupRecord {
     let progress = Progress { serial, reported_ms, ..Progress::default() };
-    BackupRecord { repository: repository.into(), progress: Some(progress), drill: None }
+    BackupRecord { repository: repository.into(), progress: Some(progress), ..Default::default() }
 }
 
 fn note(record: BackupRecord, only_if_known: bool) -> Order {

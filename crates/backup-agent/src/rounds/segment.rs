@@ -8,7 +8,7 @@ use backup::{DatabaseState, MailboxEntry, PointHeader, Sealed, SegmentWriter, ti
 use backup_rules::{Effects, Entrance, Kind, Round, Slot};
 use bytes::Bytes;
 use dag_types::{DatabaseId, MailboxId, Write};
-use mailbox::backup::mailbox_of;
+use mailbox::backup::owner_of;
 
 use crate::capture::{Ahead, Captured, Check};
 use crate::context::Context;
@@ -145,7 +145,7 @@ fn accepted(
 }
 
 fn owner(write: &Write) -> anyhow::Result<MailboxId> {
-    mailbox_of(write.key()).context("a captured row belongs to no mailbox")
+    owner_of(write.key()).context("a captured row belongs to no mailbox")
 }
 
 async fn add_rows(

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use dag_api::admin::v1::{BackupRow, ReadChangesResponse};
 use dag_types::MailboxId;
-use mailbox::backup::mailbox_of;
+use mailbox::backup::owner_of;
 use mailbox::records::MailboxRecord;
 use mailbox::{Digest, keys};
 use prost::Message as _;
@@ -68,7 +68,7 @@ impl<'a> Rows<'a> {
     /// The mailbox of the next row.
     pub async fn mailbox(&mut self) -> anyhow::Result<Option<MailboxId>> {
         let Some(row) = self.peek().await? else { return Ok(None) };
-        mailbox_of(&row.key).context("the node sent a row that belongs to no mailbox").map(Some)
+        owner_of(&row.key).context("the node sent a row that belongs to no mailbox").map(Some)
     }
 
     /// The value of the mailbox's own row, if that is next. The inner value is nothing if the row was deleted.

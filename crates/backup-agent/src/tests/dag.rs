@@ -16,7 +16,7 @@ use dag_types::{DagId, DatabaseId, LogId, MailboxId, Millis, NodeId, Write};
 use directory::MailboxRecord as Listed;
 use futures::FutureExt as _;
 use futures::future::ready;
-use mailbox::backup::{mailbox_of, sum};
+use mailbox::backup::{owner_of, sum};
 use mailbox::command::{
     Content, CreateMailbox, DeleteMailbox, Deliver, Expunge, Parsed, PurgeMailbox, Recipient,
     Sweep, UidRange, id_bytes,
@@ -132,6 +132,12 @@ impl Dag {
         self.run(database, Sweep { before_ms: 1_000_000, limit: 100, ..Sweep::default() });
     }
 
+    /// Writes a row of a table that only a later release knows.
+    pub fn write_unknown_row(&self, name: &str) {
+        let key = [&[0x7e][..], &id(name).0, b"key"].concat().into();
+        self.write(self.home(name), vec![Write::Put { key, value: "value".into() }]);
+    }
+
     pub fn purge(&self, name: &str) {
         self.run(self.home(name), DeleteMailbox::new(id(name)));
         self.run(self.home(name), PurgeMailbox::new(id(name)));
@@ -141,7 +147,7 @@ impl Dag {
     /// The rows of a mailbox in the database that lists it.
     pub fn rows(&self, name: &str) -> BTreeMap<Bytes, Bytes> {
         let mut rows = self.current(self.home(name)).rows().clone();
-        rows.retain(|key, _| mailbox_of(key) == Some(id(name)));
+        rows.retain(|key, _| owner_of(key) == Some(id(name)));
         rows
     }
 
@@ -211,8 +217,8 @@ impl Copy {
         token: &[u8],
     ) -> (Vec<BackupRow>, Bytes) {
         let is_directory = self.database == DatabaseId::DIRECTORY;
-        let keys = keys.filter(|key| is_directory || mailbox_of(key).is_some());
-        let keys: BTreeSet<_> = keys.map(|key| (mailbox_of(key), key)).collect();
+        let keys = keys.filter(|key| is_directory || owner_of(key).is_some());
+        let keys: BTreeSet<_> = keys.map(|key| (owner_of(key), key)).collect();
         let start = token.try_into().map_or(0, usize::from_le_bytes);
         let row = |(_, key): &(_, &Bytes)| BackupRow {
             key: (*key).clone(),
@@ -237,7 +243,7 @@ impl Copy {
 }
 
 fn is_among(mailboxes: &[Bytes], key: &[u8]) -> bool {
-    mailboxes.is_empty() || mailbox_of(key).is_some_and(|id| mailboxes.contains(&id_bytes(id)))
+    mailboxes.is_empty() || owner_of(key).is_some_and(|id| mailboxes.contains(&id_bytes(id)))
 }
 
 impl View for Copy {
@@ -255,7 +261,7 @@ impl View for Copy {
             let overlooked =
                 self.dag.state().overlooked.filter(|_| self.database != DatabaseId::DIRECTORY);
             let keys = old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key));
-            let keys = keys.filter(|key| overlooked.is_none() || mailbox_of(key) != overlooked);
+            let keys = keys.filter(|key| overlooked.is_none() || owner_of(key) != overlooked);
             let (rows, next_page_token) = self.page(keys, &page);
             Ok(ReadChangesResponse { accepted: true, rows, next_page_token })
         }
@@ -264,7 +270,7 @@ impl View for Copy {
 
     fn digests(&self, mailboxes: Vec<Bytes>, _: Bytes) -> Reply<'_, ListDigestsResponse> {
         let keys = self.view().rows().keys().filter(|key| is_among(&mailboxes, key));
-        let found: BTreeSet<MailboxId> = keys.filter_map(|key| mailbox_of(key)).collect();
+        let found: BTreeSet<MailboxId> = keys.filter_map(|key| owner_of(key)).collect();
         let digest = |mailbox| {
             let (sum, rows) = sum(self.view(), mailbox).expect("a map can be read");
             let record = self.view().rows().get(&keys::mailbox(mailbox)).cloned();

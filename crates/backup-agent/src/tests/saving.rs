@@ -210,3 +210,17 @@ async fn a_second_disaster_finds_the_source_point_and_the_held_messages() -> Res
     ensure!(world.restored(id("ann").into(), Some(source_ms)).await.is_err());
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn rows_of_a_newer_dag_are_saved_unchanged_but_not_restored() -> Result<()> {
+    let world = World::new().await?;
+    world.once().await?;
+    ensure!(world.repository().await?.point_at(None).await?.understood().is_ok());
+    world.dag.state().overview.version = dag_types::ReadableVersions::OURS.newest.0 + 1;
+    world.dag.write_unknown_row("ann");
+    world.once().await?;
+    world.expect("ann", &["first", "second"]).await?;
+    let refused = world.repository().await?.point_at(None).await?.understood().err();
+    assert_eq!(refused.map(|error| error.code()), Some("POINT_TOO_NEW"));
+    Ok(())
+}

@@ -65,6 +65,16 @@ impl Point {
         self.header.time
     }
 
+    /// Rejects a point that is newer than this program, because a restore or an export would drop what it does not know.
+    pub fn understood(self) -> Result<Self, Error> {
+        match self.header.dag_version {
+            version if version > dag_types::ReadableVersions::OURS.newest.0 => {
+                Err(Error::NewerPoint(version))
+            }
+            _ => Ok(self),
+        }
+    }
+
     /// The entry of a mailbox.
     pub fn entry(&self, mailbox: impl Into<MailboxRef>) -> Result<&MailboxEntry, Error> {
         let mailbox = mailbox.into();

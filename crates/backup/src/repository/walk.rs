@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt as _};
-use mailbox::backup::mailbox_of;
+use mailbox::backup::owner_of;
 use mailbox::keys::BodyDigest;
 
 use super::Repository;
@@ -144,7 +144,7 @@ impl Repository {
 
 fn decode(source: &Source, bytes: Bytes, mailbox: MailboxRef) -> Result<Piece, Damage> {
     let wire::Piece { rows, bodies, steps } = wire::decode(bytes)?;
-    if rows.iter().any(|row| mailbox_of(&row.key) != Some(mailbox.id)) {
+    if rows.iter().any(|row| owner_of(&row.key) != Some(mailbox.id)) {
         return Err(Damage::corrupt("a row does not belong to its mailbox"));
     }
     for entry in steps.iter().filter_map(|step| step.entry.as_ref()) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dag_types::Write;
-use mailbox::backup::{Counters, mailbox_of};
+use mailbox::backup::{Counters, owner_of};
 use mailbox::keys::{BodyDigest, table};
 
 use super::{BodyLocation, Packer, Sealed, Sealer, number_of};
@@ -153,7 +153,7 @@ impl SegmentWriter {
 }
 
 pub(super) fn check_key(mailbox: MailboxRef, key: &[u8]) -> Result<(), Error> {
-    if mailbox_of(key) == Some(mailbox.id) {
+    if owner_of(key) == Some(mailbox.id) {
         return Ok(());
     }
     Err(Error::Invalid(format!("the row {} does not belong to mailbox {mailbox}", Hex(key))))

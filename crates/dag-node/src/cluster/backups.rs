@@ -59,7 +59,7 @@ impl Node {
 
 /// A record at this time.
 pub fn shown(record: BackupRecord, now_ms: u64) -> api::BackupStatus {
-    let BackupRecord { repository, progress, drill } = record;
+    let BackupRecord { repository, progress, drill, .. } = record;
     let age = |time_ms: u64| (time_ms > 0).then(|| now_ms.saturating_sub(time_ms));
     let drill_time_ms = drill.as_ref().map_or(0, |drill| drill.reported_ms);
     api::BackupStatus {
@@ -83,6 +83,7 @@ fn shown_progress(progress: Progress) -> api::BackupProgress {
         locked: progress.locked,
         damaged_objects: progress.damaged_objects,
         failure: progress.failure,
+        newest_dag_version: 0,
     }
 }
 

@@ -226,7 +226,8 @@ impl Node {
     ) -> Result<(), Problem> {
         self.member()?;
         check(&report)?;
-        let ReportFrontEndRequest { name, group, instance, interval_ms, items } = report;
+        let ReportFrontEndRequest { name, group, instance, interval_ms, items, newest_dag_version } =
+            report;
         let is_kept = self.with_ledger(move |node, ledger| {
             let taken_ms = node.wall().0;
             let items = inventory(items);
@@ -236,6 +237,7 @@ impl Node {
                 instance,
                 interval_ms,
                 taken_ms,
+                newest_dag_version,
                 ..items
             })
         });

@@ -49,12 +49,13 @@ impl Leader {
         }
         let (heard, now_ms) = (self.node.heard_backups(), self.node.wall().0);
         let before = backup::newest(id, heard.iter().chain(known));
+        let newest_dag_version = said.newest_dag_version;
         let progress = Some(progress(said).received(before, now_ms));
-        let record = BackupRecord { repository: id.clone(), progress, drill: None };
+        let record = BackupRecord { repository: id.clone(), progress, ..Default::default() };
         if known.is_none() {
             self.note_backup(record.clone()).await?;
         }
-        self.node.backups.keep(record.clone(), &state);
+        self.node.backups.keep(BackupRecord { newest_dag_version, ..record.clone() }, &state);
         let record = BackupRecord { drill: known.and_then(|it| it.drill.clone()), ..record };
         Ok(api::ReportBackupResponse { backup: Some(shown(record, now_ms)) })
     }
@@ -79,7 +80,12 @@ impl Leader {
         let drill = Drill { reported_ms: now_ms, passed, mailboxes, messages, point_ms, failure };
         let known = backup::current(&state.backups, &heard);
         let progress = backup::newest(id, &known).cloned();
-        let record = BackupRecord { repository: id.clone(), progress, drill: Some(drill) };
+        let record = BackupRecord {
+            repository: id.clone(),
+            progress,
+            drill: Some(drill),
+            newest_dag_version: 0,
+        };
         self.note_backup(record.clone()).await?;
         Ok(api::ReportDrillResponse { backup: Some(shown(record, now_ms)) })
     }

@@ -29,19 +29,23 @@ use crate::node::Node;
 
 /// How long a node may take to write it down.
 const STEP: Duration = Duration::from_secs(5);
+/// The pause before an automatic raise that an old client has blocked is considered again.
+const BLOCKED: Duration = Duration::from_secs(60);
 const SUBJECT: &str = "the DAG's version";
 
 impl Leader {
     /// Raises the version, or says whether it could be.
     pub async fn raise_version(
         &self,
-        plan_only: bool,
+        request: api::RaiseDagVersionRequest,
         caller: Caller,
         deadline: Instant,
     ) -> Result<api::RaiseDagVersionResponse, Problem> {
+        let api::RaiseDagVersionRequest { plan_only, skip, .. } = request;
         let (lead, lost) = self.confirm_unless_lost(plan_only, deadline).await?;
-        let reports = self.node.ask_all(STALE).await;
-        let mut plan = plan_raising(&lead.state, &reports);
+        // Another node may be the only one that an old gateway reports to.
+        let (reports, _) = tokio::join!(self.node.ask_all(STALE), self.node.compare_machines(true));
+        let mut plan = self.plan_raise(&lead, reports.clone(), skip).await?;
         plan.checks.splice(..0, lost);
         let response = show(&plan, &reports);
         if plan_only || plan.to == plan.from && refusal(&plan.checks, SUBJECT).is_none() {
@@ -53,9 +57,26 @@ impl Leader {
         Ok(api::RaiseDagVersionResponse { dag_version: plan.to.0, changed: true, ..response })
     }
 
+    async fn plan_raise(
+        &self,
+        lead: &Leadership,
+        reports: Reports,
+        skip: Vec<String>,
+    ) -> Result<Raising, Problem> {
+        let state = lead.state.clone();
+        let planning = self.node.with_ledger(move |_, ledger| {
+            plan_raising(&state, &reports).with_clients(&state, &reports, ledger, &skip)
+        });
+        planning.await
+    }
+
     async fn raise_by_itself(self) {
         let Ok(lead) = self.confirm(Instant::now() + STEP).await else { return };
-        let plan = plan_raising(&lead.state, &self.node.cluster_reports(STALE));
+        let plan = self.plan_raise(&lead, self.node.cluster_reports(STALE), Vec::new()).await;
+        let Some(plan) = plan.ok().filter(Raising::is_possible) else {
+            self.node.pause(BLOCKED).await;
+            return;
+        };
         let caller = Caller::node(&self.node, "every node has run the new release for a day");
         let nodes = lead.state.nodes.iter().map(|node| node.id()).collect();
         match self.raise(&lead, nodes, plan.to, &caller).await {

@@ -8,7 +8,9 @@ use cluster::front::{Front, IMAP, WEB, Wire};
 use cluster::gateway::GatewayProcess;
 use cluster::{ANN, ask};
 use testkit::scratch::{Scratch, ScratchCluster};
+use tonic::transport::Endpoint;
 
+use crate::backup::backup_reads;
 use crate::store::sent::{CALM, Sent, activate};
 use crate::store::summaries::{COMMANDS, MESSAGES, await_bodies_read, message};
 use crate::store::upgrade::{LAST_RELEASE, SECOND_RELEASE, released};
@@ -111,4 +113,28 @@ async fn read_across(release: &str) -> anyhow::Result<()> {
     expect_responses(&mut new, &of_new).context("the new gateway with an old node again")?;
     old.ok("STORE 40 +FLAGS \\Flagged")?;
     new.expect("NOOP", "* 40 FETCH (UID 40 FLAGS (\\Flagged))")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-7755771"]
+async fn an_old_gateway_or_backup_agent_blocks_the_raise_unless_that_is_skipped()
+-> anyhow::Result<()> {
+    let programs = released(LAST_RELEASE)?;
+    let mut cluster = Scratch::shape("two-servers").daemons(&programs).formed().await?;
+    for node in cluster.names() {
+        upgrade(&mut cluster, &node).await?;
+    }
+    let _gateway = old_gateway(&cluster, &programs)?;
+    let node = Endpoint::from_shared(format!("http://{}", cluster.node("n1")?.admin))?;
+    backup_reads::report(node.connect().await?, "old", 1).await?;
+    ask::eventually("both are named", CALM, || {
+        let shown = cluster.dagctl(["dag", "version"])?;
+        let is_named = shown.contains("runs on gateway ") && shown.contains("agent of s3://old");
+        Ok(is_named && shown.matches("FAILS").count() == 1)
+    })?;
+    ask::refused_by_check(&cluster, "dag version --raise", "newer-clients")?;
+    let raise = "dag version --raise --skip newer-clients";
+    ask::exits_with(&cluster, &format!("{raise} --plan"), 10, raise)?;
+    ensure!(ask::json(&cluster, raise)?["raised"] == true);
+    Ok(())
 }

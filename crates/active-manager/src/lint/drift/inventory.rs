@@ -99,6 +99,9 @@ pub struct Inventory {
     /// When two gateways last took turns under this name; 0: never.
     #[prost(uint64, tag = "10")]
     pub shared_ms: u64,
+    /// The newest DAG version that the gateway supports; 0 if it reports none.
+    #[prost(uint32, tag = "20")]
+    pub newest_dag_version: u32,
 }
 
 impl Item {

@@ -6,7 +6,7 @@ use dag_api::admin::v1::{RaiseDagVersionRequest, RaiseDagVersionResponse};
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
-use crate::change::{ChangeArgs, plan_result};
+use crate::change::{ChangeArgs, plan_result, typed_command};
 use crate::checks::{CheckLine, check, show_checks};
 use crate::failure::Result;
 use crate::names::Names;
@@ -21,6 +21,9 @@ pub struct VersionArgs {
     /// downgraded
     #[arg(long)]
     raise: bool,
+    /// Raise the version although an older gateway or backup agent has reported within a day
+    #[arg(long, value_name = "CHECK", requires = "raise", value_parser = ["newer-clients"])]
+    skip: Vec<String>,
     #[command(flatten)]
     how: ChangeArgs,
 }
@@ -48,8 +51,11 @@ struct NodeLine {
 /// Shows the version, or raises it.
 pub async fn run(args: VersionArgs, admin: &Admin, form: Form) -> Result {
     let names = Names::of(&admin.get_status().await?);
-    let request =
-        RaiseDagVersionRequest { plan_only: !args.raise || args.how.plan, reason: args.how.reason };
+    let request = RaiseDagVersionRequest {
+        plan_only: !args.raise || args.how.plan,
+        reason: args.how.reason,
+        skip: args.skip,
+    };
     let answer = admin
         .change("The DAG's version was not changed.", ATTEMPT, &request, Client::raise_dag_version)
         .await?;
@@ -58,8 +64,8 @@ pub async fn run(args: VersionArgs, admin: &Admin, form: Form) -> Result {
     form.print(&shown, |shown| page(shown, args.how.plan))?;
     let is_rejected = args.raise && shown.checks.iter().any(CheckLine::fails);
     if args.how.plan && (can_rise || is_rejected) {
-        let apply = "dagctl dag version --raise";
-        return Err(plan_result(&shown.checks, "The DAG's version", "be raised", apply));
+        let apply = if args.raise { typed_command() } else { "dagctl dag version --raise".into() };
+        return Err(plan_result(&shown.checks, "The DAG's version", "be raised", &apply));
     }
     if !args.raise && shown.can_be_raised() {
         form.say("\nNext: dagctl dag version --raise    (after that, no node can be downgraded)");
@@ -70,7 +76,8 @@ pub async fn run(args: VersionArgs, admin: &Admin, form: Form) -> Result {
 impl Versions {
     /// Whether `--raise` would succeed now. All nodes may read a newer version while some still await their upgrade.
     fn can_be_raised(&self) -> bool {
-        self.newest_dag_version > self.dag_version && self.checks.iter().all(|check| check.passed)
+        self.newest_dag_version > self.dag_version
+            && self.checks.iter().all(|check| check.passed || check.skipped)
     }
 }
 
@@ -112,7 +119,8 @@ fn page(shown: &Versions, with_checks: bool) -> String {
         [node.node.clone(), node.program.clone(), reads, heard.to_owned()]
     });
     text.push_str(&table(["NODE", "PROGRAM", "DAG VERSIONS", ""], rows));
-    if with_checks {
+    let is_blocked = newest_dag_version > dag_version && !shown.can_be_raised();
+    if with_checks || is_blocked {
         text.push('\n');
         text.push_str(&show_checks(checks));
     }

@@ -92,7 +92,7 @@ pub async fn run(args: &ExportArgs, form: Form) -> Result {
     let request = format!("{whose} {form_of:?} {source:?} {fixed:?}");
     let staging = Staging::<MailboxLine>::open(&into, &request, point.number)?;
     if !staging.finished.is_empty() {
-        let resumed = repository.point(staging.point).await;
+        let resumed = repository.point(staging.point).await.and_then(backup::Point::understood);
         point = resumed.map_err(cannot_use("resume the interrupted export"))?;
         (chosen, notes) = choose(whose, &repository, &point)?;
         let count = staging.finished.len();
