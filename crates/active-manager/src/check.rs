@@ -37,7 +37,7 @@ impl Check {
         let skippable = SKIPPABLE.contains(&name);
         let advice = match skippable {
             true => format!("use `--skip {name}` to move it anyway"),
-            false => String::new(),
+            false => POLICIES.iter().find(|it| it.0 == name).map_or("", |it| it.1).into(),
         };
         let (limit, to_declare_lost) = (limit.into(), Vec::new());
         Self { name, value, limit, advice, passed, skippable, skipped: false, to_declare_lost }
@@ -50,18 +50,18 @@ impl Check {
     }
 }
 
-/// Checks whose failure costs time or breaks a wish, and loses nothing.
-pub const SKIPPABLE: [&str; 9] = [
-    "node-policy",
-    "database-policy",
-    "site-policy",
-    "activation-suspended",
-    "copy-queue",
-    "replay-queue",
-    "preferred-active",
-    "move-block-time",
-    "redundancy",
+/// The checks of activation policies, each with what helps. A copy that fails one declines to become active, so
+/// skipping it cannot work. Earlier releases offered that, so `--skip` still accepts the names.
+pub(crate) const POLICIES: [(&str, &str); 4] = [
+    ("node-policy", "lift the restriction with `dagctl node allow` or `dagctl node undrain`"),
+    ("database-policy", "change the activation policy of the database"),
+    ("site-policy", "choose another copy, or change the activation policy"),
+    ("activation-suspended", "lift the suspension with `dagctl copy resume`"),
 ];
+
+/// Checks whose failure costs time or breaks a wish, and loses nothing.
+pub const SKIPPABLE: [&str; 5] =
+    ["copy-queue", "replay-queue", "preferred-active", "move-block-time", "redundancy"];
 
 /// The first check that forbids something, for a refusal about `subject`.
 pub fn refusal(checks: &[Check], subject: &str) -> Option<FailedCheck> {

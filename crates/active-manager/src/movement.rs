@@ -14,7 +14,7 @@ use prost::Message;
 use thiserror::Error;
 
 use crate::best_copy::{BestCopy, Objection, objections, select_best_copy};
-use crate::check::{Check, SKIPPABLE};
+use crate::check::{Check, POLICIES, SKIPPABLE};
 use crate::control::{ControlState, DatabaseRecord, move_object};
 use crate::placement::{self, Wish};
 use crate::report::Reports;
@@ -257,6 +257,7 @@ pub fn decide_move(
 /// A misspelt `--skip` must not be taken for one that was not needed.
 pub(crate) fn known_skips(skip: &[String]) -> Vec<Check> {
     let unknown = skip.iter().filter(|name| !SKIPPABLE.contains(&name.as_str()));
+    let unknown = unknown.filter(|name| POLICIES.iter().all(|(policy, _)| policy != name));
     let check = |name: &String| {
         let mut check = Check::new("skip-known", false, name.clone(), SKIPPABLE.join(", "));
         let near = crate::names::nearest(name, SKIPPABLE);

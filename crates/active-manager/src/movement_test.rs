@@ -136,8 +136,8 @@ fn every_target_that_cannot_serve_is_refused_by_its_own_check() {
 }
 
 #[test]
-fn a_skippable_check_is_skipped_by_its_own_name_only() {
-    let cases: [(&str, fn(&mut Scene)); 4] = [
+fn a_plan_fails_if_its_target_would_decline_even_if_the_policy_is_skipped() {
+    let cases: [(&str, fn(&mut Scene)); 2] = [
         ("node-policy", |scene| scene.done(Order::DrainNode(NodeOrder { node: 2 }))),
         ("activation-suspended", |scene| {
             let (database, node, activation_only) = (16, 2, true);
@@ -148,6 +148,18 @@ fn a_skippable_check_is_skipped_by_its_own_name_only() {
                 last_index: 0,
             }));
         }),
+    ];
+    for (check, spoil) in cases {
+        let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
+        assert!(decide(&scene, to(2), &[check]).plan.is_some(), "the name is still accepted");
+        spoil(&mut scene);
+        assert_eq!(refused(&scene, to(2), &[check]), check);
+    }
+}
+
+#[test]
+fn a_skippable_check_is_skipped_by_its_own_name_only() {
+    let cases: [(&str, fn(&mut Scene)); 2] = [
         ("copy-queue", |scene| scene.copy("DB1", 2).copy_queue = 1001),
         ("replay-queue", |scene| scene.copy("DB1", 2).replay_queue = 1001),
     ];

@@ -38,8 +38,7 @@ pub enum Node {
         /// Node name
         node: String,
         /// Proceed even if this check fails. Can be repeated. Checks that can be skipped:
-        /// node-policy, database-policy, site-policy, activation-suspended, copy-queue,
-        /// replay-queue, preferred-active, move-block-time, redundancy
+        /// copy-queue, replay-queue, preferred-active, move-block-time, redundancy
         #[arg(long, value_name = "CHECK")]
         skip: Vec<String>,
         /// Execute the plan that --plan printed with this token. Rejected if the state has changed

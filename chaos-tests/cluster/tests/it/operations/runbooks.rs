@@ -52,6 +52,8 @@ async fn node_maintenance() -> anyhow::Result<()> {
         ensure!(ask::active(&trial.cluster, database)? != node, "{database} stayed on {node}");
     }
     ask::refused_by_check(&trial.cluster, &format!("db move DB1 --to {node}"), "node-policy")?;
+    let skipping = format!("db move DB1 --to {node} --skip node-policy --plan");
+    ask::exits_with(&trial.cluster, &skipping, 4, "node-policy")?;
     ensure!(trial.cluster.stop(&node)?, "{node} stops by itself");
     work.progress(50, Duration::from_secs(30)).await?;
     trial.cluster.restart(std::slice::from_ref(&node)).await?;

@@ -41,9 +41,8 @@ pub struct MoveArgs {
     /// since then
     #[arg(long, value_name = "TOKEN", conflicts_with = "plan")]
     apply: Option<String>,
-    /// Proceed even if this check fails. Can be repeated. Checks that can be skipped: node-policy,
-    /// database-policy, site-policy, activation-suspended, copy-queue, replay-queue,
-    /// preferred-active, move-block-time, redundancy
+    /// Proceed even if this check fails. Can be repeated. Checks that can be skipped: copy-queue,
+    /// replay-queue, preferred-active, move-block-time, redundancy
     #[arg(long, value_name = "CHECK")]
     skip: Vec<String>,
     #[command(flatten)]
