@@ -69,15 +69,15 @@ impl Leader {
         let reports = self.node.ask_all(STALE).await;
         let plan = plan_drain(&lead.state, &reports, node, &skip);
         refuse(&plan.checks, &lead.state.name_of(node))?;
-        if plan.was_so && plan.moves.is_empty() {
-            return Ok(api::DrainNodeResponse { operation: 0, was_so: true });
-        }
         if !token.is_empty() {
             let (own, others) = token.split_at(token.find('.').unwrap_or(token.len()));
             plan.check_token(own).map_err(stale_plan)?;
             if others != others_drained(&lead.state, node) {
                 return Err(stale_plan(StalePlan::Changed("the set of nodes in maintenance")));
             }
+        }
+        if plan.was_so && plan.moves.is_empty() {
+            return Ok(api::DrainNodeResponse { operation: 0, was_so: true });
         }
         let databases = plan.moves.iter().map(|(it, _)| (it.database, it.name.clone()));
         let databases: Vec<_> = databases.collect();

@@ -65,6 +65,9 @@ pub struct Activate {
     /// The databases for which the operator has accepted a copy of an earlier generation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub old_copies: Vec<u64>,
+    /// The token of its plan, by which a repetition of the command is recognised.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub token: String,
 }
 
 /// A step of it.
@@ -102,7 +105,7 @@ impl Activate {
         let (request, site, lost) = (request.to_owned(), site.to_owned(), found.lost.clone());
         let old = found.databases.iter().filter(|it| matches!(it.fate, Fate::FromOldCopy(..)));
         let old_copies = old.map(|it| it.database.0).collect();
-        Self { request, site, lost, steps, databases, old_copies }
+        Self { request, site, lost, steps, databases, old_copies, token: found.token.clone() }
     }
 
     /// For a site that has all databases already.
@@ -114,6 +117,7 @@ impl Activate {
             steps: vec![ActivateStep::Decide, ActivateStep::Votes],
             databases: Vec::new(),
             old_copies: Vec::new(),
+            token: String::new(),
         }
     }
 
@@ -300,7 +304,13 @@ impl Leader {
         let found = plan_activation(&lead.state, (&reports, asked), &site, &named);
         // Typed by two people, it is one activation.
         let running = under_way(&lead.state, &site).filter(|_| found.lost.is_empty());
-        if let Some(operation) = begun_by(&lead.state, &request.request_id).or(running) {
+        let begun = begun_by(&lead.state, &request.request_id);
+        // With nothing left to start, success would claim that this token's plan was carried out.
+        let is_idle = begun.is_none() && (running.is_some() || found.is_so);
+        if is_idle && !request.token.is_empty() && !repeats(&lead.state, &request.token) {
+            check_accepted(&found, &site, &request.token)?;
+        }
+        if let Some(operation) = begun.or(running) {
             return Ok(api::ActivateSiteResponse { operation, ..Default::default() });
         }
         let plan = Activate::of(&found, &site, &request.request_id, false);
@@ -353,6 +363,7 @@ impl Leader {
             steps: vec![ActivateStep::Votes],
             databases: Vec::new(),
             old_copies: Vec::new(),
+            token: String::new(),
         };
         self.give_up(&lead, &plan, caller).await.map(drop)
     }
@@ -505,6 +516,13 @@ impl Leader {
 pub(super) fn last_activation(state: &ControlState) -> Option<u64> {
     let activates = |known: &&Operation| matches!(Plan::of(known), Some(Plan::Activate(_)));
     state.operations.iter().rfind(activates).map(|known| known.operation)
+}
+
+/// Whether the last activation began with the plan of this token.
+fn repeats(state: &ControlState, token: &str) -> bool {
+    let last = last_activation(state);
+    let last = state.operations.iter().find(|known| Some(known.operation) == last);
+    matches!(last.and_then(Plan::of), Some(Plan::Activate(planned)) if planned.token == token)
 }
 
 /// The activation of a site that is under way.

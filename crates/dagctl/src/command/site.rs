@@ -127,7 +127,7 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
     let admin = &if how.plan { admin.clone() } else { admin.at_least(PATIENCE) };
     let names = Names::of(&admin.get_status().await?);
     let mut answer = plan((&site, &lost), admin.patience(), admin, |text| form.say(text)).await?;
-    if !how.plan && !answer.was_so && answer.operation == 0 {
+    if apply.is_some() || (!how.plan && !answer.was_so && answer.operation == 0) {
         answer = start((&site, &lost), Approval::new(apply, how.reason), admin).await?;
     }
     let mut change =

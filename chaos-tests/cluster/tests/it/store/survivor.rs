@@ -282,3 +282,40 @@ async fn data_directory_recovered() -> anyhow::Result<()> {
     deliver(&front, "replaced")?;
     expect_inbox(&front, "common,after,replaced").map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fork_is_remembered_and_a_stale_token_never_succeeds() -> anyhow::Result<()> {
+    let mut front = with_mail(Scratch::shape("three-node").formed().await?, "")?;
+    let stale = "--apply s1-0123456789abcdef";
+    for command in ["dag recover", "site activate alpha", "db reform --all"] {
+        ask::exits_with(&front.cluster, &format!("{command} {stale}"), 4, "plan-token")?;
+    }
+    front.cluster.kill_all(&names("n1,n2"))?;
+    recover(&front.cluster, "n1,n2")?;
+    front.cluster.kill("n3")?;
+    front.cluster.restart(&names("n1,n2")).await?;
+    front.restart()?;
+    deliver(&front, "returned")?;
+    front.cluster.restart(&names("n3")).await?;
+    ask::eventually("n3 sees the fork", CALM, || {
+        Ok(is_forked(&ask::status_at(&front.cluster, "n3")?))
+    })?;
+    let command = format!("dag recover --lost n1,n2 --nodes {}", front.cluster.node("n3")?.admin);
+    let plan = ask::plan(&front.cluster, &command)?;
+    let token = plan["token"].as_str().context("a plan has a token")?;
+
+    names("n1,n2").iter().try_for_each(|node| front.cluster.pause(node))?;
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    let remembered = ask::status_at(&front.cluster, "n3");
+    let applied = front.cluster.try_dagctl(format!("{command} --apply {token}").split(' '));
+    names("n1,n2").iter().try_for_each(|node| front.cluster.resume(node))?;
+    ensure!(is_forked(&remembered?), "the fork was forgotten");
+    let applied = applied?;
+    if !applied.status.success() {
+        ensure!(String::from_utf8_lossy(&applied.stderr).contains("plan-token"), "{applied:?}");
+        recover(&front.cluster, "n1,n2")?;
+    }
+    front.restart()?;
+    expect_inbox(&front, "common,returned")?;
+    expect_redundant(&front.cluster, 3)
+}

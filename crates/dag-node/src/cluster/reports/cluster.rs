@@ -98,8 +98,10 @@ impl Node {
         let node = NodeId(gate.node_id);
         let own = node == self.id();
         let answers = own || gate.age_ms < fresh.as_millis() as u64;
-        let report = self.reports.of(node).filter(|_| answers);
+        let report = self.reports.of(node);
         let apart = report.and_then(|it| self.member().ok()?.peers.apart(it.chain.as_ref()?));
+        // A fork does not end because its other side falls silent.
+        let apart = apart.filter(|kinship| answers || *kinship == dag_types::Kinship::Forked);
         let reachable = answers && apart.is_none();
         let lineage = gate.lineage.as_ref().and_then(|lineage| Lineage::try_from(lineage).ok());
         let facts = match own {

@@ -57,6 +57,7 @@ pub async fn run(args: &ReformArgs, admin: &Admin, form: Form) -> Result {
     }
     let mut all = All { token: token(&databases), databases };
     if all.databases.is_empty() {
+        accepted(args, &all)?;
         return form.print(&all, |_| nothing_lost(&status));
     }
     if args.how.plan {
@@ -204,7 +205,8 @@ fn accepted(args: &ReformArgs, all: &All) -> Result {
              databases are affected, then pass the plan's token to --apply to accept the loss",
         ),
         Some(token) if *token == all.token => Ok(()),
-        Some(_) => refused("plan-token: the state of the DAG has changed since the plan was made"),
+        Some(_) => refused("plan-token: the state of the DAG has changed since the plan was made")
+            .map_err(|failure| Failure { check: Some("plan-token".into()), ..failure }),
     }
 }
 

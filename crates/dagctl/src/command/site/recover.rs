@@ -86,9 +86,14 @@ pub async fn run(args: RecoverArgs, admin: &Admin, form: Form) -> Result {
     if answer.was_so {
         expect_all_serving(&answer)?;
     }
-    if !how.plan && !answer.was_so && answer.operation == 0 {
+    let is_needed = !how.plan && !answer.was_so && answer.operation == 0;
+    // The nodes reject the token of another plan, unless it is that of the last recovery.
+    if is_needed || apply.as_ref().is_some_and(|token| *token != answer.token) {
         let approval = Approval::new(apply, how.reason);
-        answer = start((&site, &lost), approval, admin).await.map_err(reword)?;
+        let started = start((&site, &lost), approval, admin).await.map_err(reword)?;
+        if is_needed || started.operation != 0 {
+            answer = started;
+        }
     }
     let recovery = Recovery { activation: Activated::of(site.clone(), &answer, &names) };
     if answer.was_so {
