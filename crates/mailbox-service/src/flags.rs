@@ -9,7 +9,7 @@ use mailbox::command::{Expunge, FlagAction, StoreFlags, id_bytes};
 use tokio::time::Instant;
 
 use super::list::{ranges, uid_set};
-use super::meta::{flags_of, readable};
+use super::meta::{flags_of, visible};
 use super::{Carried, MailboxServer, unexpected};
 
 impl MailboxServer {
@@ -48,7 +48,12 @@ impl MailboxServer {
                 min_token: None,
             };
             let read = self.read(place, Some(&here), deadline, move |view| {
-                match readable(view, place, folder, &actor, 0)? {
+                // A move may have sealed the mailbox since. Its rows are then those that the new database begins
+                // with. Once they are gone, the caller repeats the request there.
+                if !mailbox::query::has_all_rows(&view, place.mailbox)? {
+                    return Ok(Err(super::moved(place)));
+                }
+                match visible(view, place, folder, &actor, 0)? {
                     Ok(_) => flags_of(view, place, folder, uids.iter()).map(Ok),
                     Err(_) => Ok(Ok(Vec::new())),
                 }

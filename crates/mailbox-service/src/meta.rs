@@ -69,6 +69,17 @@ pub(super) fn readable(
     if let Err(problem) = check_live(view, place)? {
         return Ok(Err(problem));
     }
+    visible(view, place, folder, actor, expected_uid_validity)
+}
+
+/// The same, even if the mailbox is no longer served here.
+pub(super) fn visible(
+    view: View<'_>,
+    place: Place,
+    folder: u32,
+    actor: &[String],
+    expected_uid_validity: u32,
+) -> Result<Result<Folder, Problem>, ReadFault> {
     let Some(found) = query::get_folder(&view, place.mailbox, folder)? else {
         return Ok(Err(no_folder(place, folder)));
     };

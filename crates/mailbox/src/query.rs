@@ -179,6 +179,12 @@ pub fn is_served<V: MailboxView>(view: &V, id: MailboxId) -> Result<Option<bool>
     Ok(record.map(|record| record.deleted_ms.is_none() && record.moving_to == 0))
 }
 
+/// Whether all rows of a mailbox are here. They stay for a while after it has been sealed, moved or deleted.
+pub fn has_all_rows<V: MailboxView>(view: &V, id: MailboxId) -> Result<bool, V::Error> {
+    let record = read::<MailboxRecord, V>(view, &keys::mailbox(id))?;
+    Ok(record.is_some_and(|record| !record.is_going && !record.is_arriving))
+}
+
 /// Mailboxes in the order of their ids, deleted ones too, without their addresses. The probe mailbox is skipped.
 pub fn list_mailboxes<V: MailboxView>(
     view: &V,

@@ -245,3 +245,48 @@ pub async fn delete_old_logs(cluster: &mut ScratchCluster) -> anyhow::Result<()>
     ask::active(cluster, "DB2")?;
     Ok(())
 }
+
+/// A repeated request is answered like one whose flags are read just after the mailbox has left.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_reports_its_flags_or_fails_when_the_mailbox_leaves() -> anyhow::Result<()> {
+    use dag_client::v1::mailbox_service_client::MailboxServiceClient;
+    use dag_client::v1::{FlagOperation, MailboxRef, StoreFlagsRequest, UidSet};
+
+    let cluster = setup::with_databases(Scratch::shape("single-node"), "DB1 DB2").await?;
+    let mail = client(&cluster, CALM)?;
+    let endpoint = format!("http://{}", cluster.node("n1")?.clients);
+    let mut service = MailboxServiceClient::connect(endpoint).await?;
+    for (address, leave) in [(ANN, "move ADDRESS --to DB2"), ("ben@example.org", "delete ADDRESS")]
+    {
+        cluster.dagctl(["mailbox", "create", address, "--db", "DB1"])?;
+        deliver_one(&mail, address, address, mixed(0)).await?;
+        let request = StoreFlagsRequest {
+            mailbox: Some(MailboxRef {
+                mailbox_id: mail.mailbox(address).await?.mailbox_id,
+                database_id: cluster::work::database_id(&ask::status(&cluster)?, "DB1")?.0,
+                actor: Vec::new(),
+            }),
+            folder_id: mail.inbox(address).await?.folder_id,
+            uids: Some(UidSet::range(1, 1)),
+            operation: FlagOperation::Add.into(),
+            system_flags: mailbox::flags::FLAGGED,
+            request_id: format!("store-{address}"),
+            with_flags: true,
+            ..StoreFlagsRequest::default()
+        };
+        ensure!(service.store_flags(request.clone()).await?.get_ref().messages.len() == 1);
+        let command = format!("mailbox {} --timeout 60", leave.replace("ADDRESS", address));
+        let mut leaving = ask::begin(&cluster, &command)?;
+        loop {
+            let ended = leaving.try_wait()?;
+            if let Ok(stored) = service.store_flags(request.clone()).await {
+                ensure!(stored.get_ref().messages.len() == 1, "{command}: {stored:?}");
+            }
+            if let Some(status) = ended {
+                ensure!(status.success(), "{command}");
+                break;
+            }
+        }
+    }
+    Ok(())
+}
