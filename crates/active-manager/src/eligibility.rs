@@ -89,16 +89,18 @@ pub fn is_full(control: Option<&ControlState>, node: NodeId, served: usize) -> b
     maximum != 0 && served >= maximum as usize
 }
 
-/// Whether a database has continued without its copies of `generation`. One of them may still lead, with a majority,
-/// when its gate reopens.
+/// Whether a database or its mailboxes have continued without its copies of `generation`. One of them may still lead,
+/// with a majority, when its gate reopens.
 pub fn is_superseded(
     control: Option<&ControlState>,
     database: DatabaseId,
     generation: Generation,
 ) -> bool {
-    control
-        .and_then(|state| state.database(database))
-        .is_some_and(|it| it.generation != generation.0)
+    control.is_some_and(|state| {
+        state.is_fenced(database)
+            || state.was_removed(database)
+            || state.database(database).is_some_and(|it| it.generation != generation.0)
+    })
 }
 
 /// Whether the control log is applied here up to the record of an opening of this node's gate. Before
@@ -217,6 +219,7 @@ mod tests {
             drift: Default::default(),
             backups: vec![],
             rehearsals: vec![],
+            fences: vec![],
             next_replica: 9,
             next_database: 16,
         };

@@ -134,6 +134,11 @@ fn orders() -> Vec<Order> {
         }),
         Order::RevokeAcceptance(Revocation { id: "d".into() }),
         Order::ForgetGateway(ForgottenGateway { name: "g".into(), until_ms: NOW }),
+        Order::FenceDatabase(control::fence::FenceDatabase {
+            database: 16,
+            generation: 1,
+            ..Default::default()
+        }),
         Order::ForgetBackup(ForgetBackup { repository: "r".into() }),
         Order::SetRestoring(crate::control::command::SetRestoring {
             restoring: true,

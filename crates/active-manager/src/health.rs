@@ -614,7 +614,8 @@ fn of_node(
         say(Code::DiskLow, format!("{name} has less free space than its reserve"));
     }
     for database in &report.mail_to_restore {
-        let of = state.database(*database).map_or_else(String::new, |known| known.name.clone());
+        let known = state.database(*database).map(|it| it.name.as_str());
+        let of = known.or_else(|| Some(state.fence(*database)?.name.as_str())).unwrap_or_default();
         let message = format!("{name} keeps a snapshot of {of} with mail that no copy has");
         let (node, database) = (Some(report.node), Some(*database));
         found.push(Finding { code: Code::MailToRestore, node, database, message });

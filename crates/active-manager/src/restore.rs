@@ -67,6 +67,31 @@ pub fn plan_restore(
     Reform { checks, best: None, verdict, reason, estimated_loss, missing_after, missing, token }
 }
 
+/// The checks before a database is fenced so that its mailboxes can be restored elsewhere. `wait` is as above.
+pub fn plan_fence(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    wait: Option<Millis>,
+) -> Vec<Check> {
+    let missing = missing(reports, database);
+    alloc::vec![
+        reform::not_mounted(state, reports, database),
+        no_copy_left(state, reports, database),
+        reform::nothing_runs(state, database),
+        reform::takeover_wait(state, &missing, wait),
+    ]
+}
+
+/// The failed check that keeps a fenced database from being reformed or restored in place.
+pub fn fenced(state: &ControlState, database: &DatabaseRecord) -> Option<Check> {
+    state.is_fenced(database.id()).then(|| {
+        let value = "its mailboxes are being restored into another database".into();
+        Check::new("not-fenced", false, value, "a database that is not fenced")
+            .advice("finish that restore by repeating `dagctl db restore` with `--to`")
+    })
+}
+
 fn no_copy_left(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> Check {
     let stays = |copy: &&ReplicaRecord| {
         reports.reaches(copy.node()) && !reform::has_failed(state, reports, database.id(), copy)
@@ -78,7 +103,7 @@ fn no_copy_left(state: &ControlState, reports: &Reports, database: &DatabaseReco
         false => format!("not failed: the copy of {}", reform::names(state, &nodes)),
     };
     let advice = format!(
-        "a copy holds more mail than a snapshot; run `dagctl db reform {} --plan`, or resume the \
+        "a copy holds more mail than a snapshot or the backup; run `dagctl db reform {} --plan`, or resume the \
          suspended copies",
         database.name
     );

@@ -50,3 +50,21 @@ fn a_plan_for_another_snapshot_has_another_token() {
     assert_eq!(token(FROM), token(FROM));
     assert_ne!(token(FROM), token(SnapshotPlace { snapshot: 78, ..FROM }));
 }
+
+#[test]
+fn a_database_is_fenced_only_when_no_copy_can_still_acknowledge_mail() {
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
+    let failing = |scene: &Scene, wait| -> Vec<&str> {
+        let checks = plan_fence(&scene.control, &scene.reports, &scene.database("DB1"), wait);
+        checks.iter().filter(|check| !check.passed).map(|check| check.name).collect()
+    };
+    assert_eq!(failing(&scene, None), ["not-mounted", "no-copy-left"]);
+    scene.lose(1);
+    scene.lose(2);
+    assert_eq!(failing(&scene, Some(Millis(0))), ["no-copy-left"]);
+    scene.copy("DB1", 3).status = dag_types::CopyStatus::Failed;
+    for wait in [None, Some(Millis(1))] {
+        assert_eq!(failing(&scene, wait), ["takeover-wait"]);
+    }
+    assert!(failing(&scene, Some(Millis(0))).is_empty());
+}

@@ -7,6 +7,7 @@ use dag_admin::failure::Result;
 use dag_admin::names::{self, Names};
 use dag_admin::words;
 use dag_api::admin::v1::{CopyStatus, CreateDatabaseRequest, Database, GetStatusResponse};
+use dag_types::DagVersion;
 
 use crate::holding;
 use crate::job::{Event, Task};
@@ -72,6 +73,8 @@ pub async fn restore(
         }
         _ => {}
     }
+    // The nodes fence the database that a call names, and one without mailboxes was not checked.
+    let lost_id = if stranded > 0 { lost_id } else { 0 };
     if !request.start(&record, !pending.is_empty(), report).await? {
         return Ok(None);
     }
@@ -174,12 +177,19 @@ fn no_copy_left(status: &GetStatusResponse, lost: &Database) -> CheckLine {
 fn abandoned(status: &GetStatusResponse, lost: &Database) -> Option<String> {
     let nodes = lost.copy_nodes.iter().copied().filter(|node| !is_reachable(status, *node));
     let names = Names::of(status).list(&nodes.collect::<Vec<_>>()).join(", ");
+    let name = &lost.name;
+    let then = match DagVersion(status.dag_version) >= DagVersion::FENCES {
+        true => format!(
+            "; the restore fences {name} for good, and if such a node returns, `dagctl status` \
+             shows how to recover that mail"
+        ),
+        false => format!(
+            ", which is abandoned; run `dagctl db remove {name}` after the restore, before those \
+             nodes start again"
+        ),
+    };
     (!names.is_empty()).then(|| {
-        format!(
-            "the copies of {0} on {names} are unreachable and may have newer mail, which is \
-             abandoned; run `dagctl db remove {0}` after the restore, before those nodes start again",
-            lost.name
-        )
+        format!("the copies of {name} on {names} are unreachable and may have newer mail{then}")
     })
 }
 

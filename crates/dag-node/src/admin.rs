@@ -528,6 +528,13 @@ impl DagAdminService for AdminService {
         respond(self.leader.raise_version(request.into_inner(), caller, deadline).await)
     }
 
+    async fn fence_database(
+        &self,
+        request: Request<api::FenceDatabaseRequest>,
+    ) -> Result<Response<api::FenceDatabaseResponse>, Status> {
+        respond(self.leader.fence_database(DatabaseId(request.get_ref().database_id)).await)
+    }
+
     async fn require_dag_version(
         &self,
         request: Request<api::RequireDagVersionRequest>,

@@ -17,6 +17,7 @@ mod balance;
 mod databases;
 mod drain;
 pub(crate) mod drift;
+mod fence;
 mod hook;
 mod hook_events;
 mod hook_health;

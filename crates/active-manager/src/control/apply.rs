@@ -97,6 +97,7 @@ pub fn apply<V: StateView>(
         Order::ForgetBackup(order) => backup::forget(&mut change, order)?,
         Order::NoteRehearsal(record) => super::rehearsal::note(&mut change, record)?,
         Order::BeginRehearsal(order) => super::rehearsal::begin(&mut change, command, order)?,
+        Order::FenceDatabase(order) => super::fence::apply(&mut change, at, command, order)?,
         Order::SetRestoring(order) => restoring::set(&mut change, order)?,
         other => activation::change(&mut change, at, command, other)?,
     };

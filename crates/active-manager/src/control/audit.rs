@@ -237,6 +237,7 @@ fn audited(order: &Order) -> (&'static str, String) {
             ("note backup", format!("repository {}", order.record.repository))
         }
         Order::ForgetBackup(order) => ("forget backup", format!("repository {}", order.repository)),
+        Order::FenceDatabase(order) => ("fence database", format!("database {}", order.database)),
         Order::NoteRehearsal(record) => ("note rehearsal", format!("site {}", record.site)),
         Order::BeginRehearsal(order) => ("begin operation", order.operation.object.clone()),
         Order::NoteSnapshot(order) => {

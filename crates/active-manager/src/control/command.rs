@@ -44,7 +44,7 @@ pub struct Command {
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
                 43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92, 100, 101, 110, \
                 120, 121, \
-                130, 131, 132"
+                130, 131, 132, 142"
     )]
     pub order: Option<Order>,
 }
@@ -205,6 +205,9 @@ pub enum Order {
     /// A repository is no longer used. From DAG version 3.
     #[prost(message, tag = "101")]
     ForgetBackup(ForgetBackup),
+    /// A lost database never serves again, because its mailboxes are restored elsewhere. From DAG version 4.
+    #[prost(message, tag = "142")]
+    FenceDatabase(super::fence::FenceDatabase),
     /// The report of a check, or of a rehearsal that runs. From DAG version 3.
     #[prost(message, tag = "120")]
     NoteRehearsal(RehearsalRecord),

@@ -10,6 +10,7 @@
 //! | [`audit`], [`describe`] | who did what; from what to what |
 //! | [`backup`] | what backup agents and drills have reported |
 //! | [`drift`] | accepted differences and forgotten gateways |
+//! | [`fence`] | databases that never serve again |
 //! | [`operation`] | long operations and their steps |
 //! | [`rehearsal`] | the reports of rehearsals |
 //! | [`seed`] | copies that are being built |
@@ -28,6 +29,7 @@ pub mod command;
 pub mod definition;
 pub mod describe;
 pub mod drift;
+pub mod fence;
 pub mod foreign_jumps;
 pub mod merge;
 pub mod operation;

@@ -18,6 +18,7 @@ use super::activation::{
 };
 use super::backup::{BACKUPS, BackupRecord};
 use super::drift::DriftDecisions;
+use super::fence::{FENCES, Fence};
 use super::merge::{LOSSES, LossRecord, MERGES, MergeRecord};
 use super::operation::{OPERATIONS, Operation};
 use super::record::{
@@ -67,6 +68,8 @@ pub struct ControlState {
     pub backups: Vec<BackupRecord>,
     /// The reports of rehearsals, the oldest first.
     pub rehearsals: Vec<RehearsalRecord>,
+    /// The databases that never serve again, including removed ones.
+    pub fences: Vec<Fence>,
     /// Replica ids below this one were given out.
     pub next_replica: u64,
     /// Mailbox databases below this one were made; one that is not there any more was removed.
@@ -99,6 +102,7 @@ impl ControlState {
             drift: DriftDecisions::read(view)?,
             backups: read_table(view, BACKUPS, "a backup")?,
             rehearsals: read_table(view, REHEARSALS, "a rehearsal")?,
+            fences: read_table(view, FENCES, "a fence")?,
             next_replica: counters.next_replica,
             next_database: counters.next_database,
         }))

@@ -45,6 +45,14 @@ impl RestoreServer {
         let longest = if has_deadline { PATIENCE_MAX } else { PATIENCE };
         Restore::new(self.node.clone(), deadline::of_call(request.metadata(), longest))
     }
+
+    /// Fences the database from which a call may take mailboxes. 0 names none.
+    async fn fence(&self, restore: &Restore, lost: u64) -> Result<(), Problem> {
+        match restore.lost(lost).await? {
+            Some(lost) => self.leader.ensure_fenced(lost, restore.deadline).await,
+            None => Ok(()),
+        }
+    }
 }
 
 #[tonic::async_trait]
@@ -73,8 +81,9 @@ impl RestoreService for RestoreServer {
         &self,
         request: Request<api::HoldMailboxesRequest>,
     ) -> Result<Response<api::HoldMailboxesResponse>, Status> {
-        let caller = Caller::of(&request);
-        respond(self.restore(&request)?.hold(request.into_inner(), &caller).await)
+        let (caller, restore) = (Caller::of(&request), self.restore(&request)?);
+        self.fence(&restore, request.get_ref().lost_database_id).await?;
+        respond(restore.hold(request.into_inner(), &caller).await)
     }
 
     async fn list_awaited_mailboxes(
@@ -88,7 +97,9 @@ impl RestoreService for RestoreServer {
         &self,
         request: Request<api::BeginMailboxRequest>,
     ) -> Result<Response<api::BeginMailboxResponse>, Status> {
-        respond(self.restore(&request)?.begin(request.into_inner()).await)
+        let restore = self.restore(&request)?;
+        self.fence(&restore, request.get_ref().lost_database_id).await?;
+        respond(restore.begin(request.into_inner()).await)
     }
 
     async fn adopt_rows(
@@ -119,6 +130,7 @@ impl RestoreService for RestoreServer {
         request: Request<api::HandOverMailboxRequest>,
     ) -> Result<Response<api::HandOverMailboxResponse>, Status> {
         let restore = Restore::new(self.node.clone(), Instant::now() + PATIENCE_MAX)?;
+        self.fence(&restore, request.get_ref().lost_database_id).await?;
         let (stopping, (done, result)) = (self.node.stopping.clone(), oneshot::channel());
         self.node.spawn(async move {
             let work = restore.hand_over(request.into_inner());

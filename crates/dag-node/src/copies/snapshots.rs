@@ -11,6 +11,7 @@
 //! The bytes are `seeding`'s business, and which node takes one, when, and which one goes is
 //! `active_manager::snapshot`'s.
 
+mod fenced;
 pub mod keeper;
 mod mounts;
 
@@ -37,6 +38,8 @@ use mounts::Mounts;
 
 /// Who takes the snapshot of a copy that holds what the others lost.
 pub const KEEPER: &str = "turned-back disk";
+/// Who takes the snapshot of a copy whose database was restored elsewhere.
+const FENCE: &str = "fence";
 /// After each mebibyte that is read in the background the disk is left to others for so long.
 const BREATH: Duration = Duration::from_millis(4);
 

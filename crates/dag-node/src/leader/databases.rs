@@ -71,7 +71,20 @@ impl Leader {
         let database = named(&lead.state, &request.database_name)?.id();
         let anywhere = self.anywhere();
         anywhere.check_versions().await?;
-        if !self.is_lost(database)?
+        if lead.state.is_fenced(database) {
+            anywhere.level_directory(deadline).await?;
+            // A restore from the backup takes the deleted mailboxes last.
+            let rows = self.node.group(DatabaseId::DIRECTORY)?.view();
+            let is_listed =
+                !directory::query::count(&View(&*rows), database).is_ok_and(|it| it == 0);
+            let is_pending = is_listed && lead.state.databases.iter().any(|it| it.holding);
+            if is_pending || !mailboxes_in(&self.node, database)?.0.is_empty() {
+                let text = "some of its mailboxes have not been restored yet; repeat the `dagctl \
+                            db restore` command first";
+                let problem = Problem::new(dag_api::Reason::CheckFailed, text);
+                return Err(problem.check("restore-finished").database(database));
+            }
+        } else if !self.is_lost(database)?
             && !self.is_abandoned(named(&lead.state, &request.database_name)?)
         {
             let closed = anywhere.mailbox(database, CloseDatabase {}.into(), deadline).await?;

@@ -243,7 +243,8 @@ impl Leader {
                 (found, plan)
             }
         };
-        found.checks.splice(..0, lost);
+        let fenced = active_manager::restore::fenced(&lead.state, &database);
+        found.checks.splice(..0, lost.into_iter().chain(fenced));
         let response = show(&found, &plan);
         if request.plan_only {
             return Ok(response);

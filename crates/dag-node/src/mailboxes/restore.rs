@@ -43,7 +43,7 @@ const PLACED_AT_ONCE: usize = 100;
 pub struct Restore {
     node: Arc<Node>,
     anywhere: Anywhere,
-    deadline: Instant,
+    pub(crate) deadline: Instant,
 }
 
 /// What a database is used for in a call.
@@ -192,7 +192,7 @@ impl Restore {
     }
 
     /// The database whose mailboxes the caller wants to replace. A failover does not make a database lost.
-    async fn lost(&self, id: u64) -> Result<Option<DatabaseId>, Problem> {
+    pub(crate) async fn lost(&self, id: u64) -> Result<Option<DatabaseId>, Problem> {
         let Some(record) = self.node.database(DatabaseId(id)).filter(|_| id != 0) else {
             let was_removed =
                 |id: &DatabaseId| self.node.control().is_some_and(|it| it.was_removed(*id));

@@ -33,6 +33,12 @@ impl Node {
         refused: Problem,
         deadline: Instant,
     ) -> Problem {
+        // A client that remembers this database would otherwise wait for it for ever.
+        if self.control().is_some_and(|state| state.is_fenced(database)) {
+            let text = "this database was lost, and its mailboxes are restored into another one; \
+                        locate the mailbox again";
+            return Problem::new(Reason::MailboxMoved, text).database(database);
+        }
         if refused.reason != Reason::NotActiveCopy || self.database(database).is_some() {
             return refused;
         }

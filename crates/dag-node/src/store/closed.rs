@@ -8,7 +8,7 @@ use replication::reform::level;
 use seeding::{SeedFault, reform};
 use storage::copy_directory::{CopyDirectory, OpenFault};
 use storage::log::CopyLog;
-use storage::state::StateRead;
+use storage::state::{StateRead, StateStore};
 
 use super::Store;
 use crate::store::machine::machine;
@@ -73,6 +73,16 @@ impl Store {
         copy: &CopyFolder,
         into: &Path,
     ) -> Result<Arc<dyn StateRead>, SeedFault> {
+        drop(self.level_closed(copy, into).await?);
+        Ok(self.engine.open_read_only(into)?)
+    }
+
+    /// The same, still open for writing.
+    pub async fn level_closed(
+        &self,
+        copy: &CopyFolder,
+        into: &Path,
+    ) -> Result<Arc<dyn StateStore>, SeedFault> {
         let _turn = self.closed_turn.lock().await;
         let place = self.place_in(copy.within.clone());
         let identity = self.root.copy_identity(copy.database, copy.generation, copy.replica);
@@ -87,7 +97,6 @@ impl Store {
             })?;
         position.map_err(|detail| SeedFault::Level { detail })?;
         state.flush()?;
-        drop(state);
-        Ok(self.engine.open_read_only(into)?)
+        Ok(state)
     }
 }

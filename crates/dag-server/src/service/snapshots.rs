@@ -37,6 +37,8 @@ const WAIT: Duration = Duration::from_secs(2);
 /// Between two words on how far a verification is.
 const TOLD: Duration = Duration::from_millis(200);
 
+/// How long one call waits for the lost database to be fenced.
+const FENCED: Duration = Duration::from_secs(8);
 /// How long one call orders mailboxes back.
 const ORDERED: Duration = Duration::from_secs(10);
 /// Mailboxes that one call orders back; the next one goes on.
@@ -240,6 +242,11 @@ impl SnapshotServer {
         }
         let anywhere = Anywhere::new(self.node.clone());
         anywhere.check_versions().await?;
+        let leader = Leader::of(&self.node);
+        match request.only_look {
+            true => leader.check_fence(lost).await?,
+            false => leader.ensure_fenced(lost, tokio::time::Instant::now() + FENCED).await?,
+        }
         let by = tokio::time::Instant::now() + ORDERED;
         anywhere.level_directory(by).await?;
         let (waiting, trouble) = self.apart(move |node| mailboxes_in(node, lost)).await?;

@@ -171,7 +171,8 @@ impl Reason {
             }
             Self::MailboxNotDeleted => "the mailbox is in use; delete it first",
             Self::DatabaseInUse => {
-                "the database holds mailboxes; move them away, or delete and purge them first"
+                "the database holds mailboxes; move them away first, or see \
+                 docs/runbooks/database-lost.md if they were restored elsewhere"
             }
             Self::DatabaseClosed => "the database is about to be removed; choose another one",
         }

@@ -178,7 +178,7 @@ pub(super) fn find<V: StateView>(
 
 /// The term that a step names must be that of the entry: what a deposed leader proposed and a later
 /// one committed on its behalf has no effect.
-pub(super) fn wrong_term(subject: &str, at: LogId, term: u64) -> Option<FailedCheck> {
+pub(in crate::control) fn wrong_term(subject: &str, at: LogId, term: u64) -> Option<FailedCheck> {
     (term != at.term).then(|| {
         FailedCheck::new("control-term", subject, format!("{term}"), format!("{}", at.term))
             .advice("the sender is no longer the control leader")

@@ -117,7 +117,7 @@ fn begin<V: StateView>(
         merge::note_loss(change, &state, loss);
     }
     for seed in state.seeds.iter().filter(|seed| seed.database == order.database) {
-        give_up(change, command, seed)?;
+        give_up(change, command, seed, "its database was formed anew")?;
     }
     Ok(Verdict::changed())
 }
@@ -135,6 +135,9 @@ fn reformable<'a>(
         FailedCheck::new("database-exists", subject, "none", "a database of this DAG")
     })?;
     let name = || database.name.clone();
+    if state.is_fenced(id) {
+        return Err(FailedCheck::new("not-fenced", name(), "it is fenced", "no fence"));
+    }
     if database.reforming == order.operation && database.generation > order.generation {
         return Ok(None);
     }
@@ -221,14 +224,15 @@ fn next_copy(
 }
 
 /// What was being built is of the old generation.
-fn give_up<V: StateView>(
+pub(in crate::control) fn give_up<V: StateView>(
     change: &mut Change<'_, V>,
     command: &Command,
     seed: &SeedRecord,
+    why: &str,
 ) -> Result<(), V> {
     change.delete(SeedRecord::key(seed.database, seed.node));
     if let Ok(operation) = operations::find(change, seed.operation)? {
-        operations::abort(change, command, operation, "its database was formed anew".to_string());
+        operations::abort(change, command, operation, why.to_string());
     }
     Ok(())
 }

@@ -112,6 +112,9 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
     }
     if let Some(reason) = node.failed.of_copy(record.id(), replica.id()) {
         let way = match record.id() {
+            id if node.control().is_some_and(|it| it.is_fenced(id)) => {
+                "its mailboxes are restored into another database"
+            }
             _ if record.replicas.len() == 1 => NO_OTHER_COPY,
             _ if node.failed.of(DatabaseId::CONTROL).is_some() => CONTROL_COMES_BACK,
             _ => "it is rebuilt as soon as another copy is active",

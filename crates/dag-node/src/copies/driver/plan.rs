@@ -266,6 +266,15 @@ fn for_database(
     // A copy lives and dies with the store that it was made on: a wiped node has another store,
     // and never makes the copies anew that its old one had.
     let own = record.member_on(situation.node).filter(|own| own.store() == situation.store);
+    if state.is_fenced(database) {
+        return match (own, running) {
+            (_, Some(_)) => actions.push(Action::Stop { database }),
+            (Some(own), None) if !record.is_witness(own.id()) => {
+                left_behind(situation, record, own, "its database is fenced", actions);
+            }
+            _ => {}
+        };
+    }
     let own = match (own, running) {
         (Some(own), Some(running))
             if running.replica == own.id() && !situation.held.contains(&database) =>
@@ -277,7 +286,7 @@ fn for_database(
         }
         (Some(_), None) if situation.held.contains(&database) => return,
         (Some(own), None) if own.left_behind => {
-            return left_behind(situation, record, own, actions);
+            return left_behind(situation, record, own, &own.unfit, actions);
         }
         (Some(own), None) => {
             return start(
@@ -419,11 +428,12 @@ fn left_behind(
     situation: &Situation<'_>,
     record: &DatabaseRecord,
     own: &ReplicaRecord,
+    why: &str,
     actions: &mut Vec<Action>,
 ) {
     if situation.failed.get(&record.id()) != Some(&own.id()) {
         let (database, generation) = (record.id(), record.generation());
-        let why = own.unfit.clone();
+        let why = why.to_owned();
         actions.push(Action::LeftBehind { database, generation, replica: own.id(), why });
     }
 }

@@ -545,3 +545,13 @@ fn a_copy_that_was_left_behind_is_failed_and_told_to_nobody() {
     case.failed.insert(DB1, replica);
     assert_eq!(about_db1(&case), []);
 }
+
+#[test]
+fn a_copy_of_a_fenced_database_is_stopped_and_never_started() {
+    let mut case = Case::settled(1);
+    let fence = active_manager::control::fence::Fence { database: DB1.0, name: "DB1".into() };
+    case.control.as_mut().unwrap().fences.push(fence);
+    assert_eq!(about_db1(&case), [Action::Stop { database: DB1 }]);
+    case.running.remove(&DB1);
+    assert!(matches!(about_db1(&case)[..], [Action::LeftBehind { .. }]));
+}

@@ -101,6 +101,8 @@ fn discard_strays(
             Some(Folder::Copy(generation, replica))
                 if open != Some(replica)
                     && is_stray(node.id(), state, database, replica)
+                    // The keeper of the snapshots saves it first.
+                    && (node.is_witness() || !state.is_fenced(database))
                     && !state.keeps_copy(node.id(), database, generation) =>
             {
                 let old = node.store.root.copy_identity(database, generation, replica);

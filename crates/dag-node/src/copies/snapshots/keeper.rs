@@ -10,7 +10,7 @@ use dag_types::{CopyStatus, DatabaseId, Millis};
 use seeding::snapshot::{Kept, Shelf, SnapshotId};
 use seeding::trash;
 
-use super::{KEEPER, Wish, floor, runs};
+use super::{FENCE, KEEPER, Wish, fenced, floor, runs};
 use crate::access::Caller;
 use crate::cluster::reports::STALE;
 use crate::node::Node;
@@ -20,9 +20,11 @@ const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Looks after snapshots until the node is stopped; blocks its thread.
 pub async fn run(node: Arc<Node>) {
+    let mut unreadable = std::collections::BTreeSet::new();
     while node.pause(INTERVAL).await {
         node.snapshots.close_idle();
         if let Some(state) = node.control() {
+            fenced::save_all(&node, &state, &mut unreadable).await;
             round(&node, &state).await;
         }
         node.disk_took().await;
@@ -33,7 +35,7 @@ async fn round(node: &Arc<Node>, state: &ControlState) {
     let shelves = node.snapshots.shelves(node);
     let holds_lost = |shelf: &Shelf| {
         let kept = shelf.list().unwrap_or_default();
-        kept.iter().any(|kept| kept.manifest.as_ref().is_ok_and(|it| it.made_by == KEEPER))
+        kept.iter().any(has_lost_mail)
     };
     let to_restore = shelves.iter().filter(|(_, shelf)| holds_lost(shelf));
     node.snapshots.set_to_restore(to_restore.map(|(database, _)| *database).collect());
@@ -51,6 +53,10 @@ async fn round(node: &Arc<Node>, state: &ControlState) {
             take(node, record).await;
         }
     }
+}
+
+fn has_lost_mail(kept: &Kept) -> bool {
+    kept.manifest.as_ref().is_ok_and(|it| [KEEPER, FENCE].contains(&it.made_by.as_str()))
 }
 
 /// What the pure choice wants to know of a snapshot. One that cannot be read is as old as can be.

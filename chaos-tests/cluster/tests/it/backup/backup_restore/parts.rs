@@ -127,3 +127,47 @@ async fn an_empty_dag_keeps_its_placement_and_gets_later_holds_and_the_grants() 
     ensure!(ask::json(&new, "db list")?[0]["copies"] == serde_json::json!(["n2", "n3"]));
     expect_finished(&new, &["DB1"])
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_was_restored_elsewhere_acknowledges_nothing_and_keeps_its_newer_mail()
+-> anyhow::Result<()> {
+    let mut cluster = Scratch::shape("three-node").formed().await?;
+    ask::json(&cluster, "db create DB1 --copies n3")?;
+    ask::json(&cluster, "db create DB2")?;
+    ask::json(&cluster, &format!("mailbox create {ANN} --db DB1"))?;
+    // This client goes on believing that the mailbox is in DB1.
+    let stale = client(&cluster, CALM)?;
+    deliver(&stale, "saved", ANN).await?;
+    let backup = Backup::init(&cluster)?;
+    backup.once()?;
+    deliver(&stale, "newer", ANN).await?;
+    let folder_id = stale.inbox(ANN).await?.folder_id;
+    cluster.kill("n3")?;
+    let command = "db restore DB1 --from-backup --to DB2";
+    let is_possible = || Ok(run(&backup, &cluster, command)?.code == Some(10));
+    ask::eventually("the nodes have noticed the loss", CALM, is_possible)?;
+    restore(&backup, &cluster, command)?;
+
+    cluster.restart(&["n3".to_owned()]).await?;
+    for number in 0..6 {
+        let (folder_id, content) = (folder_id.clone(), mixed(number).into());
+        stale.append(ANN, Append { folder_id, content, ..Append::default() }).await?;
+    }
+    let mail = client(&cluster, CALM)?;
+    ensure!(mail.inbox(ANN).await?.exists == 7, "an acknowledged message went to DB1");
+    ask::refused_by_check(&cluster, "db reform DB1", "not-fenced")?;
+
+    ask::wait_for(&cluster, "the copy is saved", CALM, |it| {
+        ask::has_warning(it, "MAIL_TO_RESTORE")
+    })?;
+    ask::json(&cluster, "db remove DB1")?;
+    let listed = ask::json(&cluster, "snapshot list DB1")?;
+    let snapshot = listed["snapshots"][0]["snapshot_id"].as_str().context("a snapshot")?;
+    let restored = ask::json(&cluster, &format!("mail restore {ANN} --from-snapshot {snapshot}"))?;
+    ensure!(restored["restored"] == 1 && mail.inbox(ANN).await?.exists == 8, "{restored:#}");
+    ask::json(&cluster, &format!("snapshot delete {snapshot} --skip snapshot-protected"))?;
+    ask::wait_for(&cluster, "nothing is left", CALM, |it| {
+        !ask::has_warning(it, "MAIL_TO_RESTORE")
+    })?;
+    Ok(())
+}
