@@ -238,3 +238,10 @@ pub fn sum<V: MailboxView>(view: &V, mailbox: MailboxId) -> Result<(RowSum, u64)
         }
     }
 }
+
+/// The record of a mailbox that arrives in a database, marked so that the sweep spares its live folders. The database
+/// may have held a later state of the mailbox, in which they were deleted.
+pub fn guarded(mailbox: MailboxId, record: &[u8]) -> Result<Bytes, Damage> {
+    let record: MailboxRecord = decode(&keys::mailbox(mailbox), record)?;
+    Ok(MailboxRecord { from_backup: true, ..record }.encode_to_vec().into())
+}

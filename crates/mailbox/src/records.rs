@@ -129,7 +129,7 @@ pub struct MailboxRecord {
     /// Of the commands that bring its rows, the last one.
     #[prost(uint64, tag = "24")]
     pub last_step: u64,
-    /// It was restored from a backup, so folders that an earlier state of it had deleted may be live again.
+    /// It was restored or moved here, so folders that another state of it had deleted may be live again.
     #[prost(bool, tag = "25")]
     pub from_backup: bool,
 }

@@ -292,6 +292,14 @@ impl<'a> Relocation<'a> {
     async fn adopt(&self, rows: &Rows, jump: u32) -> Result<(), Problem> {
         let record = rows.get(&keys::mailbox(self.mailbox)).map_err(ReadFault::Store);
         let record = record.map_err(|fault| status::fault(&fault, self.from))?;
+        // A mailbox that was once restored from a snapshot needs the mark on every later move too.
+        let record = match record {
+            Some(record) if self.node.dag_version() >= dag_types::DagVersion::BACKUP => {
+                let guarded = mailbox::backup::guarded(self.mailbox, &record);
+                Some(guarded.map_err(|it| Problem::new(Reason::RecordCorrupt, it.to_string()))?)
+            }
+            record => record,
+        };
         let database = query::get_database(&View(&**rows));
         let database = database.map_err(|fault| status::fault(&fault, self.from))?;
         let adopt = AdoptMailbox {

@@ -331,6 +331,23 @@ fn a_folder_that_an_earlier_restore_had_as_deleted_keeps_its_messages() {
 }
 
 #[test]
+fn a_folder_that_was_deleted_after_a_snapshot_keeps_its_messages() {
+    let mut world = restored(&with_dead_folder(), &Preparation::default());
+    world.run(delete_mailbox(ANNA));
+    world.run(PurgeMailbox::new(id(ANNA)));
+    let snapshot = used();
+    let record = backup::guarded(id(ANNA), &record(&snapshot).encode_to_vec()).unwrap();
+    adopt(
+        &Prepared { record, ..prepared(&snapshot, &Preparation::default()) },
+        &snapshot,
+        &mut world,
+    );
+    world.now_ms += 2 * DAY_MS;
+    world.run(sweep(u64::MAX, 1_000));
+    assert_eq!(world.uids(ANNA, OLD), [1]);
+}
+
+#[test]
 fn a_mailbox_without_saved_rows_gets_a_new_uid_validity() {
     let highest = Counters { uid_validity: 2_000_000_000, ..Counters::default() };
     let (addresses, how) = (vec!["Anna@example.org".into()], how(highest));
