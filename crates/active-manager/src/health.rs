@@ -2,7 +2,7 @@
 //! Exchange administrator knows; the others are about what Exchange does not have.
 
 pub mod advice;
-mod backups;
+pub(crate) mod backups;
 pub mod clocks;
 pub mod consoles;
 mod distance;
@@ -244,8 +244,8 @@ pub const CODES: [(Code, &str, &str); 57] = [
     (
         Code::DatabaseMajorityLost,
         "DATABASE_MAJORITY_LOST",
-        "restore the nodes that hold its other copies; if they are permanently lost, run `dagctl \
-         db reform DB --plan`",
+        "bring back the nodes that hold its other copies; otherwise use the source that loses \
+         least, which `dagctl status` names",
     ),
     (
         Code::DatabaseOneFromStopping,

@@ -81,6 +81,7 @@ pub mod seed;
 pub mod seed_course;
 pub mod site;
 pub mod snapshot;
+pub mod sources;
 pub mod takeover;
 pub mod tolerance;
 pub mod witness;

@@ -64,7 +64,11 @@ impl ControlState {
 }
 
 /// Whether every current copy is on an unreachable node or is certain not to run.
-fn has_no_current_copy(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> bool {
+pub(crate) fn has_no_current_copy(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+) -> bool {
     database.replicas.iter().all(|copy| {
         !reports.reaches(copy.node()) || reform::has_failed(state, reports, database.id(), copy)
     })

@@ -180,6 +180,8 @@ pub struct NodeReport {
     pub insecure: bool,
     /// Databases of which it keeps a snapshot with mail that no copy has.
     pub mail_to_restore: Vec<DatabaseId>,
+    /// The id and time of its newest usable snapshot of each database of which it runs no copy.
+    pub snapshots: BTreeMap<DatabaseId, (u128, Millis)>,
     /// Microseconds of its quickest recent call to each other node.
     pub round_trips_us: BTreeMap<NodeId, u64>,
 }
@@ -204,6 +206,8 @@ pub struct Reports {
     pub steady_time: Option<Millis>,
     /// The times of the databases whose active copies find them to be in the future.
     pub future_times: BTreeMap<DatabaseId, Millis>,
+    /// How long ago each database was last seen active, or for how long it has been looked for.
+    pub idle: BTreeMap<DatabaseId, Millis>,
     /// The control group.
     pub control: ControlReport,
     /// In the order of their numbers.

@@ -112,7 +112,7 @@ fn no_copy_left(state: &ControlState, reports: &Reports, database: &DatabaseReco
 }
 
 /// The new copy stands where the snapshot lies, and shares its files.
-fn holder(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Check {
+pub(crate) fn holder(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Check {
     let has_place = database.replica_on(node).is_some();
     let value = match has_place {
         true => format!("{} is assigned a copy", state.name_of(node)),

@@ -141,6 +141,7 @@ impl Scene {
             running: Millis(1000),
             insecure: false,
             mail_to_restore: vec![],
+            snapshots: Default::default(),
             round_trips_us: Default::default(),
         };
         let databases = self.control.databases.iter().filter(|db| db.id() != DatabaseId::CONTROL);
@@ -160,6 +161,7 @@ impl Scene {
             steady_time: None,
             backups: vec![],
             future_times: Default::default(),
+            idle: Default::default(),
             control: ControlReport { leader: Some(NodeId(1)), term: self.term },
             nodes: self.control.nodes.iter().map(node).collect(),
             copies: copies.collect(),

@@ -5,7 +5,7 @@ use dag_admin::admin::Admin;
 use dag_admin::check::CheckLine;
 use dag_admin::failure::Result;
 use dag_admin::names::{self, Names};
-use dag_admin::words;
+use dag_admin::{recoveries, words};
 use dag_api::admin::v1::{CopyStatus, CreateDatabaseRequest, Database, GetStatusResponse};
 use dag_types::DagVersion;
 
@@ -67,6 +67,7 @@ pub async fn restore(
                 .checks
                 .extend([no_copy_left(&dag.status, lost), same_dag(&dag, source, &pending)]);
             report.warnings.extend(abandoned(&dag.status, lost));
+            report.warnings.extend(recoveries::better_than_backup(&dag.status, &lost.name));
         }
         None if pending.is_empty() && record.earlier.is_none() => {
             report.checks.push(nothing_lost(database));

@@ -99,7 +99,7 @@ fn target<'a>(to: Option<&str>, mailbox: &Saved, dag: &'a RunningDag) -> Result<
 fn present(mailbox: &Saved, home: &Database) -> CheckLine {
     let (name, database) = (mailbox.name(), &home.name);
     let advice = match home.active_node {
-        0 => format!("if {database} is lost, run `dagctl db restore {database} --from-backup`"),
+        0 => format!("{database} is not mounted; `dagctl status` shows how to recover it"),
         _ => format!(
             "a restore never replaces a mailbox. `dagctl mail restore {name} --from-backup` adds its \
              messages, and `dagctl mailbox undelete {name}` brings back one that is only deleted"

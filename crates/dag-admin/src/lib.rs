@@ -57,6 +57,7 @@ pub mod operation;
 pub mod plan;
 pub mod reader;
 pub mod recorded;
+pub mod recoveries;
 mod round;
 pub mod snapshots;
 pub mod target;

@@ -26,8 +26,8 @@ groups:
           severity: critical
         annotations:
           summary: "A database is unavailable ({{ $labels.code }})"
-          description: "{{ $value }} database(s) are not mounted, have lost quorum or cannot complete writes. Run `dagctl status` to see which and why, and start any nodes that are down."
-          runbook: docs/runbooks/database-reformed.md
+          description: "{{ $value }} database(s) are not mounted, have lost quorum or cannot complete writes. Run `dagctl status` to see which and why, and start any nodes that are down. If a whole site is unreachable, see docs/runbooks/active-site-lost.md."
+          runbook: docs/runbooks/database-down.md
 
       - alert: HoldfastSitesForked
         expr: max(holdfast_health{code="FORKED"}) > 0
@@ -46,7 +46,7 @@ groups:
           severity: critical
         annotations:
           summary: "The control group is unavailable, or a node is not allowed to serve ({{ $labels.code }})"
-          description: "The control group has no leader or no quorum, or a node is cut off from it. Run `dagctl gate explain` to see which nodes are missing."
+          description: "The control group has no leader or no quorum, or a node is cut off from it. Run `dagctl gate explain` to see which nodes are missing. If a whole site is unreachable, see docs/runbooks/active-site-lost.md."
           runbook: docs/runbooks/majority-lost.md
 
       - alert: HoldfastNodeLost

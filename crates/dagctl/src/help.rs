@@ -30,7 +30,7 @@ pub const RECOVERY: &str = "\
 | One copy | It is rebuilt automatically. | `copy reseed` |
 | A machine | `invite --replace` | `node replace` |
 | A database's majority | Start the nodes. | `db reform`, which can lose mail |
-| All copies of a database | `db restore --from-backup` | `--from-snapshot`, if newer or without a backup |
+| All copies of a database | The source that `status` names first | `db restore`, or `db salvage` |
 | The active site | Wait, if it returns soon. | `site activate`, which can lose mail |
 | Most nodes | Start them. | `dag recover`, which can lose mail |
 | Everything | `dag restore` | |

@@ -15,6 +15,7 @@ use crate::recovery;
 use crate::reform::names;
 use crate::report::{GateReport, Reports};
 use crate::site;
+use crate::sources::{self, Source};
 use crate::takeover::lost_argument;
 
 /// The silence after which a node counts as unreachable.
@@ -60,7 +61,8 @@ impl<'a> Adviser<'a> {
     /// `findings` are all findings for this state and these reports.
     pub fn new(state: &'a ControlState, reports: &'a Reports, findings: &[Finding]) -> Self {
         let lost = findings.iter().filter(|it| it.code == Code::DatabaseMajorityLost);
-        let lost_majorities = lost.count();
+        let lost_majorities =
+            lost.filter(|it| !it.database.is_some_and(|id| state.is_fenced(id))).count();
         let outage = outage_advice(state, reports, lost_majorities > 0);
         Self { state, reports, outage, lost_majorities }
     }
@@ -95,20 +97,43 @@ impl<'a> Adviser<'a> {
 
     fn for_lost_majority(&self, finding: &Finding) -> Option<Advice> {
         let database = self.state.database(finding.database?)?;
-        let has_failed = |node| {
-            use dag_types::CopyStatus::{Failed, FailedAndSuspended};
-            let copy = self.reports.copy(database.id(), node);
-            copy.is_some_and(|copy| matches!(copy.status, Failed | FailedAndSuspended))
-        };
         let name = &database.name;
-        if database.replicas.iter().all(|copy| has_failed(copy.node())) {
-            let condition = "every copy has failed; to find a snapshot for `dagctl db restore`, ";
-            return Some(Advice::run(condition, format!("dagctl snapshot list {name}")));
+        if self.state.is_fenced(database.id()) {
+            let why = "it is fenced, because its mailboxes are restored into another database; ";
+            return Some(match self.state.databases.iter().any(|it| it.holding) {
+                true => Advice::words(format!(
+                    "{why}if `dagctl db restore` was interrupted, repeat it, and then remove {name}"
+                )),
+                false => Advice::run(
+                    &format!("{why}once that is done, "),
+                    format!("dagctl db remove {name}"),
+                ),
+            });
         }
-        let which = if self.lost_majorities > 1 { "--all" } else { name };
-        let condition = "restore the nodes that hold the other copies, which loses no mail; if \
-                         they are permanently lost, ";
-        Some(Advice::run(condition, format!("dagctl db reform {which} --plan")))
+        let mut ranked = sources::ranked(self.state, self.reports, database);
+        if let Some(copy) = ranked.iter_mut().find(|it| it.command.is_some())
+            && copy.source == Source::Copy
+            && self.lost_majorities > 1
+        {
+            copy.command = Some("dagctl db reform --all --plan".into());
+        }
+        let command = ranked.iter().find_map(|it| it.command.clone());
+        let mut text = String::new();
+        for (at, recovery) in ranked.iter().enumerate() {
+            text.push_str(match at.checked_sub(1).map(|before| ranked[before].source) {
+                None => "",
+                Some(Source::Nodes) => "; if that is not possible soon, ",
+                Some(_) if recovery.command.is_none() => "; ",
+                Some(_) => "; otherwise, ",
+            });
+            text.push_str(&recovery.words);
+            text.extend(recovery.command.iter().map(|command| format!(": run `{command}`")));
+        }
+        if command.is_none() {
+            let joint = if text.is_empty() { "no" } else { "; no other" };
+            text.push_str(&format!("{joint} source is known; see docs/runbooks/database-down.md"));
+        }
+        Some(Advice { text, command, site_to_activate: None })
     }
 
     fn for_restriction(&self, finding: &Finding) -> Option<Advice> {

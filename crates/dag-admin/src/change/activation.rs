@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use active_manager::sources::Source;
 use dag_api::admin::v1::{
     ActivateSiteRequest, ActivateSiteResponse, GetStatusResponse, LossVerdict,
     PlanSiteActivationRequest, SiteDatabase, SiteFate,
@@ -14,6 +15,7 @@ use crate::admin::{Admin, Client};
 use crate::failure::Result;
 use crate::names::Names;
 use crate::operation::ATTEMPT;
+use crate::recoveries::better;
 use crate::time::moment;
 use crate::view::sites::Missing;
 
@@ -44,6 +46,8 @@ pub struct Activated {
     pub former: Option<String>,
     /// Nodes that went on apart, and follow now.
     pub forked: Vec<String>,
+    /// The sources that lose less than an old copy, for people.
+    pub better_sources: Vec<String>,
 }
 
 /// What becomes of one database.
@@ -111,7 +115,16 @@ impl Activated {
             wait_ms: answer.wait_ms,
             former: (answer.former_node != 0).then(|| names.name(answer.former_node)),
             forked: answer.forked_nodes.iter().map(|node| names.name(*node)).collect(),
+            better_sources: Vec::new(),
         }
+    }
+
+    /// Compares the old copies that would serve with the other sources.
+    pub fn compared(mut self, status: &GetStatusResponse) -> Self {
+        let old = self.databases.iter().filter(|line| line.from_old_copy);
+        let better = old.flat_map(|line| better(status, &line.database, Source::Copy, None));
+        self.better_sources = better.collect();
+        self
     }
 
     /// What the last line of a plan adds if not every database would serve.
@@ -153,6 +166,7 @@ impl Activated {
         });
         let recovery = "Missing mail is recovered automatically when a node that has it returns.";
         old.into_iter()
+            .chain(self.better_sources.iter().cloned())
             .chain(waiting)
             .chain(self.may_lack_mail().then(|| recovery.into()))
             .chain(accounts)

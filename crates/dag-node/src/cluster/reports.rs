@@ -111,6 +111,8 @@ pub struct Facts {
     pub running: Millis,
     /// Databases of which it keeps a snapshot with mail that no copy has.
     pub mail_to_restore: Vec<DatabaseId>,
+    /// See [`crate::copies::snapshots::Snapshots::newest`].
+    pub snapshots: BTreeMap<DatabaseId, (u128, Millis)>,
     /// See [`PeerReports::round_trips_us`].
     pub round_trips_us: BTreeMap<NodeId, u64>,
     /// The operator that its own settings name; empty: none.
@@ -163,6 +165,14 @@ impl Word {
                 .map(|(node, us)| (NodeId(*node), *us))
                 .collect(),
             mail_to_restore: said.mail_to_restore.iter().copied().map(DatabaseId).collect(),
+            snapshots: said
+                .snapshots
+                .iter()
+                .filter_map(|it| {
+                    let id = u128::from_be_bytes(it.snapshot_id[..].try_into().ok()?);
+                    Some((DatabaseId(it.database_id), (id, Millis(it.taken_ms))))
+                })
+                .collect(),
         })
     }
 }
@@ -234,6 +244,12 @@ impl PeerReports {
         let mut all = self.last_active.lock().expect(UNPOISONED);
         let (node, at) = all.entry(database).or_insert_with(|| (None, Instant::now()));
         (*node, at.elapsed())
+    }
+
+    /// The same durations for all databases.
+    fn idle(&self) -> BTreeMap<DatabaseId, Millis> {
+        let all = self.last_active.lock().expect(UNPOISONED);
+        all.iter().map(|(id, (_, at))| (*id, Millis(at.elapsed().as_millis() as u64))).collect()
     }
 
     /// Notes how long a call to a node took.

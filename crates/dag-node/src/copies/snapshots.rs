@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use active_manager::control::command::SnapshotNote;
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, NodeId, ReplicaId};
+use dag_types::{DatabaseId, Millis, NodeId, ReplicaId};
 use replication::{OpenCopy, Role};
 use seeding::SeedFault;
 use seeding::snapshot::{Kept, Shelf, SnapshotId, SnapshotManifest, SnapshotOrder, Verdict};
@@ -56,6 +56,8 @@ pub struct Snapshots {
     pub notes: Notes<SnapshotEvent>,
     /// Databases with a snapshot that holds mail which no copy has.
     to_restore: Mutex<Vec<DatabaseId>>,
+    /// See [`Self::newest`].
+    newest: Mutex<BTreeMap<DatabaseId, (u128, Millis)>>,
 }
 
 /// A snapshot that is taken on somebody's word.
@@ -202,6 +204,11 @@ impl Snapshots {
     /// Databases of which this node keeps a snapshot with mail that no copy has.
     pub fn to_restore(&self) -> Vec<DatabaseId> {
         self.to_restore.lock().expect(UNPOISONED).clone()
+    }
+
+    /// The id and time of the newest usable snapshot of each database of which no copy runs here.
+    pub fn newest(&self) -> BTreeMap<DatabaseId, (u128, Millis)> {
+        self.newest.lock().expect(UNPOISONED).clone()
     }
 
     fn set_to_restore(&self, databases: Vec<DatabaseId>) {

@@ -459,8 +459,8 @@ impl Leader {
                 let list = copyless.join(", ");
                 return Err(StepError::failed(format!(
                     "{served} databases are serving; these have no usable copy here and are not: \
-                     {list}; start a node that has a copy and activate the site again, or restore \
-                     a snapshot with `dagctl db restore`"
+                     {list}; start a node that has a copy and activate the site again, or use the \
+                     source that `dagctl status` names"
                 )));
             }
             if begin.elapsed() >= wait + GO_ON {

@@ -125,13 +125,13 @@ pub async fn run(command: Site, admin: &Admin, form: Form) -> Result {
 async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
     let ActivateArgs { site, lost, apply, how } = args;
     let admin = &if how.plan { admin.clone() } else { admin.at_least(PATIENCE) };
-    let names = Names::of(&admin.get_status().await?);
+    let status = admin.get_status().await?;
     let mut answer = plan((&site, &lost), admin.patience(), admin, |text| form.say(text)).await?;
     if apply.is_some() || (!how.plan && !answer.was_so && answer.operation == 0) {
         answer = start((&site, &lost), Approval::new(apply, how.reason), admin).await?;
     }
-    let mut change =
-        Change::new(Activated::of(site.clone(), &answer, &names), answer.steps, &answer.checks);
+    let activated = Activated::of(site.clone(), &answer, &Names::of(&status)).compared(&status);
+    let mut change = Change::new(activated, answer.steps, &answer.checks);
     if answer.was_so {
         return change.done(form);
     }

@@ -53,6 +53,7 @@ impl Node {
             backups: self.heard_backups(),
             steady_time: self.steady_time().map(|steady| Millis(steady.time_ms)),
             future_times: self.reported_future_times(gates),
+            idle: self.reports.idle(),
             control: ControlReport {
                 leader: control.as_ref().and_then(|status| status.leader).map(|at| at.node),
                 term: control.map_or(0, |status| status.term),
@@ -91,6 +92,7 @@ impl Node {
             settings_operator: self.settings_operator(),
             round_trips_us: self.reports.round_trips_us(),
             mail_to_restore: self.snapshots.to_restore(),
+            snapshots: self.snapshots.newest(),
         }
     }
 
@@ -127,6 +129,7 @@ impl Node {
                 .as_ref()
                 .map(|it| it.mail_to_restore.clone())
                 .unwrap_or_default(),
+            snapshots: facts.as_ref().map(|it| it.snapshots.clone()).unwrap_or_default(),
             round_trips_us: facts.as_ref().map(|it| it.round_trips_us.clone()).unwrap_or_default(),
             reads: facts.as_ref().map(|facts| facts.reads).unwrap_or_default(),
             running: facts.as_ref().map_or(Millis(0), |facts| facts.running),

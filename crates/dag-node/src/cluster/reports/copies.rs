@@ -28,8 +28,8 @@ fn copies_where(node: &Node, is_wanted: impl Fn(&ReplicaRecord) -> bool) -> Vec<
 /// Nobody but its own disk makes a node a member: a new copy of the control group comes with a new disk.
 const CONTROL_COMES_BACK: &str = "to rebuild it, stop the node, empty its data directory, start it, then run `dagctl node replace`";
 
-const NO_OTHER_COPY: &str = "there is no other copy to rebuild it from; `dagctl snapshot list` \
-                             shows what `dagctl db restore` can restore";
+const NO_OTHER_COPY: &str =
+    "there is no other copy to rebuild it from; `dagctl status` names the source that loses least";
 
 /// Without its copy of the control group a node learns of no database. That this copy is Failed is
 /// told all the same, or the others would wait for it for ever.

@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 
-use active_manager::control::{ActivationPolicy, DatabaseRecord};
+use active_manager::control::{ActivationPolicy, ControlState, DatabaseRecord};
 use active_manager::health::advice::{Adviser, site_failover_in};
 use active_manager::health::{self, Code};
+use active_manager::sources::{self, Loss};
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
 use dag_format::links;
@@ -187,6 +188,7 @@ impl Node {
             copy_nodes: record.replicas.iter().map(|copy| copy.node).collect(),
             voters: record.voters().map(|voter| voter.node).collect(),
             mailboxes: self.mailboxes_in(record.id()),
+            recoveries: Vec::new(),
         }
     }
 
@@ -228,6 +230,16 @@ impl Node {
             steady_time: self.steady_time(),
             future_times_ms: self.time.future_times().iter().map(|(id, at)| (id.0, at.0)).collect(),
             mail_to_restore: self.snapshots.to_restore().iter().map(|id| id.0).collect(),
+            snapshots: self
+                .snapshots
+                .newest()
+                .into_iter()
+                .map(|(database, (id, taken))| api::NewestSnapshot {
+                    database_id: database.0,
+                    snapshot_id: id.to_be_bytes().to_vec().into(),
+                    taken_ms: taken.0,
+                })
+                .collect(),
             oldest_dag_version: ReadableVersions::OURS.oldest.0,
             newest_dag_version: ReadableVersions::OURS.newest.0,
             running_ms: self.running().0,
@@ -310,6 +322,7 @@ impl Node {
             response.probe_outage = self.probe_outage(&state);
             let databases = state.databases.iter().filter(|record| record.is_mailbox_database());
             response.databases = databases.map(|record| self.api_database(record)).collect();
+            self.add_recoveries(&state, &mut response.databases);
             response.interruptions = self.interruptions(&state, &response.databases);
             if state.settings.site_failover_ms > 0 && !response.interruptions.is_empty() {
                 let left = site_failover_in(&state, &self.cluster_reports(STALE));
@@ -324,6 +337,23 @@ impl Node {
         response.witness_logs = self.explained_witness_logs(member, &response);
         response.warnings = self.warnings(member, &response.copies, &response.gates);
         response
+    }
+
+    fn add_recoveries(&self, state: &ControlState, databases: &mut [api::Database]) {
+        let shown = |it: sources::Recovery| api::Recovery {
+            source: it.source.name().to_owned(),
+            description: it.words,
+            command: it.command.unwrap_or_default(),
+            lossless: it.loss == Loss::Nothing,
+            complete_until_ms: if let Loss::After(time) = it.loss { time.0 } else { 0 },
+        };
+        let mut reports = None;
+        for database in databases.iter_mut().filter(|it| it.active_node == 0) {
+            let Some(record) = state.database(DatabaseId(database.database_id)) else { continue };
+            let reports = reports.get_or_insert_with(|| self.cluster_reports(STALE));
+            database.recoveries =
+                sources::ranked(state, reports, record).into_iter().map(shown).collect();
+        }
     }
 
     /// How this node's copies stand, and everything that is wrong, by what it knows without asking anybody.

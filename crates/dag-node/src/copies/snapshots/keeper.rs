@@ -45,6 +45,7 @@ async fn round(node: &Arc<Node>, state: &ControlState) {
         }
     }
     make_room(node, &shelves);
+    note_newest(node, &shelves);
     for record in state.databases.iter().filter(|record| record.is_mailbox_database()) {
         if node.stopping.is_cancelled() {
             return;
@@ -53,6 +54,20 @@ async fn round(node: &Arc<Node>, state: &ControlState) {
             take(node, record).await;
         }
     }
+}
+
+/// A snapshot of lost mail is left out, because its content is older than its time says.
+fn note_newest(node: &Arc<Node>, shelves: &[(DatabaseId, Shelf)]) {
+    let mut usable = Vec::new();
+    for (database, shelf) in shelves.iter().filter(|(id, _)| runs(node, *id).is_none()) {
+        let kept = shelf.list().unwrap_or_default();
+        let kept = kept.iter().filter(|it| !has_lost_mail(it)).map(known).filter(|it| !it.bad);
+        usable.extend(kept.map(|it| (*database, (it.id.0, it.taken))));
+    }
+    usable.sort_by_key(|(_, (_, taken))| *taken);
+    let mut newest = node.snapshots.newest.lock().expect(super::UNPOISONED);
+    newest.clear();
+    newest.extend(usable);
 }
 
 fn has_lost_mail(kept: &Kept) -> bool {

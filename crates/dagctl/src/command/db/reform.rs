@@ -1,7 +1,11 @@
 //! `dagctl db reform`: a database that lost its majority goes on from the best copy that is left.
 //! Many of them at once, as after the loss of a site: [`reform_all`].
 
-use dag_api::admin::v1::{LossVerdict, ReformDatabaseRequest, ReformDatabaseResponse};
+use active_manager::sources::Source;
+use dag_admin::recoveries::{better, lines};
+use dag_api::admin::v1::{
+    GetStatusResponse, LossVerdict, ReformDatabaseRequest, ReformDatabaseResponse,
+};
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
@@ -46,9 +50,20 @@ pub(super) struct Forming {
     pub(super) missing_after: Option<String>,
     missing: Vec<String>,
     pub(super) token: String,
+    /// The sources that lose less, for people.
+    pub(super) better_sources: Vec<String>,
     /// For people: when the snapshot was taken that it goes on from.
     #[serde(skip)]
     pub(super) taken: Option<String>,
+}
+
+impl Forming {
+    /// Looks for sources that lose less than the copy.
+    pub(super) fn compare(&mut self, status: &GetStatusResponse) {
+        if self.verdict != "ZERO" {
+            self.better_sources = better(status, &self.database, Source::Copy, None);
+        }
+    }
 }
 
 impl Object for Forming {
@@ -62,6 +77,7 @@ impl Object for Forming {
 
     fn headline(&self) -> String {
         let Self { database, generation, verdict, verdict_reason, .. } = self;
+        let better = if self.formed { String::new() } else { lines(&self.better_sources) };
         match (&self.taken, self.formed) {
             (Some(taken), true) => {
                 format!(
@@ -70,7 +86,7 @@ impl Object for Forming {
                 )
             }
             (Some(taken), false) => {
-                format!("{database} continues from its state at {taken}: {verdict_reason}")
+                format!("{database} continues from its state at {taken}: {verdict_reason}{better}")
             }
             (None, _) => {
                 let node = self.node.as_deref().unwrap_or("no copy");
@@ -79,7 +95,7 @@ impl Object for Forming {
                 });
                 format!(
                     "{database}: generation {generation}, from {node}\n\
-                     what may be lost: {verdict}: {verdict_reason}{after}"
+                     what may be lost: {verdict}: {verdict_reason}{after}{better}"
                 )
             }
         }
@@ -91,7 +107,7 @@ pub async fn run(args: ReformArgs, admin: &Admin, form: Form) -> Result {
     let [database] = args.databases.as_slice() else {
         return reform_all::run(&args, admin, form).await;
     };
-    let names = Names::of(&admin.get_status().await?);
+    let status = admin.get_status().await?;
     let request = ReformDatabaseRequest {
         database_name: database.clone(),
         plan_only: args.how.plan,
@@ -100,7 +116,8 @@ pub async fn run(args: ReformArgs, admin: &Admin, form: Form) -> Result {
         ..ReformDatabaseRequest::default()
     };
     let answer = ask(request, admin).await?;
-    let mut change = change(database, &answer, &names);
+    let mut change = change(database, &answer, &Names::of(&status));
+    change.object.compare(&status);
     let again = format!("dagctl db reform {database}");
     change.apply = format!("{again} --apply {}", answer.token);
     change.look = format!("{again} --plan");
@@ -134,6 +151,7 @@ pub(super) fn change(
         missing_after: moment(answer.missing_after_ms),
         missing: names.list(&answer.missing),
         token: answer.token.clone(),
+        better_sources: Vec::new(),
         taken: None,
     };
     Change::new(forming, answer.steps.clone(), &answer.checks)

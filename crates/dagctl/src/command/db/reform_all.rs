@@ -55,6 +55,9 @@ pub async fn run(args: &ReformArgs, admin: &Admin, form: Form) -> Result {
     if args.all {
         databases.retain(|line| !goes_on_by_itself(&line.change));
     }
+    if args.how.plan {
+        databases.iter_mut().for_each(|line| line.change.object.compare(&status));
+    }
     let mut all = All { token: token(&databases), databases };
     if all.databases.is_empty() {
         accepted(args, &all)?;
@@ -273,6 +276,9 @@ fn show(all: &All) -> String {
              changes that no other copy has.\nThe estimate is how far the copy is behind the most \
              advanced position that any copy last reported.",
         );
+    }
+    for line in &all.databases {
+        text.push_str(&dag_admin::recoveries::lines(&line.change.object.better_sources));
     }
     text
 }

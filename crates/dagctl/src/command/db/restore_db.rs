@@ -1,12 +1,15 @@
 //! `dagctl db restore`: a database that no copy is left of goes on from a snapshot, or its mailboxes come into
 //! another one.
 
+use active_manager::sources::Source;
 use backup_restore::database::restore;
 use backup_restore::report::Report;
 use dag_admin::member::Member;
+use dag_admin::recoveries::{better, lines};
 use dag_admin::snapshots::{Client, find, insist, millis};
 use dag_api::admin::v1::{
-    ReformDatabaseRequest, RestoreDatabaseRequest, RestoreDatabaseResponse, Snapshot, SnapshotState,
+    GetStatusResponse, ReformDatabaseRequest, RestoreDatabaseRequest, RestoreDatabaseResponse,
+    Snapshot, SnapshotState,
 };
 use serde::Serialize;
 
@@ -56,6 +59,8 @@ struct Restored {
     taken: Option<String>,
     waiting_mailboxes: u32,
     applied: bool,
+    /// The sources that lose less, for people.
+    better_sources: Vec<String>,
 }
 
 /// Shows what would come back, or brings it.
@@ -85,6 +90,7 @@ pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
         };
         insist(&holder, &what, &request, Client::restore_database).await
     };
+    let better_sources = better_than(&snapshot, &admin.get_status().await?);
     let state = ask(!args.apply).await?;
     let left = |state: &RestoreDatabaseResponse| {
         let joint = if state.trouble.is_empty() { "" } else { "; " };
@@ -100,6 +106,7 @@ pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
         snapshot_id: id.clone(),
         waiting_mailboxes: state.waiting,
         applied: args.apply,
+        better_sources,
     };
     form.print(&restored, page)?;
     if args.apply {
@@ -121,6 +128,11 @@ async fn from_backup(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
         form.say(format!("\nNext: dagctl db remove {lost}"));
     }
     Ok(())
+}
+
+fn better_than(snapshot: &Snapshot, status: &GetStatusResponse) -> Vec<String> {
+    let taken = snapshot.take_time.as_ref().map(millis);
+    better(status, &snapshot.database_name, Source::Snapshot, taken)
 }
 
 fn taken(snapshot: &Snapshot) -> Option<String> {
@@ -149,8 +161,9 @@ async fn in_place(
         ..ReformDatabaseRequest::default()
     };
     let plan = reform::ask(request.clone(), admin).await?;
-    let names = Names::of(&admin.get_status().await?);
-    let mut change = reform::change(database, &plan, &names);
+    let status = admin.get_status().await?;
+    let mut change = reform::change(database, &plan, &Names::of(&status));
+    change.object.better_sources = better_than(snapshot, &status);
     change.object.taken = Some(taken(snapshot).unwrap_or_else(|| "an unknown time".into()));
     change.apply = format!("dagctl db restore {database} --from-snapshot {id} --apply");
     change.look = format!("dagctl copies {database}");
@@ -171,7 +184,8 @@ fn page(restored: &Restored) -> String {
         }
         false => format!(
             "Nothing was changed. {waiting_mailboxes} mailboxes of {database} would be restored \
-             to {to} as they were at {taken}; all later messages and changes would be lost"
+             to {to} as they were at {taken}; all later messages and changes would be lost{}",
+            lines(&restored.better_sources)
         ),
     }
 }

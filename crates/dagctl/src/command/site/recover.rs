@@ -95,7 +95,8 @@ pub async fn run(args: RecoverArgs, admin: &Admin, form: Form) -> Result {
             answer = started;
         }
     }
-    let recovery = Recovery { activation: Activated::of(site.clone(), &answer, &names) };
+    let recovery =
+        Recovery { activation: Activated::of(site.clone(), &answer, &names).compared(&status) };
     if answer.was_so {
         return Change::new(recovery, Vec::new(), &[]).done(form);
     }

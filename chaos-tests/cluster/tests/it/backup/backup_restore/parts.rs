@@ -171,3 +171,34 @@ async fn a_database_that_was_restored_elsewhere_acknowledges_nothing_and_keeps_i
     })?;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_and_the_plans_prefer_a_current_backup_to_an_older_snapshot()
+-> anyhow::Result<()> {
+    let mut cluster = Scratch::shape("three-node").formed().await?;
+    ask::json(&cluster, "db create DB1")?;
+    ask::json(&cluster, "db create DB2")?;
+    ask::json(&cluster, &format!("mailbox create {ANN} --db DB1"))?;
+    let mail = client(&cluster, CALM)?;
+    deliver(&mail, "first", ANN).await?;
+    let snapshot = ask::json(&cluster, "snapshot create DB1")?;
+    let snapshot = snapshot["snapshot_id"].as_str().context("a snapshot has an id")?;
+    deliver(&mail, "second", ANN).await?;
+    let backup = Backup::init(&cluster)?;
+    backup.once()?;
+    crate::store::mailboxes::delete_old_logs(&mut cluster).await?;
+
+    let lists_both = |it: &Value| it["verdict"]["advice"].to_string().contains(snapshot);
+    let status = ask::wait_for(&cluster, "both sources", CALM, lists_both)?;
+    let command = "db restore DB1 --from-backup --to DB2";
+    ensure!(status["verdict"]["command"] == format!("dagctl {command} --plan"), "{status:#}");
+    for to in ["", "--to DB2"] {
+        let worse = format!("db restore DB1 --from-snapshot {snapshot} {to}");
+        ask::expect_plan(&cluster, &worse, &["To lose less of DB1", command])?;
+    }
+    restore(&backup, &cluster, command)?;
+    ensure!(client(&cluster, CALM)?.inbox(ANN).await?.exists == 2);
+    let is_left = |it: &Value| it["verdict"]["command"] == "dagctl db remove DB1";
+    ask::wait_for(&cluster, "the advice to remove DB1", CALM, is_left)?;
+    ask::json(&cluster, "db remove DB1").map(drop)
+}

@@ -1,0 +1,92 @@
+use dag_types::{DatabaseId, LogId};
+
+use super::*;
+use crate::control::backup::{BackupRecord, Progress};
+use crate::scene::{NOW, Scene};
+
+const DB1: DatabaseId = DatabaseId(16);
+const HOUR: u64 = 3_600_000;
+const TODAY: u64 = NOW + 48 * HOUR;
+
+/// Every copy of DB1 has just failed.
+fn failed(databases: &[&str]) -> Scene {
+    let mut scene = Scene::of_version(4, "A1 A2 A3", databases);
+    scene.reports.at_ms = TODAY;
+    for node in [1, 2, 3] {
+        scene.copy("DB1", node).status = CopyStatus::Failed;
+    }
+    scene
+}
+
+fn back_up(scene: &mut Scene, age_ms: u64) {
+    let progress = Some(Progress { complete_until_ms: TODAY - age_ms, ..Progress::default() });
+    let record = BackupRecord { repository: "r".into(), progress, ..BackupRecord::default() };
+    scene.control.backups = alloc::vec![record];
+}
+
+fn recoveries(scene: &Scene) -> Vec<Recovery> {
+    ranked(&scene.control, &scene.reports, &scene.database("DB1"))
+}
+
+fn order(scene: &Scene) -> Vec<&'static str> {
+    recoveries(scene).iter().map(|it| it.source.name()).collect()
+}
+
+#[test]
+fn the_newest_source_is_first_and_a_salvage_precedes_those_that_are_behind() {
+    for (backup, snapshot, idle, expected) in [
+        (20_000, HOUR, 0, ["backup", "salvage", "snapshot"]),
+        (20_000, 10_000, 0, ["snapshot", "backup", "salvage"]),
+        (9 * HOUR, HOUR, 0, ["salvage", "snapshot", "backup"]),
+        (9 * HOUR, 20 * HOUR, 9 * HOUR, ["backup", "salvage", "snapshot"]),
+    ] {
+        let mut scene = failed(&["DB1", "DB2"]);
+        back_up(&mut scene, backup);
+        scene.node(2).snapshots.insert(DB1, (7, Millis(TODAY - snapshot)));
+        scene.reports.idle.insert(DB1, Millis(idle));
+        assert_eq!(order(&scene), expected, "{backup} {snapshot} {idle}");
+    }
+}
+
+#[test]
+fn a_restore_names_its_target_or_creates_one() {
+    for (databases, command) in [
+        (&["DB1", "DB2"][..], "dagctl db restore DB1 --from-backup --to DB2 --plan"),
+        (&["DB1"], "dagctl db create DB1-restored"),
+        (
+            &["DB1", "DB2", "DB1-restored"],
+            "dagctl db restore DB1 --from-backup --to DB1-restored --plan",
+        ),
+    ] {
+        let mut scene = failed(databases);
+        back_up(&mut scene, 1_000);
+        assert_eq!(recoveries(&scene)[0].command.as_deref(), Some(command));
+    }
+}
+
+#[test]
+fn a_node_that_may_return_is_first_and_its_snapshots_are_out_of_reach() {
+    let mut scene = failed(&["DB1", "DB2"]);
+    scene.node(3).snapshots.insert(DB1, (7, Millis(TODAY)));
+    scene.lose(3);
+    assert_eq!(order(&scene), ["nodes", "salvage"]);
+    assert_eq!(recoveries(&scene)[0].loss, Loss::Unknown, "the failed voters were a majority");
+    scene.lose(2);
+    assert_eq!(recoveries(&scene)[0].loss, Loss::Nothing);
+}
+
+#[test]
+fn a_surviving_copy_is_never_replaced_and_a_newer_backup_adds_to_it() {
+    let mut scene = failed(&["DB1", "DB2"]);
+    scene.node(1).snapshots.insert(DB1, (7, Millis(TODAY)));
+    let replica = scene.database("DB1").replica_on(NodeId(3)).unwrap().id();
+    let copy = scene.copy("DB1", 3);
+    (copy.status, copy.replica) = (CopyStatus::DisconnectedAndHealthy, replica);
+    copy.last = LogId { term: 1, index: 9 };
+    copy.whole = Some((Millis(TODAY - HOUR), copy.last));
+    back_up(&mut scene, 2 * HOUR);
+    assert_eq!(order(&scene), ["copy"]);
+    back_up(&mut scene, 1_000);
+    assert_eq!(order(&scene), ["copy", "backup"]);
+    assert_eq!(recoveries(&scene)[1].command, None);
+}
