@@ -164,7 +164,14 @@ fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) 
     };
     Some(match command {
         Some(command) => {
-            let condition = format!("{wait}; if they or their data are permanently lost, ");
+            // A site's mail is merged when it returns, so a failover need not wait for a loss to be permanent.
+            let condition = match command.starts_with("dagctl site activate") {
+                true => format!(
+                    "{wait}; if they will not be back soon, weigh the wait against the recent mail \
+                     that would be missing until they return: "
+                ),
+                false => format!("{wait}; if they or their data are permanently lost, "),
+            };
             Advice { site_to_activate, ..Advice::run(&condition, command) }
         }
         None => Advice::words(format!(

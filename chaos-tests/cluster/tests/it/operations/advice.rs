@@ -96,6 +96,7 @@ async fn the_first_advice_ends_the_outage_of_a_frozen_site() -> anyhow::Result<(
     let screen = text(&stage.run("status")?);
     for wanted in [
         "site alpha (a1, a2) is unreachable",
+        "if they will not be back soon, weigh the wait",
         "What would be missing? recent mail",
         "How long would it take? about ",
         "Can beta carry the load? not proven",
