@@ -160,7 +160,7 @@ fn itself(state: &ControlState, node: &NodeDefinition, answer: &Answer, own: &st
     let same = answer.dag.is_none_or(|other| other == dag);
     checks.push(
         Check::new("other-dag", same, value, "a node that belongs to no DAG").advice(
-            "a node belongs to one DAG permanently; restart it with an empty data directory",
+            "a node belongs to one DAG permanently; move its data directory aside and restart it",
         ),
     );
     // One that was admitted with this very store, and goes on where it was left.
@@ -173,7 +173,7 @@ fn itself(state: &ControlState, node: &NodeDefinition, answer: &Answer, own: &st
     let empty = answer.dag.is_none() || goes_on;
     checks.push(
         Check::new("node-empty", empty, value.into(), "an empty store")
-            .advice("stop the node, remove its data directory, start it, and retry"),
+            .advice("stop the node, move its data directory aside, start it, and retry"),
     );
     let version = state.dag.version();
     let value = format!("version {}, which supports a DAG of {}", answer.version, answer.reads);

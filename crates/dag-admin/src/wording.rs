@@ -39,7 +39,7 @@ const PHRASES: &[(&str, &str)] = &[
     ),
     (
         "was turned back or cloned; it is in quarantine and comes back only as a new store",
-        "was rolled back or cloned; it is quarantined until you empty its data directory and run `dagctl node replace`",
+        "was rolled back or cloned; it is quarantined until you move its data directory aside and run `dagctl node replace`",
     ),
     (" is no host:port", " is not in the form HOST:PORT"),
     (" is no HOST:PORT", " is not in the form HOST:PORT"),

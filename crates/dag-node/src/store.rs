@@ -66,7 +66,7 @@ pub enum StoreError {
     /// The root holds something, and not the record that says whose it is.
     #[error(
         "{folder} holds copies or a DAG formation but no node.meta: the data directory is \
-         corrupt; restore node.meta, or remove the directory and let this node rejoin as a new \
+         corrupt; restore node.meta, or move the directory aside and let this node rejoin as a new \
          store"
     )]
     Headless {

@@ -119,7 +119,7 @@ pub enum RootFault {
     /// It is in another DAG.
     #[error(
         "this node belongs to the DAG {found}, not to {expected}; to move it to that DAG, \
-         erase its data directory first"
+         move its data directory aside first"
     )]
     OtherDag {
         /// The DAG that asked.

@@ -290,8 +290,8 @@ pub async fn run(
     }
     if args.replace {
         form.say(
-            "The old machine's certificates remain valid until they expire, so erase its disk. If \
-             someone else may have it, see \"A machine was stolen\" in docs/enrolment.md.",
+            "The old machine's certificates remain valid until they expire, so erase its disk \
+             once the DAG is healthy and no mail is missing. If someone else may have it, see \"A machine was stolen\" in docs/enrolment.md.",
         );
     }
     postfix

@@ -131,8 +131,7 @@ impl Node {
                 )
             }
             Stage::Member(_) if self.is_leaving() => {
-                "This node is leaving the DAG. Once it is removed, stop it and remove its data \
-                 directory."
+                "This node is leaving the DAG. Once it is removed, stop it."
                     .into()
             }
             Stage::Member(_) if self.control_state().is_err() => {

@@ -131,7 +131,7 @@ impl Object for Leaving {
 
     fn headline(&self) -> String {
         match self.removed {
-            true => format!("{}: removed; stop the node and delete its data directory", self.node),
+            true => format!("{}: removed; stop the node, and keep its data directory until no mail is missing", self.node),
             false => format!("{}:", self.node),
         }
     }

@@ -144,7 +144,7 @@ fn obstacle(
             node.boot_counter, node.name, given.boot_counter
         );
         let next = "stop the other process, restart this node until its boot is the higher one, \
-                    then run dagctl node reconnect again; or empty its data directory and run \
+                    then run dagctl node reconnect again; or move its data directory aside and run \
                     dagctl node replace";
         return Some((why, next));
     }
