@@ -30,6 +30,7 @@ pub(in crate::leader) fn leaving(site: &[u64]) -> ControlState {
         drift: Default::default(),
         backups: Vec::new(),
         rehearsals: Vec::new(),
+        fences: Vec::new(),
         next_replica: 9,
         next_database: 16,
     }
