@@ -28,12 +28,8 @@ pub struct Check {
 }
 
 impl Check {
-    pub(crate) fn new(
-        name: &'static str,
-        passed: bool,
-        value: String,
-        limit: impl Into<String>,
-    ) -> Self {
+    /// A check and its outcome.
+    pub fn new(name: &'static str, passed: bool, value: String, limit: impl Into<String>) -> Self {
         let skippable = SKIPPABLE.contains(&name);
         let advice = match skippable {
             true => format!("use `--skip {name}` to move it anyway"),
@@ -44,7 +40,7 @@ impl Check {
     }
 
     /// With what helps where it fails.
-    pub(crate) fn advice(mut self, advice: impl Into<String>) -> Self {
+    pub fn advice(mut self, advice: impl Into<String>) -> Self {
         self.advice = advice.into();
         self
     }

@@ -97,6 +97,12 @@ fn orders() -> Vec<Order> {
         Order::RetireNode(RetireNode { node: 4, stays: false, term: 1 }),
         Order::PlaceControlVoters(PlaceControlVoters { nodes: vec![1, 3, 5], term: 1 }),
         Order::RemoveNode(RemoveNode { node: 4, term: 1 }),
+        Order::RebuildControlCopy(crate::control::command::RebuildControlCopy {
+            node: 2,
+            replica: 2,
+            term: 1,
+        }),
+        Order::SalvageDatabase(crate::control::command::ReformFromOldCopy::default()),
         Order::AdmitNode(admit),
         Order::DismissNode(DismissNode { node: 6, store: sixteen(6), keeps: 0, term: 1 }),
         Order::SettleNode(SettleNode { node: 6, term: 1 }),

@@ -173,8 +173,8 @@ pub const CODES: [(Code, &str, &str); 57] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
-        "check the node's log; if the copy is corrupt, restart the node with an empty data \
-         directory and run `dagctl node replace NODE`",
+        "keep the node's data directory; the copy is rebuilt automatically while the control \
+         group has a majority, and `dagctl copies` shows what it is waiting for",
     ),
     (
         Code::NoControlLeader,

@@ -75,6 +75,7 @@ pub mod rehearsal;
 pub mod removal;
 pub mod report;
 pub mod restore;
+pub mod salvage;
 #[cfg(test)]
 mod scene;
 pub mod seed;

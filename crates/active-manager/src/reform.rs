@@ -318,8 +318,8 @@ fn survivor(state: &ControlState, best: Option<&Survivor>) -> Check {
         Some(best) => format!("{}, whose log ends at {}", state.name_of(best.node), best.last),
     };
     Check::new("survivor", best.is_some(), value, "a surviving copy").advice(
-        "start a node that has a healthy copy; if none is left, use `dagctl db restore` to \
-         restore the mailboxes from a snapshot",
+        "start a node that has a healthy copy; if none is left, use `dagctl db salvage` for what is \
+         readable of the failed copies, or `dagctl db restore` for a snapshot",
     )
 }
 

@@ -43,7 +43,7 @@ pub fn plan_restore(
     let checks = alloc::vec![
         seed::control_majority(reports),
         reform::not_mounted(state, reports, database),
-        no_copy_left(state, reports, database),
+        no_copy_left(state, reports, database, |_| false),
         holder(state, database, from.node),
         reform::may_serve(state, database, from.node),
         reform::gates_closed(state, reports, &missing),
@@ -67,9 +67,17 @@ pub fn plan_restore(
     Reform { checks, best: None, verdict, reason, estimated_loss, missing_after, missing, token }
 }
 
-fn no_copy_left(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> Check {
+/// `is_out` names further copies that count as failed.
+pub(crate) fn no_copy_left(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    is_out: impl Fn(&ReplicaRecord) -> bool,
+) -> Check {
     let stays = |copy: &&ReplicaRecord| {
-        reports.reaches(copy.node()) && !reform::has_failed(state, reports, database.id(), copy)
+        reports.reaches(copy.node())
+            && !reform::has_failed(state, reports, database.id(), copy)
+            && !is_out(copy)
     };
     let nodes = database.replicas.iter().filter(stays).map(ReplicaRecord::node);
     let nodes: Vec<NodeId> = nodes.collect();

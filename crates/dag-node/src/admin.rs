@@ -536,6 +536,22 @@ impl DagAdminService for AdminService {
         respond(self.node.require_version(request.into_inner()).await)
     }
 
+    async fn examine_source(
+        &self,
+        request: Request<api::ExamineSourceRequest>,
+    ) -> Result<Response<api::ExamineSourceResponse>, Status> {
+        self.node.check_leader(&request, request.get_ref().control_term)?;
+        respond(Ok(self.node.examine_source(request.into_inner()).await))
+    }
+
+    async fn get_control_rows(
+        &self,
+        request: Request<api::GetControlRowsRequest>,
+    ) -> Result<Response<api::GetControlRowsResponse>, Status> {
+        self.check_dag(&request.get_ref().dag_id)?;
+        respond(self.node.control_rows(request.into_inner()).await)
+    }
+
     async fn hold_copy(
         &self,
         request: Request<api::HoldCopyRequest>,

@@ -9,17 +9,21 @@
 //! | [`indexer`] | builds, merges and erases the files that make searches and listings faster |
 //! | [`presence`] | fails a copy whose files were deleted, replaced or unmounted |
 //! | [`held`], [`marks`] | holds a copy still for a recovery, and bounds what a lost site takes with it |
+//! | [`examination`] | reads the source of a reform, a restore or a salvage before anything is given up |
+//! | [`rebuild`] | replaces a failed copy of the control group |
 //! | [`space`] | measures the free space of each copy's volume |
 //! | [`leave`], [`turned_back`] | hands over before a shutdown, and detects a disk that was rolled back |
 
 pub mod compare;
 pub mod driver;
 pub mod erasure;
+pub mod examination;
 pub mod held;
 pub mod indexer;
 pub mod leave;
 pub mod marks;
 pub mod presence;
+pub mod rebuild;
 pub mod retention;
 pub mod scrub;
 pub mod seeds;

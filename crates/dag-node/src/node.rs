@@ -40,6 +40,7 @@ use crate::cluster::steps::Steps;
 use crate::cluster::time::Timekeeper;
 use crate::copies::compare::Differing;
 use crate::copies::erasure::Erasures;
+use crate::copies::examination::Examinations;
 use crate::copies::held::Held;
 use crate::copies::marks::Marks;
 use crate::copies::scrub::Scrubs;
@@ -59,6 +60,7 @@ use crate::request::status::{self, Hint};
 use crate::request::turns::Turns;
 use crate::settings::NodeSettings;
 use crate::store::Store;
+use crate::store::control_rebuild::ControlRebuild;
 use crate::store::failures::Failures;
 use crate::store::watchers::Watchers;
 
@@ -120,6 +122,10 @@ pub struct Node {
     pub held: Held,
     /// Why copies of this node have failed.
     pub failed: Failures,
+    /// How far it is with replacing a failed copy of the control group.
+    pub control_rebuild: ControlRebuild,
+    /// The sources of reforms, restores and salvages that it is reading or has read.
+    pub examinations: Examinations,
     /// Copies that are given to other nodes, and those that are built here.
     pub seeds: Seeds,
     /// How far its copies were read through.
@@ -234,6 +240,8 @@ impl Node {
             raising: tokio::sync::Mutex::default(),
             held: Held::default(),
             failed: Failures::default(),
+            control_rebuild: ControlRebuild::of(&store),
+            examinations: Examinations::default(),
             scrubs: Scrubs::default(),
             erasures: Erasures::default(),
             differing: Differing::default(),

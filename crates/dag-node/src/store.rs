@@ -10,6 +10,7 @@
 //!  <root>/marks                up to when the copies here have everything (marks.rs)
 //!  <root>/scrub                how far each copy has been read (scrub.rs)
 //!  <root>/takeover             what this node forms a control group of (control_copy.rs)
+//!  <root>/control-copy         the copy of the control group that replaced a failed one (control_rebuild.rs)
 //! ```
 //! Everything here blocks and is called from blocking threads, but for [`close`].
 
@@ -19,11 +20,13 @@ pub(crate) mod changes;
 mod close;
 pub mod closed;
 pub(crate) mod control_copy;
+pub mod control_rebuild;
 pub mod failures;
 pub mod index;
 pub mod machine;
 pub mod parsed;
 pub mod paths;
+pub mod salvage;
 pub mod summary;
 pub mod watchers;
 
@@ -92,6 +95,8 @@ pub struct Store {
     volume: Volume,
     cache: Arc<EntryCache>,
     engine: Arc<dyn StateEngine>,
+    /// The engine below `engine`, in which a body is only a pointer to its file.
+    pub(crate) row_engine: Arc<dyn StateEngine>,
     flusher: Arc<Flusher>,
     paths: KnownPaths,
     /// Up to where copies of other nodes acknowledged what is committed.
@@ -139,8 +144,8 @@ pub struct Opened {
 impl Store {
     /// The store behind a node's root.
     pub fn open(root: NodeRoot, parts: StoreParts) -> Result<Self, StoreError> {
-        let StoreParts { volume, engine, flusher, cache_bytes } = parts;
-        let engine = Arc::new(BodyEngine::new(engine, volume.clone()));
+        let StoreParts { volume, engine: row_engine, flusher, cache_bytes } = parts;
+        let engine = Arc::new(BodyEngine::new(row_engine.clone(), volume.clone()));
         let (disk, folder) = (volume.disk().clone(), root.folder());
         let paths = KnownPaths::open(disk.clone(), folder).map_err(|e| system("read paths", e))?;
         let acknowledged = Acknowledged::open(disk.clone(), folder)
@@ -153,6 +158,7 @@ impl Store {
             volume,
             cache: Arc::new(EntryCache::new(cache_bytes)),
             engine,
+            row_engine,
             flusher,
             paths,
             acknowledged,

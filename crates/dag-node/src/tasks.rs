@@ -9,7 +9,8 @@ use crate::cluster::failovers::Failover;
 use crate::cluster::{drift, duplicates, gate, notes, time};
 use crate::copies::snapshots::SnapshotEvent;
 use crate::copies::{
-    compare, driver, erasure, indexer, marks, presence, scrub, seeds, snapshots, space, tidy,
+    compare, driver, erasure, indexer, marks, presence, rebuild, scrub, seeds, snapshots, space,
+    tidy,
 };
 use crate::leader;
 use crate::mailboxes::{
@@ -40,6 +41,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(driver::keep_house(here()));
     node.spawn(space::run(here()));
     node.spawn(presence::run(here()));
+    node.spawn(rebuild::run(here()));
     node.spawn(compare::run(here()));
     node.spawn(time::run(here()));
     node.spawn(sweep::run(here()));

@@ -88,6 +88,21 @@ pub fn read_digest<V: StateView>(view: &V) -> Result<Digest, Fault<V::Error>> {
     })))
 }
 
+/// Counts every record from the table `first` on. Gives the write that corrects the stored digest, or none if the state
+/// has exactly the records that its commands wrote.
+pub fn recount_digest<V: StateView>(view: &V, first: u8) -> Result<Option<Write>, Fault<V::Error>> {
+    let (mut from, mut sum) = (alloc::vec![first], 0_u128);
+    loop {
+        let rows = view.scan(&from, &[0xff, 0xff], 1_000).map_err(Fault::Store)?;
+        let Some((last, _)) = rows.last() else { break };
+        from = [&last[..], &[0]].concat();
+        let counted = rows.iter().filter(|(key, _)| key != DIGEST_KEY);
+        sum = sum.wrapping_add(Digest::of_records(counted.map(|(k, v)| (&k[..], &v[..]))).0);
+    }
+    let (key, value) = (Bytes::from_static(DIGEST_KEY), Bytes::copy_from_slice(&sum.to_le_bytes()));
+    Ok((read_digest(view)?.0 != sum).then_some(Write::Put { key, value }))
+}
+
 /// Reads a record, where there is one.
 pub fn read<V: StateView, M: Message + Default>(
     view: &V,

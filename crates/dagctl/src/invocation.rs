@@ -55,7 +55,7 @@ const BULK: [&str; 34] = [
 const LISTS: [(&str, &str); 2] = [("mailbox create", "addresses"), ("mailbox delete", "mailboxes")];
 
 /// Commands that work through databases or follow an operation, unless they only plan.
-const FOLLOWING: [&str; 20] = [
+const FOLLOWING: [&str; 21] = [
     "dag recover",
     "db create",
     "db move",
@@ -64,6 +64,7 @@ const FOLLOWING: [&str; 20] = [
     "db reindex",
     "db remove",
     "db restore",
+    "db salvage",
     "db set",
     "mailbox move",
     "node drain",

@@ -86,7 +86,8 @@ const WORDS: [(&str, &str); 28] = [
 
 /// The last words of the commands, and the flags, that remove data, or take a service or a right away.
 const DESTRUCTIVE: &str = "activate block cancel delete disable down drain erase forget kill pause \
-    purge recover reform remove remove-address replace reseed reset restore revoke suspend --wipe";
+    purge recover reform remove remove-address replace reseed reset restore revoke salvage suspend \
+    --wipe";
 
 /// Fails if an option that names a file was given a private key.
 pub fn reject_keys_as_paths(matches: &clap::ArgMatches) -> Result<(), clap::Error> {

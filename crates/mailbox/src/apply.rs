@@ -38,7 +38,7 @@ mod transfer;
 
 pub(crate) use access::modseq_of;
 pub(crate) use deliver::stored_at;
-pub(crate) use folder::{INBOX, normalise_name};
+pub(crate) use folder::{INBOX, INBOX_NAME, ROOT, normalise_name};
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;

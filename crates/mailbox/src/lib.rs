@@ -70,6 +70,7 @@ pub mod query;
 pub mod records;
 pub mod response;
 pub mod rights;
+pub mod salvage;
 pub mod special_use;
 mod transaction;
 pub mod uid_set;

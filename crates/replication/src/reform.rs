@@ -15,13 +15,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dag_types::{LogId, NodeId, ReplicaId, Write};
+use dag_format::chain;
+use dag_types::{Chain, LogId, NodeId, ReplicaId, Write, gap};
 use storage::log::CopyLog;
-use storage::state::{self, Position, StateStore};
+use storage::log::remains::SalvagedEntry;
+use storage::state::salvage::write_bounded;
+use storage::state::{self, Family, Position, StateStore};
 
 use crate::machine::{Machine, MachineFault};
-use crate::replay::Replay;
+use crate::offload::caught;
+use crate::replay::{Replay, decode};
 use crate::rows;
+use crate::state_machine::effect_of;
 use crate::types::{Member, RaftMembership, StoredMembership, raft_log_id};
 
 /// That entries may be lost.
@@ -80,7 +85,65 @@ pub fn begin_with(
     sole_member(state, copy)
 }
 
-fn sole_member(
+/// Applies what is left of a log to a salvaged state, and lets the counters jump. Gives the number of entries that are
+/// missing or could not be applied.
+///
+/// `is_exact`: the state has every row. Only then, and only up to the first missing entry, does a command give out the
+/// numbers that clients were told, so the jump comes before anything else is applied.
+pub fn level_salvaged(
+    machine: &dyn Machine,
+    entries: impl Iterator<Item = Result<SalvagedEntry, MachineFault>>,
+    state: &dyn StateStore,
+    loss: Loss,
+    mut is_exact: bool,
+) -> Result<u64, MachineFault> {
+    let (mut lost, mut random) = (0, Some(loss.random));
+    for salvaged in entries {
+        let SalvagedEntry { entry, chain, has_bad_bodies } = salvaged?;
+        let before = state::applied(state)?;
+        let (next, link) = before.map_or((0, Chain::START), |(at, link)| (at.index + 1, link));
+        let id = entry.id;
+        lost += id.index - next;
+        is_exact &= id.index == next
+            && (has_bad_bodies || chain::next(link, id, entry.kind, &entry.payload) == chain);
+        let is_agreed = loss.committed.is_some_and(|committed| id.index <= committed.index);
+        if let Some(random) = random.take_if(|_| !(is_exact && is_agreed)) {
+            jump(machine, state, random)?;
+        }
+        let effect = caught(|| effect_of(machine, state, &decode(entry)?, is_exact));
+        let mut writes = effect.map_err(MachineFault::new).flatten().unwrap_or_else(|fault| {
+            tracing::warn!(entry = %id, %fault, "a salvage skips an entry that cannot be applied");
+            (lost, is_exact) = (lost + 1, false);
+            Vec::new()
+        });
+        if has_bad_bodies {
+            writes.iter_mut().for_each(mark_gap);
+        }
+        writes.push(state::applied_write(id, chain));
+        write_bounded(state, writes)?;
+    }
+    if let Some(random) = random {
+        jump(machine, state, random)?;
+    }
+    if loss.marks_replayed {
+        write_batches(state, |done| machine.mark_replayed(state, done))?;
+    }
+    Ok(lost)
+}
+
+/// Replaces the zeroes that stand for an unreadable body.
+fn mark_gap(write: &mut Write) {
+    if let Write::Put { key, value } = write
+        && Family::of(key) == Family::Bodies
+        && !value.is_empty()
+        && value.iter().all(|byte| *byte == 0)
+    {
+        *value = gap::value(key);
+    }
+}
+
+/// Makes a copy the only member of its group. Gives where the state ends.
+pub fn sole_member(
     state: &dyn StateStore,
     (replica, node): (ReplicaId, NodeId),
 ) -> Result<Position, MachineFault> {

@@ -429,7 +429,7 @@ pub(crate) fn apply_batch(
     assert_eq!(entries[0].log_id.index, expected, "entries are applied in order, without a gap");
     let entries = &entries[..entries.len().min(BATCH_ENTRIES)];
     let view = Overlay::new(store, entries.iter().map(commands).sum());
-    let mut batch = Batch { machine, view, seen };
+    let mut batch = Batch { checks_mount: true, machine, view, seen };
     let (mut replies, mut starts, mut before) = (Vec::new(), Vec::new(), batch.seen.applied);
     for entry in entries {
         starts.extend(journal.and_then(|_| cursor(machine, &batch.view, before)));
@@ -478,9 +478,24 @@ fn store_batch(
 
 /// A batch while it is applied.
 struct Batch<'a> {
+    /// False only behind a part of a log that is lost, which may have held the mount.
+    checks_mount: bool,
     machine: Option<&'a dyn Machine>,
     view: Overlay<'a>,
     seen: Seen,
+}
+
+/// The writes of one entry, without the applied position.
+pub(crate) fn effect_of(
+    machine: &dyn Machine,
+    store: &dyn StateStore,
+    entry: &RaftEntry,
+    checks_mount: bool,
+) -> Result<Vec<Write>, MachineFault> {
+    let (view, seen) = (Overlay::new(store, commands(entry)), Seen::read(store)?);
+    let mut batch = Batch { checks_mount, machine: Some(machine), view, seen };
+    batch.apply(entry)?;
+    Ok(batch.view.into_writes())
 }
 
 impl Batch<'_> {
@@ -511,7 +526,9 @@ impl Batch<'_> {
     ) -> Result<Reply, MachineFault> {
         match envelope.body {
             Body::Command(_) | Body::Round(_)
-                if machine.needs_mount() && !self.holds(at, envelope.lineage) =>
+                if self.checks_mount
+                    && machine.needs_mount()
+                    && !self.holds(at, envelope.lineage) =>
             {
                 Ok(Reply::StaleMount { mounted: self.seen.mounted })
             }

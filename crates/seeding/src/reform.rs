@@ -94,7 +94,9 @@ pub fn restore(
 /// The state of a new generation, and where it ends.
 pub type Filled = (Arc<dyn StateStore>, Result<Position, String>);
 
-fn begin(
+/// Makes the first copy of a generation, or opens it where it stands. `fill` makes its state in the folder that it is
+/// given.
+pub fn begin(
     place: &CopyPlace,
     new: &CopyIdentity,
     engine: &dyn StateEngine,

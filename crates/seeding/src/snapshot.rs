@@ -16,7 +16,8 @@
 //! ```
 //! A name without a suffix stands for a whole snapshot: a kill at any moment leaves it, or rubbish
 //! that the next start removes, and never a part of one. Whatever of it rots afterwards is found by
-//! [`Shelf::verify`]; a snapshot that was found bad once stays bad, and is never read from again.
+//! [`Shelf::verify`]; a snapshot that was found bad once stays bad, and is never read from again. A damaged
+//! body file does not make it bad.
 
 mod manifest;
 mod second;

@@ -21,6 +21,7 @@ mod memory;
 mod presence;
 mod read;
 mod recover;
+pub mod remains;
 pub mod scheduler;
 mod segment;
 mod types;

@@ -39,6 +39,7 @@ mod family;
 pub mod gaps;
 pub mod map;
 pub mod rocks;
+pub mod salvage;
 mod tree;
 
 pub use applied::{APPLIED_KEY, Position, applied, applied_write};
@@ -230,6 +231,12 @@ pub trait StateEngine: Send + Sync + 'static {
     /// there. Only for a folder that nobody writes to: a checkpoint.
     fn open_read_only(&self, folder: &Path) -> Result<Arc<dyn StateRead>, StateError> {
         Ok(self.open(folder)?)
+    }
+    /// Makes a new state in `to` from whatever is readable in `from`, which nobody has open and which stays as it is.
+    /// Where a row is unreadable, the new state lacks it or has an earlier value. It is flushed and closed on return.
+    /// Returns false if anything unreadable was met.
+    fn salvage(&self, from: &Path, to: &Path, pace: salvage::Pace<'_>) -> Result<bool, StateError> {
+        salvage::copy_rows(&*self.open_read_only(from)?, &*self.create(to)?, pace).map(|()| true)
     }
 }
 

@@ -39,7 +39,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("tracing-subscriber", &["daemon", "sim"]),
     ("rusty-s3", &["backup-target"]),
     ("age", &["backup"]),
-    ("zstd-safe", &["backup", "compression"]),
+    ("zstd-safe", &["backup", "compression", "storage"]),
     ("bytesize", &["units"]),
     ("rocksdb", &["storage"]),
     ("openraft", &["replication", "sim"]),

@@ -79,6 +79,8 @@ pub fn apply<V: StateView>(
         Order::ReformFromOldCopy(order) => {
             reform::reform_from_old_copy(&mut change, at, command, order)?
         }
+        Order::SalvageDatabase(order) => reform::salvage(&mut change, at, command, order)?,
+        Order::RebuildControlCopy(order) => members::rebuild_copy(&mut change, at, order)?,
         Order::RaiseVersion(order) => version::raise(&mut change, at, order)?,
         Order::ActivateSite(order) => site::activate(&mut change, at, command, order)?,
         Order::StartSite(order) => site::start(&mut change, at, order)?,

@@ -194,6 +194,13 @@ fn audited(order: &Order) -> (&'static str, String) {
             let ReformDatabase { database, node, .. } = order.reform.clone().unwrap_or_default();
             ("restore database", format!("database {database} from a snapshot on node {node}"))
         }
+        Order::SalvageDatabase(order) => {
+            let ReformDatabase { database, node, .. } = order.reform.clone().unwrap_or_default();
+            ("salvage database", format!("database {database} from a failed copy on node {node}"))
+        }
+        Order::RebuildControlCopy(order) => {
+            ("rebuild control copy", format!("node {}", order.node))
+        }
         Order::ReformFromOldCopy(order) => {
             let ReformDatabase { database, node, .. } = order.reform.clone().unwrap_or_default();
             ("reform database", format!("database {database} from an old copy on node {node}"))

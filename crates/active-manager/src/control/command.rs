@@ -44,7 +44,7 @@ pub struct Command {
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
                 43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92, 100, 101, 110, \
                 120, 121, \
-                130, 131, 132"
+                130, 131, 132, 137, 138"
     )]
     pub order: Option<Order>,
 }
@@ -157,6 +157,12 @@ pub enum Order {
     /// A database without a current copy goes on from a copy of an earlier generation. From DAG version 3.
     #[prost(message, tag = "66")]
     ReformFromOldCopy(ReformFromOldCopy),
+    /// A database whose copies have failed goes on from what is readable of one. From DAG version 4.
+    #[prost(message, tag = "137")]
+    SalvageDatabase(ReformFromOldCopy),
+    /// A failed copy of the control group is replaced by a new one on the same store. From DAG version 4.
+    #[prost(message, tag = "138")]
+    RebuildControlCopy(RebuildControlCopy),
     /// A site is the one that serves from now on, and silent ones are given up.
     #[prost(message, tag = "70")]
     ActivateSite(ActivateSite),
@@ -342,7 +348,21 @@ pub struct ReformDatabase {
     pub missing_after_ms: Option<u64>,
 }
 
-/// See [`Order::ReformFromOldCopy`].
+/// See [`Order::RebuildControlCopy`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RebuildControlCopy {
+    /// The node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Its copy that has failed.
+    #[prost(uint64, tag = "2")]
+    pub replica: u64,
+    /// The term of the control leader that proposes it.
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+}
+
+/// See [`Order::ReformFromOldCopy`] and [`Order::SalvageDatabase`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ReformFromOldCopy {
     /// The new generation. Its node has the old copy, and its replica is the one that is assigned to that node now.

@@ -356,6 +356,12 @@ pub struct ReplicaRecord {
     /// The generation of `from_replica`; 0: the number before its own.
     #[prost(uint32, tag = "11")]
     pub from_generation: u32,
+    /// `from_replica` had failed, and this copy is made of what was readable of it. From DAG version 4.
+    #[prost(bool, tag = "16")]
+    pub salvaged: bool,
+    /// It replaces a failed copy of the control group on the same store. From DAG version 4.
+    #[prost(bool, tag = "17")]
+    pub rebuilt: bool,
 }
 
 impl ReplicaRecord {

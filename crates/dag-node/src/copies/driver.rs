@@ -21,6 +21,7 @@ use active_manager::control::{
 };
 use dac::keeper::Heard;
 use dag_api::admin::v1::ListCopiesRequest;
+use dag_types::change::Fault;
 use dag_types::{Boot, Candidacy, DatabaseId, Generation, LogId, NodeId, ReplicaId, StoreId};
 use futures::{FutureExt as _, StreamExt, stream};
 use prost::Message as _;
@@ -28,6 +29,7 @@ use replication::peer::PeerRegistry as _;
 use replication::{Group, GroupSpec, GroupStatus, Replay, Role};
 use seeding::SeedFault;
 use storage::copy_directory::OpenFault;
+use storage::state::StateError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -76,6 +78,7 @@ pub async fn run(node: Arc<Node>) {
         let starts = driver.starts();
         if let Ok(member) = node.member() {
             driver.look(member);
+            driver.use_borrowed_state(member);
             driver.settle_limits(member);
             driver.act(member).await;
             driver.tell_served(member);
@@ -183,6 +186,9 @@ async fn open(node: Arc<Node>, place: CopyPlace) -> Option<Result<Opened, SeedFa
                 replication::reform::level(&*machine, log, state, own, loss)
             })
         }
+        (Some(Origin::Salvage(before, from)), _) => {
+            node.open_salvaged(database, (generation, replica), &path, (before, from))
+        }
         (Some(Origin::Takeover), _) => node.open_control(generation, replica),
         (None, true) => node.store.open_seeded(database, generation, replica, &path),
         (None, false) if log_only => {
@@ -246,15 +252,18 @@ impl Driver {
 
     /// Reads the applied control log where it went on.
     fn look(&mut self, member: &Member) {
-        let Some(group) = member.registry.get(DatabaseId::CONTROL) else { return };
+        let group = member.registry.get(DatabaseId::CONTROL);
+        let has_failed = self.node.failed.of(DatabaseId::CONTROL).is_some();
+        let Some(group) = group.filter(|_| !has_failed) else { return };
         let GroupStatus { applied, last, .. } = group.status();
         let Some(at) = applied.filter(|_| applied != self.applied) else { return };
-        let view = group.view();
+        let (view, rebuilt) = (group.view(), self.node.control_rebuild.copy());
+        let is_news = |state: &ControlState| rebuilt.is_none_or(|copy| !copy.is_ahead_of(state));
         let with_access = |state: ControlState| {
             self.node.learn_access(&state, at.index, || grants(&View(&*view))).map(|()| state)
         };
-        match ControlState::read(&View(&*view)).and_then(|state| state.map(with_access).transpose())
-        {
+        let state = ControlState::read(&View(&*view));
+        match state.and_then(|state| state.filter(is_news).map(with_access).transpose()) {
             Ok(Some(state)) => {
                 self.learn(member, state, at);
                 if last.is_none_or(|last| at.index >= last.index) {
@@ -264,10 +273,35 @@ impl Driver {
             Ok(None) => {}
             Err(fault) => {
                 tracing::error!(%fault, "the control group's state cannot be read");
+                if let Fault::Store(StateError::Damaged { .. } | StateError::Corrupt { .. }) = fault
+                {
+                    self.node.fail_copy(DatabaseId::CONTROL, &fault.to_string());
+                }
                 return;
             }
         }
         self.applied = applied;
+    }
+
+    /// Publishes another node's control state while this node has none of its own. The gate does not hear of it.
+    fn use_borrowed_state(&self, member: &Member) {
+        let (node, rebuild) = (&self.node, &self.node.control_rebuild);
+        let Some((state, index)) = rebuild.take_offer() else { return };
+        let generation = state.control_generation();
+        if node.has_own_control()
+            || !member.peers.chain().allows_control(generation)
+            || index <= rebuild.published_index(generation)
+        {
+            return;
+        }
+        node.store.use_formats_of(state.dag.version());
+        if member.peers.learn(&state, index) {
+            member.registry.recheck_peers();
+        }
+        rebuild.note_published((generation, index), false);
+        node.publish(state);
+        node.startup.note_replayed();
+        settle(node, &member.registry.groups());
     }
 
     /// How many databases are led here changes without the control log: where it is limited, every
@@ -305,7 +339,9 @@ impl Driver {
         if member.peers.learn(&state, at.index) {
             member.registry.recheck_peers();
         }
+        let position = (state.control_generation(), at.index);
         self.node.publish(state);
+        self.node.control_rebuild.note_published(position, true);
         settle(&self.node, &member.registry.groups());
     }
 
@@ -337,6 +373,8 @@ impl Driver {
             formation: &member.formation,
             chain: &member.peers.chain(),
             control: control.as_deref(),
+            rebuilt: self.node.control_rebuild.copy(),
+            has_own_control: self.node.has_own_control(),
             read_in: self.applied.map_or(0, |at| at.term),
             running: &running,
             failed: &failed,
@@ -475,7 +513,7 @@ impl Driver {
         match member.registry.start(spec, opened.copy, machine(database, &self.node.watchers)).await
         {
             Ok(group) => {
-                if database == DatabaseId::CONTROL && generation > Generation::FIRST {
+                if database == DatabaseId::CONTROL {
                     self.begin_control(member, &group).await;
                 }
                 self.node.failed.forget(database);
@@ -488,9 +526,15 @@ impl Driver {
         }
     }
 
-    /// A copy of a control group that was formed anew has started: it may end where the old one did, or be empty.
+    /// A copy of the control group has started. One that replaces another may end where that did, or be empty.
     async fn begin_control(&mut self, member: &Member, group: &Group) {
         self.applied = None;
+        if self.node.control_rebuild.is_rebuilt(group.replica()) {
+            return self.node.control_rebuild.begin_catching_up();
+        }
+        if group.spec().generation == Generation::FIRST {
+            return;
+        }
         let is_empty = matches!(ControlState::read(&View(&*group.view())), Ok(None));
         if is_empty
             && self.node.control().is_none()
@@ -687,10 +731,25 @@ fn running(member: &Member, node: &Node) -> BTreeMap<DatabaseId, Running> {
                 members: status.members.iter().map(|member| member.replica).collect(),
                 voters: voters.map(|member| member.replica).collect(),
                 joint: status.joint,
+                outgoing: outgoing(&status),
             },
         );
     }
     running
+}
+
+/// See [`Running::outgoing`].
+fn outgoing(status: &GroupStatus) -> BTreeSet<ReplicaId> {
+    let is_level = |replica: ReplicaId| {
+        let known = status.followers.iter().find(|follower| follower.replica == replica);
+        let matched = known.and_then(|follower| follower.matched).map(|at| at.index);
+        matched >= status.committed.map(|at| at.index)
+    };
+    let learners = status.members.iter().filter(|it| !it.voter && !is_level(it.replica));
+    let predecessors = learners.flat_map(|new| {
+        status.members.iter().filter(|old| old.node == new.node && old.replica < new.replica)
+    });
+    predecessors.map(|old| old.replica).collect()
 }
 
 /// The starts that this node has seen, its own included.

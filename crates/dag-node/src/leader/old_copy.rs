@@ -49,6 +49,7 @@ impl Leader {
             return Err(StepError::Failed(problem));
         };
         check_all(&found)?;
+        self.verify_source(at, planned, node, (old.generation, old.replica)).await?;
         if state.dag.version() < DagVersion::OLD_COPIES_SERVE {
             let nodes = state.nodes.iter().map(|node| node.id());
             let nodes = nodes.filter(|node| reports.reaches(*node)).collect();

@@ -123,7 +123,9 @@ impl Node {
         request: api::RequireDagVersionRequest,
     ) -> Result<api::RequireDagVersionResponse, Problem> {
         let refused = |check, text: String| Problem::new(Reason::CheckFailed, text).check(check);
-        let (_, known) = self.group(CONTROL)?.role();
+        // A failed copy of the control group may be waiting for this very raise.
+        let has_failed = self.failed.of(CONTROL).is_some();
+        let known = if has_failed { 0 } else { self.group(CONTROL)?.role().1 };
         if request.control_term < known {
             let text = format!(
                 "this node is in term {known}, but the request is from term {}",

@@ -4,6 +4,7 @@
 //! ```text
 //!  dagctl ──► control leader: checks, verdict, token      (plan only: that was all)
 //!               ├──► every node with a copy: stop it, say where its log ends
+//!               ├──► the node of the best one: read it (source.rs)
 //!               │  the next generation, from the one that ends last       in the control log
 //!               ├──► its node makes the first copy of it (driver.rs), and serves
 //!               ▼  the others are built anew like any failed copy
@@ -32,6 +33,7 @@ use tokio::time::Instant;
 
 use super::operation::{Execution, Plan, StepError, StepResult, Steps, begun_by};
 use super::orders::{Leadership, peer_error, refuse, show_checks};
+use super::source::{self, BEING_READ};
 use super::{Caller, Leader, Look};
 use crate::cluster::reports::STALE;
 use crate::cluster::reports::cluster::whole;
@@ -72,6 +74,12 @@ pub struct Reform {
     /// No current copy is left, and an operator has accepted a copy of an earlier generation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub from_old_copy: bool,
+    /// Every copy has failed, and an operator has accepted the loss of the plan with this token. Empty: no salvage.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub salvage: String,
+    /// The source is read before the generation is formed. A site activation does not wait for that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verifies: bool,
 }
 
 /// A step of it.
@@ -106,6 +114,8 @@ impl Reform {
             snapshot: String::new(),
             next: state.next_generation(database).0,
             from_old_copy: false,
+            salvage: String::new(),
+            verifies: false,
         }
     }
 
@@ -121,7 +131,11 @@ impl Reform {
     pub(super) fn words(&self) -> String {
         let Self { name, node, verdict, .. } = self;
         let next = self.next_generation();
-        let copy = if self.from_old_copy { "old copy" } else { "copy" };
+        let copy = match (self.from_old_copy, self.salvage.is_empty()) {
+            (true, _) => "old copy",
+            (false, true) => "copy",
+            (false, false) => "failed copy",
+        };
         format!("{name} is reformed from the {copy} on node {node} in generation {next}: {verdict}")
     }
 
@@ -131,6 +145,11 @@ impl Reform {
             ReformStep::Form if !self.snapshot.is_empty() => {
                 format!("form generation {next} of {name} from snapshot {}", self.snapshot)
             }
+            ReformStep::Form if !self.salvage.is_empty() => format!(
+                "form generation {next} of {name} from what is readable, which needs DAG version {}; \
+                 the damaged files go to the trash once they have been replaced",
+                DagVersion::SALVAGE
+            ),
             ReformStep::Form if self.from_old_copy => format!(
                 "form generation {next} of {name} from an old copy, which needs DAG version {}",
                 DagVersion::OLD_COPIES_SERVE
@@ -139,6 +158,37 @@ impl Reform {
                 format!("stop every copy of {name} and form generation {next} from the best one")
             }
             ReformStep::Serve => format!("wait until generation {next} of {name} serves"),
+        }
+    }
+
+    /// The request to read the copy or the snapshot that it goes on from; `operation` is 0 for a plan.
+    fn examination(
+        &self,
+        (operation, control_term): (u64, u64),
+        (generation, replica): (Generation, ReplicaId),
+    ) -> api::ExamineSourceRequest {
+        api::ExamineSourceRequest {
+            database_id: self.database,
+            control_term,
+            operation,
+            generation: generation.0,
+            replica_id: replica.0,
+            snapshot_id: self.snapshot.clone(),
+            salvage: false,
+        }
+    }
+
+    /// What to do if that source is damaged.
+    fn without_source(&self) -> String {
+        let name = &self.name;
+        match self.snapshot.is_empty() {
+            true => format!(
+                "run `dagctl db reform {name} --plan` again for another copy, or `dagctl db salvage \
+                 {name} --plan` if none is left"
+            ),
+            false => format!(
+                "choose another snapshot, or compare with `dagctl db salvage {name} --plan`"
+            ),
         }
     }
 
@@ -225,7 +275,20 @@ impl Leader {
         let database = named(&lead.state, &request.database_name)?.clone();
         let reports = self.node.ask_all(STALE).await;
         let last_resort = self.plan_last_resort(&lead, &reports, &database);
+        let generation = last_resort.as_ref().map_or(database.generation(), |it| it.1.1.generation);
+        let mut examined = None;
         let (mut found, plan) = match (snapshot_of(&request)?, last_resort) {
+            (Some(_), _) if request.salvage => {
+                let text = "a salvage does not use a snapshot; specify only one of them";
+                return Err(Problem::new(Reason::InvalidRequest, text));
+            }
+            (None, _) if request.salvage => {
+                let found;
+                (found, examined) = self.plan_salvage(&lead, &reports, &database).await;
+                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
+                let salvage = found.token.clone();
+                (found, Reform { salvage, ..plan })
+            }
             (Some(from), _) => {
                 let found = self.plan_restore(&lead, &reports, &database, from).await?;
                 let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
@@ -243,13 +306,25 @@ impl Leader {
                 (found, plan)
             }
         };
+        let plan = Reform { verifies: true, ..plan };
+        // The operation reads its source itself, and a plan must not get in its way.
+        let is_idle = found.checks.iter().all(|it| it.passed || it.name != "operation-running");
+        let has_source = plan.node != 0 && source::is_needed(&found.checks);
+        if request.plan_only && !request.salvage && is_idle && has_source {
+            let replica = found.best.as_ref().map(|best| best.replica).unwrap_or_default();
+            let examination = plan.examination((0, lead.term), (generation, replica));
+            let source = self.examine(NodeId(plan.node), examination).await;
+            found.checks.push(source.check(&plan.without_source()));
+            examined = Some(source);
+        }
         found.checks.splice(..0, lost);
-        let response = show(&found, &plan);
-        if request.plan_only {
+        let mut response = show(&found, &plan);
+        examined.into_iter().for_each(|examined| examined.show(&mut response));
+        if request.plan_only || response.examined_bytes.is_some() {
             return Ok(response);
         }
         refuse(&found.checks, &database.name)?;
-        check_accepted(&database, &found, &request.token)?;
+        check_accepted(&database, &found, &request)?;
         let request_id = request.request_id;
         let operation = self.start(&request_id, Plan::Reform(plan), lead.term, caller).await?;
         Ok(api::ReformDatabaseResponse { operation, ..response })
@@ -268,6 +343,21 @@ impl Leader {
         Ok(plan_reform(&lead.state, reports, database, left, wait))
     }
 
+    /// Lets the operation go on once its source on a node has been read and found usable.
+    pub(super) async fn verify_source(
+        &self,
+        at: &Execution,
+        planned: &Reform,
+        node: NodeId,
+        copy: (Generation, ReplicaId),
+    ) -> Result<(), StepError> {
+        if !planned.verifies {
+            return Ok(());
+        }
+        let examination = planned.examination((at.operation, at.term), copy);
+        self.examine(node, examination).await.require(&planned.without_source())
+    }
+
     /// What is left until the gates of these nodes are surely closed; none where this node cannot say.
     pub(super) fn takeover_wait(&self, lead: &Leadership, nodes: &[NodeId]) -> Option<Millis> {
         // They were silent for two lease times before this control group was formed.
@@ -281,7 +371,7 @@ impl Leader {
     /// Puts the next generation on record as soon as everything allows it.
     async fn form_generation(&self, at: &Execution, planned: &Reform) -> StepResult {
         let wait = self.node.member()?.lease_times().takeover_wait();
-        let end = Instant::now() + Duration::from_millis(wait.0) + FORM;
+        let mut end = Instant::now() + Duration::from_millis(wait.0) + FORM;
         loop {
             let (lead, known) = self.record(at).await?;
             let Some(database) = lead.state.database(planned.id()) else {
@@ -295,6 +385,9 @@ impl Leader {
                 return Err(StepError::failed(text));
             }
             let ready = match planned.snapshot.is_empty() {
+                true if !planned.salvage.is_empty() => {
+                    self.prepare_salvage(at, planned, &lead, database).await
+                }
                 true if planned.from_old_copy => {
                     self.prepare_old_copy(at, planned, &lead, database).await
                 }
@@ -305,6 +398,9 @@ impl Leader {
                 Ok(ready) => {
                     self.order_at(at, ready.order).await?;
                     return Ok(ready.outcome);
+                }
+                Err(StepError::Failed(it)) if it.facts.check.as_deref() == Some(BEING_READ) => {
+                    end = end.max(Instant::now() + FORM);
                 }
                 Err(StepError::Failed(problem)) if passes(&problem) && Instant::now() < end => {
                     tokio::time::sleep(LOOK).await;
@@ -331,6 +427,7 @@ impl Leader {
             return Err(StepError::failed(text));
         }
         let best = found.best.ok_or_else(|| StepError::failed("no copy is left"))?;
+        self.verify_source(at, planned, best.node, (database.generation(), best.replica)).await?;
         let lossless = found.verdict == Verdict::Zero;
         let chosen = self.choose(at, database, &left, (best.node, lossless)).await;
         // It may answer in a moment.
@@ -432,7 +529,8 @@ impl Leader {
             return;
         }
         let (request, Some(state)) = (self.node.new_id(), self.node.control()) else { return };
-        let plan = Plan::Reform(Reform::of(&state, &database, &found, &request));
+        let plan = Reform::of(&state, &database, &found, &request);
+        let plan = Plan::Reform(Reform { verifies: true, ..plan });
         tracing::warn!(db = %database.database, "the database lost its majority but no mail; \
             reforming it automatically");
         let caller = Caller::node(&self.node, "a majority of its voters was lost");
@@ -551,14 +649,15 @@ fn missing_words(verdict: &Verdict, after: Option<Millis>) -> String {
 fn check_accepted(
     database: &DatabaseRecord,
     found: &reform::Reform,
-    token: &str,
+    request: &api::ReformDatabaseRequest,
 ) -> Result<(), Problem> {
     let refused = |check, text: String| {
-        let next = format!("dagctl db reform {} --plan", database.name);
+        let verb = if request.salvage { "salvage" } else { "reform" };
+        let next = format!("dagctl db {verb} {} --plan", database.name);
         let text = format!("{check}: {text}");
         Err(Problem::new(Reason::CheckFailed, text).check(check).database(database.id()).next(next))
     };
-    match (token, &found.verdict) {
+    match (request.token.as_str(), &found.verdict) {
         ("", Verdict::Zero) => Ok(()),
         ("", Verdict::Unknown) => refused(
             "loss-acknowledged",
@@ -592,5 +691,7 @@ fn show(found: &reform::Reform, plan: &Reform) -> api::ReformDatabaseResponse {
         operation: 0,
         estimated_loss: found.estimated_loss,
         missing_after_ms: found.missing_after.map_or(0, |at| at.0),
+        examined_bytes: None,
+        source: None,
     }
 }

@@ -1,7 +1,7 @@
 //! A database that no copy is left of goes on from a snapshot.
 //!
 //! It is a reform whose first copy is made of the snapshot's files, on the node where they lie (`driver.rs`), so
-//! it costs reading them once, and no mail goes through a log. The rest is that of [`super::reform`].
+//! it costs only reading them, and no mail goes through a log. The rest is that of [`super::reform`].
 //! `reconcile.rs` then makes the mailboxes those that the directory knows.
 
 use active_manager::control::command::RestoreDatabase;
@@ -55,6 +55,7 @@ impl Leader {
                 from.node
             )));
         };
+        self.verify_source(at, planned, from.node, Default::default()).await?;
         let reform = planned.order(at, &lead.state, database, (from.node, replica));
         let snapshot = Bytes::copy_from_slice(&from.snapshot.to_be_bytes());
         let next = planned.next_generation();

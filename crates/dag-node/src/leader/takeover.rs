@@ -335,7 +335,7 @@ impl Node {
                 );
             }
         }
-        let state = self.control().filter(|_| self.failed.of(CONTROL).is_none());
+        let state = self.control().filter(|_| self.has_own_control());
         let status = member.registry.get(CONTROL).map(|group| group.status());
         let voters = status.iter().flat_map(|status| &status.members).filter(|it| it.voter);
         let generation = state.map(|state| state.control_generation());

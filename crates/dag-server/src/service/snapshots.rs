@@ -28,6 +28,7 @@ use futures::{Stream, StreamExt as _, stream};
 use mailbox_service::pools::Pools;
 use mailbox_service::stored;
 use seeding::snapshot::{Kept, Shelf, SnapshotId};
+use storage::state::StateError;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -87,6 +88,10 @@ impl SnapshotServer {
             let (database, view) = node.snapshots.open(&node, id)?;
             let found = read(View(&cancellation.guard(&*view)), database);
             found.map_err(|fault| match cancellation.check() {
+                Ok(()) if matches!(fault, ReadFault::Store(StateError::BadBody { .. })) => {
+                    Problem::new(Reason::SnapshotDamaged, format!("snapshot {id}: {fault}"))
+                        .check("message-body")
+                }
                 Ok(()) => node.snapshots.found_bad(&node, id, &fault.to_string()),
                 // A cancelled read says nothing about the snapshot.
                 Err(cancelled) => Problem::new(Reason::DeadlineExceeded, cancelled.to_string()),
@@ -393,6 +398,7 @@ fn shown(node: &Node, database: DatabaseId, shelf: &Shelf, kept: &Kept) -> api::
     let space = shelf.space(kept.id);
     let name = node.database(database).map(|record| record.name).unwrap_or_default();
     let bad = kept.bad();
+    let body_findings = || kept.verdict.iter().flat_map(|it| it.findings.clone()).collect();
     let state = match (&bad, &kept.verdict) {
         (Some(_), _) => api::SnapshotState::Bad,
         (None, Some(_)) => api::SnapshotState::Good,
@@ -407,7 +413,7 @@ fn shown(node: &Node, database: DatabaseId, shelf: &Shelf, kept: &Kept) -> api::
         alone_bytes: space.alone,
         state: state.into(),
         verify_time: kept.verdict.as_ref().and_then(|verdict| time(verdict.at)),
-        findings: bad.into_iter().collect(),
+        findings: bad.map_or_else(body_findings, |bad| vec![bad]),
         path: shelf.folder().join(kept.id.to_string()).display().to_string(),
         ..api::Snapshot::default()
     };

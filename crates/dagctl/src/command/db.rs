@@ -8,6 +8,7 @@ pub mod moves;
 mod paths;
 mod reform;
 mod reform_all;
+mod reform_source;
 mod reindex;
 mod restore_db;
 mod survive;
@@ -29,7 +30,7 @@ use crate::command::db::compress::CompressArgs;
 use crate::command::db::erase::EraseArgs;
 use crate::command::db::moves::MoveArgs;
 use crate::command::db::paths::MovePathArgs;
-use crate::command::db::reform::ReformArgs;
+use crate::command::db::reform::{ReformArgs, SalvageArgs};
 use crate::command::db::reindex::ReindexArgs;
 use crate::command::db::restore_db::RestoreArgs;
 use crate::command::db::survive::{SetArgs, Survive};
@@ -86,6 +87,12 @@ pub enum Db {
     ///
     /// Run the command with --plan to see what may be lost, then with --apply and the plan's token.
     Reform(ReformArgs),
+    /// Recover a database whose copies have all failed from what is readable of them. May lose
+    /// messages
+    ///
+    /// Run the command with --plan to see what each mailbox loses, then with --apply and the plan's
+    /// token. The plan reads every failed copy in full. The damaged files are not changed.
+    Salvage(SalvageArgs),
     /// Restore a database that has no usable copy left from a snapshot or the backup
     ///
     /// Changes made after the snapshot or restore point are lost. Without --apply, the command only
@@ -176,6 +183,7 @@ pub async fn run(db: Db, admin: &Admin, form: Form) -> Result {
         Db::Move(args) => moves::run(args, admin, form).await,
         Db::MovePath(args) => paths::run(args, admin, form).await,
         Db::Reform(args) => reform::run(args, admin, form).await,
+        Db::Salvage(args) => reform::salvage(args, admin, form).await,
         Db::Restore(args) => restore_db::run(*args, admin, form).await,
         Db::Rebalance { dry_run: true, .. } => moves::plan_balance(admin, form).await.map(drop),
         Db::Rebalance { how, .. } => moves::rebalance(&how, admin, form).await,

@@ -368,9 +368,13 @@ async fn verify(snapshot: &str, admin: &Admin, form: Form) -> Result {
             format!("{}\n\n{read}", show(std::slice::from_ref(line)))
         })?;
         return match verified.state() {
-            api::SnapshotState::Good => Ok(()),
-            _ => {
-                let what = format!("Snapshot {} is corrupt.", verified.snapshot_id);
+            api::SnapshotState::Good if verified.findings.is_empty() => Ok(()),
+            state => {
+                let what = match state {
+                    api::SnapshotState::Good => "is usable, but has damaged message bodies",
+                    _ => "is corrupt",
+                };
+                let what = format!("Snapshot {} {what}.", verified.snapshot_id);
                 let mut failure = Failure::new(Exit::Unhealthy, what);
                 failure.why = verified.findings;
                 Err(failure.next("dagctl snapshot list"))

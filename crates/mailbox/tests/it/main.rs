@@ -28,6 +28,7 @@ mod relocation;
 mod removal;
 mod repeats;
 mod rights;
+mod salvage;
 mod script;
 mod staging;
 mod threads;

@@ -61,7 +61,12 @@ impl CopyState {
     fn prepare(&self, entry: RaftEntry) {
         let (machine, seen) = (self.machine.as_deref(), self.seen.borrow().clone());
         self.prepared().prepare(&*self.store.state(), entry, |below, entry| {
-            let mut batch = Batch { machine, view: Overlay::new(below, commands(entry)), seen };
+            let mut batch = Batch {
+                checks_mount: true,
+                machine,
+                view: Overlay::new(below, commands(entry)),
+                seen,
+            };
             let reply = batch.apply(entry).ok().filter(|it| matches!(it, Reply::Commands(_)))?;
             Some((batch.view.into_changes(), reply))
         });

@@ -6,6 +6,7 @@ use dag_types::Millis;
 use storage::disk::{copy_file, link_or_copy};
 use storage::state::{Position, StateEngine};
 
+use super::verify::is_body_file;
 use super::{NOT_THERE, Pace, Shelf, SnapshotId};
 use crate::fault::{SeedFault, disk as disk_fault};
 use crate::target::immutable;
@@ -32,6 +33,9 @@ impl Shelf {
         let folder = self.files(id);
         for file in &manifest.files {
             let (from, to) = (folder.join(&file.name), into.join(&file.name));
+            if is_body_file(&file.name) && !self.disk.exists(&from).map_err(&io)? {
+                continue;
+            }
             let bring = if immutable(&file.name) { link_or_copy } else { copy_file };
             bring(&*self.disk, &from, &to).map_err(&io)?;
         }

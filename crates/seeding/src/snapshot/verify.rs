@@ -15,7 +15,7 @@ use crate::source;
 pub struct Verdict {
     /// Wall-clock time.
     pub at: Millis,
-    /// Everything that is not as it was written, each by its file. Empty: all is well.
+    /// Everything that is not as it was written, each by its file.
     pub findings: Vec<String>,
 }
 
@@ -28,9 +28,10 @@ struct Row {
 }
 
 impl Verdict {
-    /// Whether all is well.
+    /// Whether the snapshot can be used. Each body has checksums of its own, so a damaged body file costs only the bodies
+    /// that fail them.
     pub fn is_good(&self) -> bool {
-        self.findings.is_empty()
+        self.findings.iter().all(|finding| is_about_bodies(finding))
     }
 
     /// Together with what was found earlier: what was bad once stays bad.
@@ -56,6 +57,16 @@ impl Verdict {
     }
 }
 
+/// Earlier releases have recorded these findings in the same words.
+fn is_about_bodies(finding: &str) -> bool {
+    let name = finding.strip_prefix("the file ").and_then(|rest| rest.split(' ').next());
+    name.is_some_and(is_body_file)
+}
+
+pub(super) fn is_body_file(name: &str) -> bool {
+    name.ends_with(".body")
+}
+
 /// What a verification came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Checked {
@@ -65,7 +76,7 @@ pub(super) struct Checked {
 
 impl Shelf {
     /// Reads every file of a snapshot against its manifest, opens it, and keeps what was found.
-    /// Gives that, and the names of the files that are damaged. An error is no verdict: it was
+    /// Gives that, and the names of the damaged files other than body files. An error is no verdict: it was
     /// broken off, or the snapshot is gone.
     pub fn verify(
         &self,
@@ -103,7 +114,7 @@ impl Shelf {
         for file in &manifest.files {
             if let Some(finding) = self.check_file(manifest.id, file, pace)? {
                 checked.findings.push(finding);
-                checked.damaged.push(file.name.clone());
+                checked.damaged.extend((!is_body_file(&file.name)).then(|| file.name.clone()));
             }
         }
         let expected: BTreeSet<&str> = manifest.files.iter().map(|f| f.name.as_str()).collect();
@@ -112,7 +123,7 @@ impl Shelf {
                 checked.findings.push(format!("the file {} does not belong to it", file.name));
             }
         }
-        if checked.findings.is_empty() {
+        if checked.findings.iter().all(|finding| is_about_bodies(finding)) {
             let applied = engine.open_read_only(&folder).and_then(|state| state::applied(&*state));
             match applied {
                 Ok(at) if at == Some(manifest.position) => {}

@@ -35,6 +35,7 @@ use self::damage::DamageLog;
 pub use self::damage::{Damage, DamageKind};
 use self::ledger::Ledger;
 use self::view::BodyView;
+use super::salvage::Pace;
 use super::{Row, StateEngine, StateError, StateRead, StateStore, Tidied};
 use crate::body_file::{BodyFile, BodyFolder};
 use crate::disk::{BLOCK, FileLoss, LossKind, OpenMode, expect_file, link_or_copy};
@@ -113,6 +114,24 @@ impl StateEngine for BodyEngine {
         let (rows, disk) = (self.rows.open_read_only(path)?, self.volume.disk().clone());
         let (damage, _reader) = (Arc::default(), Arc::default());
         Ok(Arc::new(BodyView { rows, disk, path: path.into(), damage, _reader }))
+    }
+
+    /// Body files get a second name. Their list may be damaged, so it is made anew from the directory.
+    fn salvage(&self, from: &Path, to: &Path, pace: Pace<'_>) -> Result<bool, StateError> {
+        let is_whole = self.rows.salvage(from, to, pace)?;
+        let (rows, disk) = (self.rows.open(to)?, &**self.volume.disk());
+        let io = |error| StateError::io("salvage", &error);
+        let (old, new) = (BodyFolder { disk, path: from }, BodyFolder { disk, path: to });
+        let forget = |number| Write::Delete { key: rows::file_key(number) };
+        rows.write(rows::files(&*rows)?.into_keys().map(forget).collect())?;
+        let numbers = if disk.exists(from).map_err(io)? { old.list().map_err(io)? } else { vec![] };
+        for number in numbers {
+            link_or_copy(disk, &old.path_of(number), &new.path_of(number)).map_err(io)?;
+            let bytes = new.file_bytes(number).map_err(io)?.unwrap_or_default();
+            rows.write(vec![rows::file_write(number, bytes)])?;
+        }
+        disk.sync_dir(to).map_err(io)?;
+        rows.flush().map(|()| is_whole)
     }
 }
 

@@ -22,6 +22,7 @@ use rocksdb::{
     ReadOptions, Snapshot, WriteBatch, WriteOptions,
 };
 
+use super::salvage::Pace;
 use super::{Family, Row, StateEngine, StateError, StateRead, StateStore, unframe};
 use crate::disk::FileLoss;
 
@@ -30,6 +31,8 @@ mod files;
 mod manifest;
 mod recent;
 mod resources;
+mod salvage;
+mod table;
 mod tidy;
 
 use files::StateFiles;
@@ -287,6 +290,10 @@ impl StateEngine for SharedResources {
 
     fn open_read_only(&self, folder: &Path) -> Result<Arc<dyn StateRead>, StateError> {
         Ok(Arc::new(RocksState::open_read_only(self, folder)?))
+    }
+
+    fn salvage(&self, from: &Path, to: &Path, pace: Pace<'_>) -> Result<bool, StateError> {
+        salvage::salvage(self, from, to, pace)
     }
 }
 

@@ -16,13 +16,15 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use dag_types::change::{Change, Fault};
-use dag_types::{DatabaseId, LogId, NodeId, StateView};
+use dag_types::{DagVersion, DatabaseId, LogId, NodeId, StateView};
 
 use super::operation::wrong_term;
 use super::{Verdict, put_database};
 use crate::control::activation::{CopyPolicy, NODE_POLICIES, OPENINGS};
-use crate::control::command::{PlaceControlVoters, RemoveNode, RetireNode};
-use crate::control::record::{DatabaseRecord, NODES, NodeRecord, number_key};
+use crate::control::command::{PlaceControlVoters, RebuildControlCopy, RemoveNode, RetireNode};
+use crate::control::record::{
+    COUNTERS, Counters, DatabaseRecord, NODES, NodeRecord, ReplicaRecord, number_key,
+};
 use crate::control::response::{FailedCheck, NoDag, Rejection, UnknownNode};
 use crate::control::state::ControlState;
 use crate::placement::VOTERS_MAX;
@@ -214,6 +216,39 @@ fn held(
     };
     let held = state.databases.iter().filter(|database| wanted(database)).filter(there);
     held.map(|database| database.name.to_string()).collect()
+}
+
+/// A node gets a new copy of the control group, with a new id because the failed one has forgotten its votes.
+pub(super) fn rebuild_copy<V: StateView>(
+    change: &mut Change<'_, V>,
+    at: LogId,
+    order: &RebuildControlCopy,
+) -> Result<Verdict, V> {
+    let (state, node) = match member(change, at, order.node, order.term)? {
+        Ok(found) => found,
+        Err(verdict) => return Ok(verdict),
+    };
+    let (found, needed) = (state.dag.version(), DagVersion::CONTROL_COPIES_REBUILD);
+    if found < needed {
+        let (value, limit) = (format!("version {found}"), format!("version {needed}"));
+        return Ok(Verdict::failed(FailedCheck::new("dag-version", &node.name, value, limit)));
+    }
+    if node.is_joining() {
+        let check = FailedCheck::new("joining", &node.name, "a node that is joining", "a member");
+        return Ok(Verdict::failed(check));
+    }
+    let mut group = control(&state).clone();
+    let has_failed =
+        |copy: &&mut ReplicaRecord| (copy.node, copy.replica) == (order.node, order.replica);
+    let Some(copy) = group.replicas.iter_mut().find(has_failed) else {
+        return Ok(Verdict::was_so());
+    };
+    let mut counters = change.pending_or_before::<Counters>(COUNTERS, "the counters")?;
+    (copy.replica, copy.rebuilt) = (counters.next_replica, true);
+    counters.next_replica += 1;
+    change.put(COUNTERS, &counters);
+    put_database(change, &group);
+    Ok(Verdict::changed())
 }
 
 #[cfg(test)]

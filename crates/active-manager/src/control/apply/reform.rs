@@ -7,6 +7,7 @@
 //!
 //!   generation 1, no copy left ── RestoreDatabase ──► the same, made of a snapshot
 //!   generation 2, no copy left ── ReformFromOldCopy ──► the same, made of a copy of generation 1
+//!   every copy has failed      ── SalvageDatabase ──► the same, made of what is readable of one
 //! ```
 //! From the first of the two entries on, the old generation is no more: every node that applies it
 //! stops its old copy, and a node that was away opens its gate only with a record that stands behind
@@ -64,7 +65,18 @@ pub(super) fn reform_from_old_copy<V: StateView>(
     order: &ReformFromOldCopy,
 ) -> Result<Verdict, V> {
     let ReformFromOldCopy { generation, replica, missed, .. } = *order;
-    let origin = Origin::OldCopy { generation, replica, missed };
+    let origin = Origin::OldCopy { generation, replica, missed, salvaged: false };
+    begin(change, at, command, (&order.reform.clone().unwrap_or_default(), &origin))
+}
+
+pub(super) fn salvage<V: StateView>(
+    change: &mut Change<'_, V>,
+    at: LogId,
+    command: &Command,
+    order: &ReformFromOldCopy,
+) -> Result<Verdict, V> {
+    let ReformFromOldCopy { generation, replica, missed, .. } = *order;
+    let origin = Origin::OldCopy { generation, replica, missed, salvaged: true };
     begin(change, at, command, (&order.reform.clone().unwrap_or_default(), &origin))
 }
 
@@ -74,8 +86,8 @@ enum Origin {
     Copy,
     /// This snapshot on its node.
     Snapshot(Bytes),
-    /// A copy of an earlier generation on its node, as in [`ReformFromOldCopy`].
-    OldCopy { generation: u32, replica: u64, missed: u32 },
+    /// A copy of an earlier generation on its node, as in [`ReformFromOldCopy`], or a failed one.
+    OldCopy { generation: u32, replica: u64, missed: u32, salvaged: bool },
 }
 
 fn begin<V: StateView>(
@@ -143,8 +155,9 @@ fn reformable<'a>(
         let limit = format!("generation {}", order.generation);
         return Err(FailedCheck::new("generation", name(), value, limit));
     }
-    if let Origin::OldCopy { generation, replica, .. } = *origin {
-        let (found, needed) = (state.dag.version(), DagVersion::OLD_COPIES_SERVE);
+    if let Origin::OldCopy { generation, replica, salvaged, .. } = *origin {
+        let found = state.dag.version();
+        let needed = if salvaged { DagVersion::SALVAGE } else { DagVersion::OLD_COPIES_SERVE };
         if found < needed {
             let (value, limit) = (format!("version {found}"), format!("version {needed}"));
             return Err(FailedCheck::new("dag-version", name(), value, limit));
@@ -217,6 +230,8 @@ fn next_copy(
         left_behind: !chosen,
         from_snapshot,
         from_generation,
+        salvaged: chosen && matches!(origin, Origin::OldCopy { salvaged: true, .. }),
+        rebuilt: false,
     }
 }
 

@@ -77,6 +77,7 @@ pub fn form_control<V: StateView>(
     for copy in &mut control.replicas {
         copy.replica = series.control_replica(copy.node()).0;
         copy.voter = copy.node == form.former;
+        copy.rebuilt = false;
     }
     put_database(&mut change, &control);
     // This group has granted nothing to anybody.

@@ -276,7 +276,7 @@ fn look(node: &Node, gate: &NodeGate) -> (Option<Group>, Option<u64>) {
     let group = control_group(node);
     let seen = group.as_ref().map(|group| group.status().seen()).unwrap_or_default();
     let (term, store_failed) = (seen.office, node.store.root.fault().is_some());
-    let leader = seen.leader.filter(|_| !awaits_survivor(node));
+    let leader = seen.leader.filter(|_| node.has_own_control() && !awaits_survivor(node));
     if gate.keeper().look(node.boottime(), Seen { store_failed, leader, ..seen }) {
         tracing::info!(term, "this node grants gates");
     }

@@ -36,16 +36,20 @@ impl Node {
         let group = member.registry.get(DatabaseId::CONTROL);
         let control = group.map(|group| group.status());
         let (newest, differing) = (newest_mounts(copies), differing(copies));
-        let control_failed: BTreeSet<u64> = copies
-            .iter()
-            .filter(|copy| copy.database_id == DatabaseId::CONTROL.0)
-            .filter(|copy| copy.status() == api::CopyStatus::Failed)
-            .map(|copy| copy.node_id)
-            .collect();
+        let is_down = |copy: &api::DatabaseCopy| {
+            copy.database_id == DatabaseId::CONTROL.0
+                && matches!(copy.status(), api::CopyStatus::Failed | api::CopyStatus::Seeding)
+        };
+        let control_down: BTreeSet<u64> =
+            copies.iter().filter(|copy| is_down(copy)).map(|copy| copy.node_id).collect();
         let report = |gate: &api::GateStatus| {
             let report = self.node_report(gate, fresh);
+            // A node may speak of another copy than the one that this node's control log names.
+            let said = self.reports.of(report.node);
+            let is_said_down =
+                said.is_some_and(|said| said.copies_of(DatabaseId::CONTROL).iter().any(is_down));
             let control_copy_runs =
-                report.control_copy_runs && !control_failed.contains(&gate.node_id);
+                report.control_copy_runs && !control_down.contains(&gate.node_id) && !is_said_down;
             NodeReport { control_copy_runs, ..report }
         };
         Reports {

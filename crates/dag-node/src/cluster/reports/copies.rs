@@ -2,11 +2,13 @@
 
 use active_manager::control::{ControlState, CopyPolicy, DatabaseRecord, ReplicaRecord};
 use dag_api::admin::v1 as api;
-use dag_types::{CopyStatus, DatabaseId, Generation, LogId, Millis, ReplicaId};
+use dag_types::{CopyStatus, DagVersion, DatabaseId, LogId, Millis, ReplicaId};
+use replication::peer::PeerRegistry as _;
 use replication::{GroupStatus, Replay, Role};
 
 use super::{queues, seeds};
 use crate::node::Node;
+use crate::store::control_rebuild::RebuildObstacle;
 
 /// Every copy that this node can tell of.
 pub fn known_copies(node: &Node) -> Vec<api::DatabaseCopy> {
@@ -25,30 +27,65 @@ fn copies_where(node: &Node, is_wanted: impl Fn(&ReplicaRecord) -> bool) -> Vec<
     }
 }
 
-/// Nobody but its own disk makes a node a member: a new copy of the control group comes with a new disk.
-const CONTROL_COMES_BACK: &str = "to rebuild it, stop the node, empty its data directory, start it, then run `dagctl node replace`";
-
-const NO_OTHER_COPY: &str = "there is no other copy to rebuild it from; `dagctl snapshot list` \
-                             shows what `dagctl db restore` can restore";
-
-/// Without its copy of the control group a node learns of no database. That this copy is Failed is
-/// told all the same, or the others would wait for it for ever.
+/// Without a control state a node learns of no database. That its copy of the control group is Failed is told all the
+/// same, or the others would wait for it for ever.
 fn failed_control_copy(node: &Node) -> Option<api::DatabaseCopy> {
-    let database = DatabaseId::CONTROL;
-    let reason = node.failed.of(database)?;
-    let replicas = node.member().ok()?.formation.control_replicas();
-    let own = replicas.iter().find(|copy| copy.node == node.id())?;
+    let (database, member) = (DatabaseId::CONTROL, node.member().ok()?);
+    let (reason, replica) = (node.failed.of(database)?, *node.failed.replicas().get(&database)?);
+    let founded = member.formation.control_replicas();
     let copy = api::DatabaseCopy {
         database_id: database.0,
         database_name: "control".into(),
         node_id: node.id().0,
-        replica_id: own.replica.0,
-        generation: Generation::FIRST.0,
-        voter: own.voter,
+        replica_id: replica.0,
+        generation: member.peers.chain().control_generation().0,
+        voter: founded.iter().any(|copy| copy.node == node.id() && copy.voter),
         ..api::DatabaseCopy::default()
     };
-    let message = format!("{reason}; {CONTROL_COMES_BACK}");
-    Some(with_status(copy, CopyStatus::Failed, message))
+    Some(with_control_failure(node, copy, &reason))
+}
+
+/// Says how a failed copy of the control group comes back. The data directory may hold the only copy of some mail, so
+/// no advice is to empty it.
+fn with_control_failure(node: &Node, copy: api::DatabaseCopy, reason: &str) -> api::DatabaseCopy {
+    let (obstacle, state) = (node.rebuild_obstacle(), node.control());
+    let way = match (obstacle, &state) {
+        (Some(RebuildObstacle::FilesLost), _) => {
+            "mount the volume of the data directory or put its files back, then restart the node; \
+             if they are permanently lost, see docs/runbooks/files-lost.md"
+        }
+        (Some(RebuildObstacle::DiskFails), _) => {
+            "its replacements have failed too; stop the node, move the data directory to a healthy \
+             disk, and start the node"
+        }
+        (None, Some(state)) if state.nodes.len() > 1 => {
+            match state.dag.version() < DagVersion::CONTROL_COPIES_REBUILD {
+                true => {
+                    "keep the data directory and upgrade every node: the copy is rebuilt \
+                     automatically from DAG version 4"
+                }
+                false => {
+                    "keep the data directory: the copy is rebuilt automatically while the control \
+                     group has a majority, and otherwise by `dagctl dag recover`"
+                }
+            }
+        }
+        (None, _) => {
+            "keep the data directory, and start a node that has a healthy copy of the control \
+             group; if none is left, see docs/runbooks/control-copy-failed.md"
+        }
+    };
+    let copy = api::DatabaseCopy { awaits_rebuild: obstacle.is_none(), ..copy };
+    with_status(copy, CopyStatus::Failed, format!("{reason}; {way}"))
+}
+
+/// Whether this is a new copy of the control group that has not taken over from the failed one yet.
+fn is_being_rebuilt(node: &Node, status: &GroupStatus) -> bool {
+    let has_vote = |it: &replication::MemberStatus| {
+        it.node == node.id() && it.replica != status.replica && it.voter
+    };
+    node.control_rebuild.is_rebuilt(status.replica)
+        && (!node.has_own_control() || status.members.iter().any(has_vote))
 }
 
 /// Every copy of every database: this node's by what it knows, the others' by their last word.
@@ -111,10 +148,19 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
         return copy;
     }
     if let Some(reason) = node.failed.of_copy(record.id(), replica.id()) {
+        let salvage = format!("`dagctl db salvage {} --plan` shows what can be saved", record.name);
         let way = match record.id() {
-            _ if record.replicas.len() == 1 => NO_OTHER_COPY,
-            _ if node.failed.of(DatabaseId::CONTROL).is_some() => CONTROL_COMES_BACK,
-            _ => "it is rebuilt as soon as another copy is active",
+            DatabaseId::CONTROL => return with_control_failure(node, copy, &reason),
+            _ if record.replicas.len() == 1 => format!(
+                "there is no other copy to rebuild it from; {salvage}, and `dagctl snapshot list` \
+                 shows what `dagctl db restore` can restore"
+            ),
+            _ if node.failed.of(DatabaseId::CONTROL).is_some() => {
+                "it is rebuilt after this node's copy of the control group".into()
+            }
+            _ => format!(
+                "it is rebuilt as soon as another copy is active; if every copy has failed, {salvage}"
+            ),
         };
         let message = format!("{reason}; {way}");
         return with_status(copy, CopyStatus::Failed, message);
@@ -133,6 +179,10 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
     };
     let status = group.status();
     let (word, message) = judge(&status, !group_needs_mount(record));
+    let (word, message) = match is_being_rebuilt(node, &status) {
+        true => (CopyStatus::Seeding, "it replaces a failed copy, and does not vote yet"),
+        false => (word, message),
+    };
     let (word, message) = seeds::of_running(&copy, replica, word, message);
     let index = |at: Option<LogId>| at.map_or(0, |at| at.index);
     let open = node.store.copy(record.id());

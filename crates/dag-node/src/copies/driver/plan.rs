@@ -11,6 +11,7 @@ use dag_types::{Boot, DatabaseId, Generation, LineageChain, NodeId, ReplicaId, S
 use seeding::snapshot::SnapshotId;
 
 use crate::formation::Formation;
+use crate::store::control_rebuild::RebuiltCopy;
 
 /// Everything that a decision is made from.
 pub struct Situation<'a> {
@@ -24,6 +25,10 @@ pub struct Situation<'a> {
     pub chain: &'a LineageChain,
     /// The applied control log; none before its first entry.
     pub control: Option<&'a ControlState>,
+    /// The copy of the control group that has replaced a failed one here.
+    pub rebuilt: Option<RebuiltCopy>,
+    /// `control` comes from a copy on this node that works, and not from a peer.
+    pub has_own_control: bool,
     /// The term of the last entry of it that was applied when it was read.
     pub read_in: u64,
     /// The copies that run here.
@@ -56,6 +61,8 @@ pub struct Running {
     pub voters: BTreeSet<ReplicaId>,
     /// A change of the members is under way.
     pub joint: bool,
+    /// Where it leads: the members whose node has a newer copy that is still catching up as a learner.
+    pub outgoing: BTreeSet<ReplicaId>,
 }
 
 /// A copy of a group, as it is told to Raft.
@@ -150,6 +157,8 @@ pub enum Action {
 pub enum Origin {
     /// The copy that this node had in the generation before.
     Copy(Generation, ReplicaId),
+    /// What is readable of a failed copy of this node.
+    Salvage(Generation, ReplicaId),
     /// A snapshot of this node.
     Snapshot(SnapshotId),
     /// The old control group where this node formed the new one; else nothing.
@@ -166,6 +175,9 @@ impl Origin {
         match (snapshot, record.from_replica) {
             (Ok(id), _) => Some(Self::Snapshot(SnapshotId(id))),
             (_, 0) => None,
+            (_, replica) if record.salvaged => {
+                Some(Self::Salvage(Generation(before), ReplicaId(replica)))
+            }
             (_, replica) => Some(Self::Copy(Generation(before), ReplicaId(replica))),
         }
     }
@@ -174,13 +186,20 @@ impl Origin {
 /// Decides everything that is due now.
 pub fn decide(situation: &Situation<'_>) -> Vec<Action> {
     let mut actions = Vec::new();
-    let changes_group = change_control_group(situation, &mut actions);
+    let changes_group = match situation.rebuilt {
+        Some(copy) if situation.chain.allows_control(Generation(copy.generation)) => {
+            run_rebuilt_control(situation, copy, &mut actions)
+        }
+        _ => change_control_group(situation, &mut actions),
+    };
     match situation.control {
         None if changes_group => {}
         None => founding(situation, &mut actions),
         Some(state) => {
-            let is_current =
-                |it: &&DatabaseRecord| it.id() != DatabaseId::CONTROL || !changes_group;
+            let has_failed = situation.failed.contains_key(&DatabaseId::CONTROL);
+            let is_current = |it: &&DatabaseRecord| {
+                it.id() != DatabaseId::CONTROL || !(changes_group || has_failed)
+            };
             for database in state.databases.iter().filter(is_current) {
                 for_database(situation, state, database, &mut actions);
             }
@@ -191,6 +210,27 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Action> {
         }
     }
     actions
+}
+
+/// Stops a failed copy of the control group, and starts its replacement. Gives whether that has yet to catch up: it is
+/// empty at first, and must not found a group.
+fn run_rebuilt_control(
+    situation: &Situation<'_>,
+    copy: RebuiltCopy,
+    actions: &mut Vec<Action>,
+) -> bool {
+    let (database, replica) = (DatabaseId::CONTROL, ReplicaId(copy.replica));
+    match situation.running.get(&database) {
+        Some(running) if running.replica == replica => {
+            return !situation.has_own_control || situation.control.is_none();
+        }
+        Some(_) => actions.push(Action::Stop { database }),
+        None => {
+            let empty = Copy { replica, seeded: false, path: "", from: None };
+            start(situation, database, Generation(copy.generation), empty, actions);
+        }
+    }
+    true
 }
 
 /// Stops the copy of a control group that the lineage has left, for ever, and starts that of the new one. Gives
@@ -354,7 +394,11 @@ fn members(state: &ControlState, record: &DatabaseRecord, running: &Running) -> 
         return None;
     }
     let named: BTreeSet<ReplicaId> = record.members().map(ReplicaRecord::id).collect();
-    let left: BTreeSet<ReplicaId> = running.members.difference(&named).copied().collect();
+    // A failed copy of the control group stays a member, with its vote, until its replacement has caught up.
+    let is_rebuilt = database == DatabaseId::CONTROL && record.replicas.iter().any(|it| it.rebuilt);
+    let stays = |member: &ReplicaId| is_rebuilt && running.outgoing.contains(member);
+    let left = running.members.difference(&named).filter(|member| !stays(member));
+    let left: BTreeSet<ReplicaId> = left.copied().collect();
     let voting = record.voters();
     let voters: BTreeSet<ReplicaId> = voting.clone().map(ReplicaRecord::id).collect();
     let admitted = voting.clone().any(|copy| copy.seeded && !running.voters.contains(&copy.id()));
@@ -363,7 +407,9 @@ fn members(state: &ControlState, record: &DatabaseRecord, running: &Running) -> 
     let moves = state.running().any(|known| known.object == object);
     // What a step of a move, or an earlier leader, left in the middle of a change is ended here: both
     // sets of a joint membership would be needed for ever.
-    let differ = voters != running.voters || running.joint;
+    let only_waits =
+        voters.len() == running.voters.len() && running.voters.difference(&voters).all(stays);
+    let differ = !only_waits || running.joint;
     // A move may have ended with the site that it led to; its new voters would never agree.
     let is_lost = |copy: &ReplicaRecord| !state.is_started(state.site_of(copy.node()));
     if record.witness.is_none()

@@ -107,6 +107,7 @@ struct Case {
     held: BTreeSet<DatabaseId>,
     seen: BTreeMap<NodeId, (StoreId, Boot)>,
     read_in: u64,
+    rebuilt: Option<RebuiltCopy>,
 }
 
 impl Case {
@@ -120,6 +121,7 @@ impl Case {
             held: BTreeSet::new(),
             seen: BTreeMap::new(),
             read_in: 0,
+            rebuilt: None,
         }
     }
 
@@ -134,6 +136,8 @@ impl Case {
             formation: &formation(),
             chain: &formation().chain(),
             control: self.control.as_ref(),
+            rebuilt: self.rebuilt,
+            has_own_control: self.control.is_some(),
             read_in: self.read_in,
             running: &self.running,
             failed: &self.failed,
@@ -457,6 +461,38 @@ fn a_lost_stores_vote_is_handed_to_the_new_one_in_one_step() {
     case.running.get_mut(&database).unwrap().voters = voters;
     let left = Action::RemoveLearners { database, learners: BTreeSet::from([ReplicaId(4)]) };
     assert_eq!(control_actions(&case), [left]);
+}
+
+#[test]
+fn a_rebuilt_control_copy_gets_its_vote_in_one_step_once_it_has_caught_up() {
+    let mut case = leading_control();
+    let next = case.control.as_ref().unwrap().next_replica;
+    case.control.as_mut().unwrap().next_replica += 1;
+    let copy = control_record(&mut case).replicas.iter_mut().find(|copy| copy.node == 4).unwrap();
+    (copy.replica, copy.rebuilt) = (next, true);
+    let database = DatabaseId::CONTROL;
+    let learners = vec![Place { replica: ReplicaId(next), node: NodeId(4), log_only: false }];
+    assert_eq!(control_actions(&case), [Action::AddLearners { database, learners }]);
+    let running = case.running.get_mut(&database).unwrap();
+    running.members.insert(ReplicaId(next));
+    running.outgoing.insert(ReplicaId(4));
+    assert_eq!(control_actions(&case), []);
+    case.running.get_mut(&database).unwrap().outgoing.clear();
+    let voters = [1, 2, 3, 5, next].into_iter().map(ReplicaId).collect();
+    assert_eq!(control_actions(&case), [Action::ChangeVoters { database, voters }]);
+}
+
+#[test]
+fn an_empty_replacement_of_the_first_voter_founds_no_group() {
+    let (database, replica) = (DatabaseId::CONTROL, ReplicaId(77));
+    let mut case = Case::founding(1);
+    case.rebuilt = Some(RebuiltCopy { generation: 1, replica: replica.0 });
+    case.runs(database, |_| ());
+    assert_eq!(case.decide(), [Action::Stop { database }]);
+    case.running.clear();
+    assert!(matches!(case.decide()[..], [Action::Start { replica: it, .. }] if it == replica));
+    case.runs(database, |running| (running.replica, running.blank) = (replica, true));
+    assert_eq!(case.decide(), []);
 }
 
 #[test]

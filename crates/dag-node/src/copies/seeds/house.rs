@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::control::{ControlState, SeedPhase};
-use dag_types::{DatabaseId, Millis, ReplicaId};
+use dag_types::{DatabaseId, Generation, Millis, ReplicaId};
 use seeding::source::Source;
 use seeding::{SeedFault, install, relocate, trash};
 
@@ -113,6 +113,11 @@ fn discard_strays(
             None if name.as_os_str() == relocate::SOURCE && !relocates(node, state, database) => {
                 remove(node, &place.folder.join(name))?;
             }
+            None if state.database(database).is_none_or(|record| record.reforming == 0)
+                && node.examinations.has_left(database, generation_of(state, database), &name) =>
+            {
+                remove(node, &place.folder.join(name))?;
+            }
             Some(Folder::Seed(replica)) if is_stray(node.id(), state, database, replica) => {
                 install::clean(&place, &place.folder.join(name))?;
                 tracing::info!(db = %database, %replica, "removed an abandoned seed");
@@ -121,6 +126,10 @@ fn discard_strays(
         }
     }
     Ok(())
+}
+
+fn generation_of(state: &ControlState, database: DatabaseId) -> Generation {
+    state.database(database).map_or(Generation(0), |record| record.generation())
 }
 
 fn list(node: &Node, folder: &Path) -> Result<Vec<std::path::PathBuf>, SeedFault> {

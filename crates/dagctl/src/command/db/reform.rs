@@ -1,5 +1,8 @@
 //! `dagctl db reform`: a database that lost its majority goes on from the best copy that is left.
-//! Many of them at once, as after the loss of a site: [`reform_all`].
+//! Many of them at once, as after the loss of a site: [`reform_all`]. `dagctl db salvage` is the same
+//! from a failed copy.
+
+use std::time::Instant;
 
 use dag_api::admin::v1::{LossVerdict, ReformDatabaseRequest, ReformDatabaseResponse};
 use serde::Serialize;
@@ -7,7 +10,9 @@ use serde::Serialize;
 use crate::admin::{Admin, Client};
 use crate::change::{Change, ChangeArgs, Object};
 use crate::command::db::reform_all;
-use crate::failure::Result;
+use crate::command::db::reform_source::SourceFindings;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::operation::ATTEMPT;
 use crate::output::Form;
@@ -30,6 +35,19 @@ pub struct ReformArgs {
     pub(super) how: ChangeArgs,
 }
 
+/// Which database, and what is accepted.
+#[derive(Debug, clap::Args)]
+pub struct SalvageArgs {
+    /// Database to salvage
+    database: String,
+    /// Execute the plan that --plan printed with this token, and accept the data loss that it
+    /// reported
+    #[arg(long, value_name = "TOKEN", conflicts_with = "plan")]
+    apply: Option<String>,
+    #[command(flatten)]
+    how: ChangeArgs,
+}
+
 /// The database that goes on in a new generation.
 #[derive(Debug, Serialize)]
 pub(super) struct Forming {
@@ -46,6 +64,8 @@ pub(super) struct Forming {
     pub(super) missing_after: Option<String>,
     missing: Vec<String>,
     pub(super) token: String,
+    /// Null if the source was not read.
+    source: Option<SourceFindings>,
     /// For people: when the snapshot was taken that it goes on from.
     #[serde(skip)]
     pub(super) taken: Option<String>,
@@ -62,6 +82,7 @@ impl Object for Forming {
 
     fn headline(&self) -> String {
         let Self { database, generation, verdict, verdict_reason, .. } = self;
+        let source = self.source.as_ref().map(SourceFindings::lines).unwrap_or_default();
         match (&self.taken, self.formed) {
             (Some(taken), true) => {
                 format!(
@@ -70,7 +91,7 @@ impl Object for Forming {
                 )
             }
             (Some(taken), false) => {
-                format!("{database} continues from its state at {taken}: {verdict_reason}")
+                format!("{database} continues from its state at {taken}: {verdict_reason}{source}")
             }
             (None, _) => {
                 let node = self.node.as_deref().unwrap_or("no copy");
@@ -79,7 +100,7 @@ impl Object for Forming {
                 });
                 format!(
                     "{database}: generation {generation}, from {node}\n\
-                     what may be lost: {verdict}: {verdict_reason}{after}"
+                     what may be lost: {verdict}: {verdict_reason}{after}{source}"
                 )
             }
         }
@@ -91,30 +112,73 @@ pub async fn run(args: ReformArgs, admin: &Admin, form: Form) -> Result {
     let [database] = args.databases.as_slice() else {
         return reform_all::run(&args, admin, form).await;
     };
-    let names = Names::of(&admin.get_status().await?);
-    let request = ReformDatabaseRequest {
-        database_name: database.clone(),
-        plan_only: args.how.plan,
-        token: args.apply.unwrap_or_default(),
-        reason: args.how.reason,
-        ..ReformDatabaseRequest::default()
-    };
-    let answer = ask(request, admin).await?;
-    let mut change = change(database, &answer, &names);
-    let again = format!("dagctl db reform {database}");
-    change.apply = format!("{again} --apply {}", answer.token);
-    change.look = format!("{again} --plan");
-    change.end(answer.operation, "be reformed", admin, form).await
+    let request = ReformDatabaseRequest { database_name: database.clone(), ..Default::default() };
+    run_one(request, args.apply, args.how, admin, form).await
 }
 
-/// Has one database formed anew, or only planned.
+/// Forms a database anew from what is readable of its failed copies, and waits until it serves.
+pub async fn salvage(args: SalvageArgs, admin: &Admin, form: Form) -> Result {
+    let database_name = args.database;
+    let request = ReformDatabaseRequest { database_name, salvage: true, ..Default::default() };
+    // An older control leader ignores the flag, and would reform the database instead.
+    let plan =
+        ask(ReformDatabaseRequest { plan_only: true, ..request.clone() }, admin, form).await?;
+    if !plan.checks.iter().any(|check| check.name == "no-copy-left") {
+        return Err(Failure::new(
+            Exit::Refused,
+            format!("Cannot salvage {}.", request.database_name),
+        )
+        .why("the control leader runs a release without this command; upgrade every node")
+        .next("dagctl dag version"));
+    }
+    run_one(request, args.apply, args.how, admin, form).await
+}
+
+async fn run_one(
+    request: ReformDatabaseRequest,
+    token: Option<String>,
+    how: ChangeArgs,
+    admin: &Admin,
+    form: Form,
+) -> Result {
+    let names = Names::of(&admin.get_status().await?);
+    let (database, verb) = (request.database_name.clone(), verb(&request));
+    let done = if request.salvage { "be salvaged" } else { "be reformed" };
+    let (plan_only, token, reason) = (how.plan, token.unwrap_or_default(), how.reason);
+    let answer =
+        ask(ReformDatabaseRequest { plan_only, token, reason, ..request }, admin, form).await?;
+    let mut change = change(&database, &answer, &names);
+    let again = format!("dagctl db {verb} {database}");
+    change.apply = format!("{again} --apply {}", answer.token);
+    change.look = format!("{again} --plan");
+    change.end(answer.operation, done, admin, form).await
+}
+
+fn verb(request: &ReformDatabaseRequest) -> &'static str {
+    if request.salvage { "salvage" } else { "reform" }
+}
+
+/// Has one database formed anew, or only planned. Waits while its source is read and that makes progress; otherwise
+/// the answer has a failed check that says so.
 pub(super) async fn ask(
     mut request: ReformDatabaseRequest,
     admin: &Admin,
+    form: Form,
 ) -> Result<ReformDatabaseResponse> {
     request.request_id = uuid::Uuid::new_v4().to_string();
-    let doing = format!("Cannot reform {}.", request.database_name);
-    admin.change(&doing, ATTEMPT, &request, Client::reform_database).await
+    let doing = format!("Cannot {} {}.", verb(&request), request.database_name);
+    let (mut read, mut since) = (None, Instant::now());
+    loop {
+        let answer = admin.change(&doing, ATTEMPT, &request, Client::reform_database).await?;
+        match answer.examined_bytes {
+            Some(bytes) if read != Some(bytes) => {
+                (read, since) = (Some(bytes), Instant::now());
+                form.say(format!("{}: {} MiB read", request.database_name, bytes >> 20));
+            }
+            Some(_) if since.elapsed() < admin.patience() => {}
+            _ => return Ok(answer),
+        }
+    }
 }
 
 /// An answer as people see it, before anything has come of it.
@@ -134,6 +198,7 @@ pub(super) fn change(
         missing_after: moment(answer.missing_after_ms),
         missing: names.list(&answer.missing),
         token: answer.token.clone(),
+        source: answer.source.as_ref().map(SourceFindings::of),
         taken: None,
     };
     Change::new(forming, answer.steps.clone(), &answer.checks)

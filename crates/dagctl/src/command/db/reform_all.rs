@@ -66,7 +66,7 @@ pub async fn run(args: &ReformArgs, admin: &Admin, form: Form) -> Result {
         return plan_results(checks, "be reformed", &apply);
     }
     accepted(args, &all)?;
-    let begun = begin(&mut all, &args.how.reason, admin).await;
+    let begun = begin(&mut all, &args.how.reason, admin, form).await;
     let left = end.saturating_duration_since(Instant::now());
     let operations = begun.keys().copied().collect();
     let (known, _) = follow_all(&operations, Some(left), admin, &mut Progress::new(form)).await;
@@ -143,7 +143,7 @@ async fn plan(
         let plan = |database: &String| {
             let database = database.clone();
             async move {
-                let answer = ask(order(&database, true, ""), admin).await?;
+                let answer = ask(order(&database, true, ""), admin, form).await?;
                 let change = change(&database, &answer, names);
                 let refused =
                     failing(&change).map(|check| format!("{}: {}", check.name, check.value));
@@ -209,13 +209,13 @@ fn accepted(args: &ReformArgs, all: &All) -> Result {
 }
 
 /// Begins all that are possible. Gives the operations, each with the place of its database.
-async fn begin(all: &mut All, reason: &str, admin: &Admin) -> BTreeMap<u64, usize> {
+async fn begin(all: &mut All, reason: &str, admin: &Admin, form: Form) -> BTreeMap<u64, usize> {
     let possible = all.databases.iter().enumerate().filter(|(_, line)| line.refused.is_none());
     let orders = possible.map(|(at, line)| {
         let Forming { database, token, .. } = &line.change.object;
         let order =
             ReformDatabaseRequest { reason: reason.into(), ..order(database, false, token) };
-        async move { (at, ask(order, admin).await) }
+        async move { (at, ask(order, admin, form).await) }
     });
     let answers: Vec<_> = stream::iter(orders).buffer_unordered(AT_ONCE).collect().await;
     let mut begun = BTreeMap::new();

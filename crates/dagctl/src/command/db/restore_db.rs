@@ -148,7 +148,7 @@ async fn in_place(
         snapshot_node_id: holder.id,
         ..ReformDatabaseRequest::default()
     };
-    let plan = reform::ask(request.clone(), admin).await?;
+    let plan = reform::ask(request.clone(), admin, form).await?;
     let names = Names::of(&admin.get_status().await?);
     let mut change = reform::change(database, &plan, &names);
     change.object.taken = Some(taken(snapshot).unwrap_or_else(|| "an unknown time".into()));
@@ -158,7 +158,7 @@ async fn in_place(
         return change.end(0, "be restored", admin, form).await;
     }
     let request = ReformDatabaseRequest { plan_only: false, token: plan.token, ..request };
-    let begun = reform::ask(request, admin).await?;
+    let begun = reform::ask(request, admin, form).await?;
     change.end(begun.operation, "be restored", admin, form).await
 }
 

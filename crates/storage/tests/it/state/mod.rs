@@ -5,5 +5,6 @@ mod damage;
 mod erasure;
 mod history;
 mod limits;
+mod salvage;
 mod sim;
 mod subject;

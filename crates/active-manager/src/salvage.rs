@@ -1,0 +1,155 @@
+//! Whether a database whose copies have all failed may go on from what is readable of one, and from which.
+//!
+//! A copy that runs has every row, so it is what [`crate::reform`] goes on from. Otherwise the rules are those of
+//! [`crate::restore`]. A damaged log cannot prove where it ended, so no plan says that nothing is lost.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use dag_types::{CopyStatus, DagVersion, Generation, LogId, Millis, NodeId, ReplicaId};
+
+use crate::check::Check;
+use crate::control::{ControlState, DatabaseRecord, ReplicaRecord};
+use crate::reform::{self, Reform, Survivor, Verdict};
+use crate::report::Reports;
+use crate::{restore, seed, site};
+
+/// What is readable of one failed copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Remains {
+    /// Where it is.
+    pub node: NodeId,
+    /// The generation of the copy.
+    pub generation: Generation,
+    /// The copy.
+    pub replica: ReplicaId,
+    /// The last entry that it has.
+    pub last: LogId,
+    /// The earlier entries that it lacks.
+    pub lost_entries: u64,
+    /// Entries may have followed `last`.
+    pub tail_lost: bool,
+    /// Rows are missing or outdated.
+    pub rows_lost: bool,
+    /// The mailboxes of which nothing is left.
+    pub lost_mailboxes: u64,
+    /// The messages that the other mailboxes lose.
+    pub lost_messages: u64,
+    /// The bodies that are unreadable. Another copy or the backup may have them.
+    pub bad_bodies: u64,
+}
+
+impl Remains {
+    /// The entries that it lacks, including those at the end that only another copy has.
+    fn missing_entries(&self, all: &[Self]) -> u64 {
+        let ends = all.iter().filter(|it| it.generation == self.generation).map(|it| it.last.index);
+        self.lost_entries + ends.max().unwrap_or_default().saturating_sub(self.last.index)
+    }
+}
+
+/// The copy of the newest generation that loses least. An entry counts as one message.
+pub fn best(all: &[Remains]) -> Option<&Remains> {
+    all.iter().min_by_key(|it| {
+        let lost = (it.lost_mailboxes, it.lost_messages + it.missing_entries(all));
+        (Reverse(it.generation), lost, it.rows_lost, it.tail_lost, it.bad_bodies, it.node)
+    })
+}
+
+/// The checks that need no copy to be read. `wait` is what is left of the takeover wait for [`restore::missing`].
+pub fn preconditions(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    wait: Option<Millis>,
+) -> Vec<Check> {
+    let missing = restore::missing(reports, database);
+    let instead = format!(
+        "a copy that has not failed needs no salvage; run `dagctl db reform {} --plan`, or resume \
+         the suspended copies",
+        database.name
+    );
+    // A copy that failed before the others is reported as Seeding, although its seed has lost its source.
+    let awaits_seed = |copy: &ReplicaRecord| {
+        let report = reports.copy(database.id(), copy.node());
+        let seed =
+            report.filter(|it| it.status == CopyStatus::Seeding).and_then(|it| it.seed.as_ref());
+        seed.is_some_and(|seed| seed.replica != copy.id())
+    };
+    alloc::vec![
+        seed::control_majority(reports),
+        reform::not_mounted(state, reports, database),
+        restore::no_copy_left(state, reports, database, awaits_seed).advice(instead),
+        site::reads_version(state, reports, DagVersion::SALVAGE),
+        reform::gates_closed(state, reports, &missing),
+        reform::takeover_wait(state, &missing, wait),
+        reform::nothing_runs(state, database),
+    ]
+}
+
+/// Plans it with the [`preconditions`], from the copies that were read.
+pub fn plan_salvage(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    mut checks: Vec<Check>,
+    all: &[Remains],
+) -> Reform {
+    let (missing, chosen) = (restore::missing(reports, database), best(all));
+    let mut reason = String::from("no copy has been read");
+    let mut accepted = String::new();
+    if let Some(it) = chosen {
+        checks.push(reform::may_serve(state, database, it.node));
+        checks.push(reform::survivor_gate(state, reports, it.node));
+        reason = describe(state, database, it, it.missing_entries(all));
+        accepted = format!("{it:?} {}", it.missing_entries(all));
+    }
+    if !missing.is_empty() {
+        let silent = reform::names(state, &missing);
+        reason.push_str(&format!(
+            "; the copy on {silent} may be complete and will be abandoned: start that node first if \
+             you can"
+        ));
+    }
+    let verdict = Verdict::Unknown;
+    let token =
+        reform::token(state, database, Some(accepted.as_bytes()), &missing, (&verdict, false));
+    let best = chosen.map(|it| Survivor {
+        node: it.node,
+        replica: it.replica,
+        last: it.last,
+        committed: None,
+        terms: Vec::new(),
+        voters: Vec::new(),
+        joint: false,
+        whole: None,
+    });
+    let estimated_loss = chosen.map(|it| it.missing_entries(all));
+    Reform { checks, best, verdict, reason, estimated_loss, missing_after: None, missing, token }
+}
+
+fn describe(state: &ControlState, database: &DatabaseRecord, it: &Remains, entries: u64) -> String {
+    let counted = [
+        ("mailboxes lost entirely", it.lost_mailboxes),
+        ("messages lost", it.lost_messages),
+        ("log entries lost, which may have changed any mailbox", entries),
+    ];
+    let counted = counted.into_iter().filter(|(_, count)| *count > 0);
+    let mut found: Vec<String> = counted.map(|(what, count)| format!("{what}: {count}")).collect();
+    let flagged = [
+        (it.rows_lost, "rows are missing or outdated, so earlier changes may be undone"),
+        (it.tail_lost, "the end of its log is damaged, so the last changes may be missing"),
+        (it.generation != database.generation(), "it has nothing of later generations"),
+    ];
+    found.extend(flagged.into_iter().filter(|(holds, _)| *holds).map(|(_, what)| what.into()));
+    let name = state.name_of(it.node);
+    match found.is_empty() {
+        true => format!("every row and log entry of the copy on {name} is readable"),
+        false => format!("the copy on {name} loses least; {}", found.join("; ")),
+    }
+}
+
+#[cfg(test)]
+#[path = "salvage_test.rs"]
+mod tests;
