@@ -45,6 +45,17 @@ pub fn flip_bit(file: &Path, at: u64) -> anyhow::Result<()> {
     Ok(opened.sync_all()?)
 }
 
+/// Flips a bit near the beginning of each file below a folder that has `part` in its name, outside the trash.
+pub fn flip_each(folder: &Path, part: &str) -> anyhow::Result<()> {
+    let is_meant = |file: &PathBuf| {
+        file.file_name().is_some_and(|name| name.to_string_lossy().contains(part))
+            && !file.components().any(|it| it.as_os_str() == "trash")
+    };
+    let files: Vec<PathBuf> = files_below(folder)?.into_iter().filter(is_meant).collect();
+    ensure!(!files.is_empty(), "no {part} below {}", folder.display());
+    files.iter().try_for_each(|file| flip_bit(file, 20))
+}
+
 /// Cuts a file off after this many bytes.
 pub fn cut(file: &Path, size: u64) -> anyhow::Result<()> {
     let opened = OpenOptions::new().write(true).open(file)?;

@@ -29,6 +29,7 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("db move", "DB1 --to-site beta"),
     ("db reform", "DB1"),
     ("db restore", "DB1 --from-snapshot <ID>"),
+    ("db salvage", "DB1"),
     ("db set", "DB1 --survive node"),
     ("lint accept", "0123abcd --until 30d"),
     ("lint forget", "retired"),

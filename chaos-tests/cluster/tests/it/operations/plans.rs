@@ -180,6 +180,7 @@ const IN_ORDER: &[Case] = &[
     ("db rebalance", true),
     ("db move DB2 --to b2 --skip move-block-time", true),
     ("db reform DB1", false),
+    ("db salvage DB1", false),
     ("node reconnect", true),
     ("dag recover", true),
     ("site rehearse alpha", false),

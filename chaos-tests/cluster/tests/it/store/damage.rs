@@ -17,10 +17,13 @@ use storage::state::rocks::{SharedResources, StateBudget};
 use storage::state::{StateEngine as _, StateStore};
 use testkit::scratch::{Scratch, ScratchCluster};
 
-const ADDRESS: &str = "reader@example.org";
+pub const ADDRESS: &str = "reader@example.org";
 
 /// Delivers mails of these numbers.
-async fn deliver(cluster: &ScratchCluster, numbers: std::ops::Range<u64>) -> anyhow::Result<()> {
+pub async fn deliver(
+    cluster: &ScratchCluster,
+    numbers: std::ops::Range<u64>,
+) -> anyhow::Result<()> {
     let client = trial::client(cluster, Duration::from_secs(20))?;
     for number in numbers {
         deliver_one(&client, format!("mail-{number}"), ADDRESS, local_cluster::mail::mixed(number))
@@ -30,7 +33,7 @@ async fn deliver(cluster: &ScratchCluster, numbers: std::ops::Range<u64>) -> any
 }
 
 /// Every mail of these numbers is there once, byte for byte, and no other.
-async fn expect_mails(cluster: &ScratchCluster, count: u64) -> anyhow::Result<()> {
+pub async fn expect_mails(cluster: &ScratchCluster, count: u64) -> anyhow::Result<()> {
     let client = trial::client(cluster, Duration::from_secs(20))?;
     mail::expect_inbox(&client, ADDRESS, count, local_cluster::mail::mixed).await
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::damage::{files_below, find_mail, flip_bit};
+use cluster::damage::{files_below, flip_bit};
 use cluster::{ask, trial};
 use cluster::{setup, wait};
 use dag_client::v1::{DeleteFolderRequest, Folder, SystemFlag, UidSet};
@@ -175,9 +175,9 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_the_copy_with_the_same_file_is
     ensure!(good["state"] == "Good", "{good}");
     let folder = PathBuf::from(taken["path"].as_str().context("a path")?);
     let files = files_below(&folder)?;
-    let with_mail = files.iter().find_map(|file| Some((file, find_mail(file).ok()??)));
-    let (file, at) = with_mail.context("a file with mail in it")?;
-    flip_bit(file, at)?;
+    let table = files.iter().find(|file| file.extension().is_some_and(|kind| kind == "sst"));
+    let file = table.context("a table")?;
+    flip_bit(file, 20)?;
     let (code, words) = ended(&cluster, &format!("snapshot verify {id}"))?;
     let name = file.file_name().context("a name")?.to_string_lossy().into_owned();
     ensure!(code == 3 && words.contains(&name), "{code}: {words}");

@@ -15,6 +15,7 @@ const MOVE_PATH: &str = "db move-path DB1 --node b2 --to ELSEWHERE --follow";
 const CANCEL: &str = "ops cancel OPERATION";
 const SEED: &str = "copy seed DB1@b2 --follow";
 const RESTORE: &str = "db restore DB4 --from-snapshot LONELY";
+const SALVAGE: &str = "db salvage DB4";
 const JOIN: &str = "node join b3 --address THIRD --site beta";
 const REMOVE: &str = "node remove b3";
 const WITNESS: &str = "witness replace --to SUCCESSOR";
@@ -22,8 +23,8 @@ const REPLACE: &str = "node replace b1";
 const REFORM: &str = "db reform DB1";
 
 /// The lines that this module has approved and then executed.
-pub const ACCEPTED: [&str; 10] =
-    [RECOVER, MOVE_PATH, CANCEL, SEED, RESTORE, JOIN, REMOVE, WITNESS, REPLACE, REFORM];
+pub const ACCEPTED: [&str; 11] =
+    [RECOVER, MOVE_PATH, CANCEL, SEED, SALVAGE, RESTORE, JOIN, REMOVE, WITNESS, REPLACE, REFORM];
 
 impl Trial {
     /// Waits until the plan approves, as it does once the nodes have noticed the preparation, and executes it.
@@ -52,7 +53,9 @@ impl Trial {
         cluster.kill("b2")?;
         for entry in cluster.node("b2")?.folder.join("copies").join(id.to_string()).read_dir()? {
             let entry = entry?;
-            if entry.file_name().to_string_lossy().starts_with("gen-") {
+            if entry.file_name().to_string_lossy().starts_with("gen-")
+                && entry.path().join("state").exists()
+            {
                 std::fs::remove_dir_all(entry.path().join("state"))?;
             }
         }
@@ -103,6 +106,9 @@ async fn repairs_of_mail_and_copies() -> anyhow::Result<()> {
     trial.accept(MOVE_PATH)?;
 
     trial.json("db create DB4 --copies b2")?;
+    trial.wait_healthy()?;
+    trial.destroy_copy("DB4").await?;
+    trial.accept(SALVAGE)?;
     trial.wait_healthy()?;
     let taken = trial.json("snapshot create DB4 --node b2")?;
     trial.values.push(("LONELY", taken["snapshot_id"].as_str().context("an id")?.to_owned()));

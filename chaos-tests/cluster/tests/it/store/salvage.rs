@@ -1,0 +1,170 @@
+//! Every copy of a database is damaged, or the source of a reform or a restore is.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use cluster::damage::{files_below, flip_bit, flip_each, in_log};
+use cluster::mail::deliver_one;
+use cluster::{ask, mail, node, setup, trial, wait};
+use local_cluster::mail::{dense_lines, mixed};
+use serde_json::Value;
+use testkit::scratch::{Scratch, ScratchCluster};
+
+use super::damage::{ADDRESS, deliver, expect_mails, files_of};
+
+const CALM: Duration = Duration::from_secs(90);
+const MAILS: u64 = 20;
+
+async fn with_mail(shape: &str) -> anyhow::Result<ScratchCluster> {
+    let cluster = setup::with_mailbox(Scratch::shape(shape), ADDRESS).await?;
+    deliver(&cluster, 0..MAILS).await?;
+    ask::expect_equal(&cluster, "DB1", cluster.names().len())?;
+    Ok(cluster)
+}
+
+/// Flips a bit in the log entry that delivered a message.
+fn damage_entry(cluster: &ScratchCluster, node: &str, number: u64) -> anyhow::Result<()> {
+    let segment = files_of(cluster, node, "log")?.pop().context("a log")?;
+    let found =
+        in_log(segment.parent().context("a directory")?, format!("mail-{number}").as_bytes())?;
+    let (file, at) = found.context("the entry is in the log")?;
+    flip_bit(&file, at)
+}
+
+/// Delivers a message that goes to a body file, and returns that file.
+async fn deliver_large(cluster: &ScratchCluster) -> anyhow::Result<PathBuf> {
+    let client = trial::client(cluster, CALM)?;
+    let text = format!("Subject: large\r\n\r\n{}", dense_lines(1, 300_000));
+    deliver_one(&client, "large".to_owned(), ADDRESS, text.into_bytes()).await?;
+    let is_body = |file: &PathBuf| file.extension().is_some_and(|kind| kind == "body");
+    files_of(cluster, "n1", "log")?.into_iter().find(is_body).context("a body file")
+}
+
+/// Starts all nodes, and salvages DB1. Returns the plan.
+async fn salvage(cluster: &mut ScratchCluster) -> anyhow::Result<Value> {
+    cluster.restart(&cluster.names()).await?;
+    let plan = wait::for_success(CALM, || ask::plan(cluster, "db salvage DB1"))?;
+    ask::refused_with(cluster, "db salvage DB1", "loss-acknowledged")?;
+    let token = plan["token"].as_str().context("a token")?;
+    ask::json(cluster, &format!("db salvage DB1 --apply {token}"))?;
+    Ok(plan)
+}
+
+fn stop_all(cluster: &mut ScratchCluster) -> anyhow::Result<()> {
+    cluster.names().iter().try_for_each(|name| cluster.stop(name).map(drop))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flipped_bit_in_the_tables_of_every_copy_costs_no_mail() -> anyhow::Result<()> {
+    for shape in ["three-node", "single-node"] {
+        let mut cluster = with_mail(shape).await?;
+        let names = cluster.names();
+        let folders = names.iter().map(|name| node::copies_of(&cluster, name, "DB1"));
+        let folders = folders.collect::<anyhow::Result<Vec<_>>>()?;
+        stop_all(&mut cluster)?;
+        folders.iter().try_for_each(|folder| flip_each(folder, ".sst"))?;
+        let plan = salvage(&mut cluster).await?;
+        ensure!(plan["source"]["rows_lost"] == false && plan["estimated_loss"] == 0, "{plan:#}");
+        deliver(&cluster, MAILS..MAILS + 5).await?;
+        expect_mails(&cluster, MAILS + 5).await?;
+        ask::wait_healthy(&cluster, CALM)?;
+        ask::expect_equal(&cluster, "DB1", names.len())?;
+        for folder in folders {
+            let is_table = |file: &PathBuf| file.extension().is_some_and(|kind| kind == "sst");
+            let is_kept =
+                || files_below(&folder.join("trash")).is_ok_and(|it| it.iter().any(is_table));
+            wait::until(CALM, || {
+                wait::expect(is_kept(), || "the damaged files are not in the trash")
+            })?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_to_the_flushed_part_of_the_last_log_costs_nothing() -> anyhow::Result<()> {
+    let mut cluster = with_mail("single-node").await?;
+    damage_entry(&cluster, "n1", 5)?;
+    stop_all(&mut cluster)?;
+    let plan = salvage(&mut cluster).await?;
+    ensure!(plan["verdict_reason"].to_string().contains("every row and log entry"), "{plan:#}");
+    expect_mails(&cluster, MAILS).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_entry_that_is_damaged_on_every_copy_costs_only_its_message() -> anyhow::Result<()> {
+    let mut cluster = with_mail("three-node").await?;
+    for (node, number) in [("n1", 5), ("n1", 7), ("n2", 5), ("n3", 5), ("n3", 9)] {
+        damage_entry(&cluster, node, number)?;
+    }
+    cluster.kill_all(&cluster.names())?;
+    let plan = salvage(&mut cluster).await?;
+    ensure!(plan["node"] == "n2" && plan["estimated_loss"] == 1, "{plan:#}");
+    let client = trial::client(&cluster, CALM)?;
+    mail::expect_inbox(&client, ADDRESS, MAILS - 1, |n| mixed(if n < 5 { n } else { n + 1 }))
+        .await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    ask::expect_equal(&cluster, "DB1", 3)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_body_in_the_last_log_costs_only_that_body() -> anyhow::Result<()> {
+    let mut cluster = setup::with_mailbox(Scratch::shape("single-node"), ADDRESS).await?;
+    let file = deliver_large(&cluster).await?;
+    deliver(&cluster, 0..3).await?;
+    cluster.kill("n1")?;
+    flip_bit(&file, 2_000)?;
+    let plan = salvage(&mut cluster).await?;
+    let (source, mailbox) = (&plan["source"], &plan["source"]["mailboxes"][0]);
+    ensure!(plan["estimated_loss"] == 0 && source["bodies_read"] == 4, "{plan:#}");
+    ensure!(mailbox["mailbox"] == ADDRESS && mailbox["bad_bodies"] == 1, "{plan:#}");
+    deliver(&cluster, 3..5).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reform_gives_nothing_up_for_a_damaged_copy() -> anyhow::Result<()> {
+    let mut cluster =
+        setup::with_databases(Scratch::shape("three-node"), "DB1 --copies n1,n2").await?;
+    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    deliver(&cluster, 0..MAILS).await?;
+    // The running copy does not notice this, and would be reformed automatically.
+    damage_entry(&cluster, "n1", 5)?;
+    cluster.kill("n2")?;
+    ask::wait_failed(&cluster, "n1", CALM)?;
+    let folder = node::copies_of(&cluster, "n1", "DB1")?;
+    ensure!(!files_below(&folder)?.iter().any(|it| it.to_string_lossy().contains("gen-2")));
+    let plan = wait::for_success(CALM, || ask::plan(&cluster, "db salvage DB1"))?;
+    ensure!(plan["generation"] == 2, "{plan:#}");
+    cluster.restart(&["n2".to_owned()]).await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    expect_mails(&cluster, MAILS).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_verifies_its_snapshot_first_and_accepts_bad_bodies() -> anyhow::Result<()> {
+    let mut cluster = setup::with_mailbox(Scratch::shape("single-node"), ADDRESS).await?;
+    let body_file = deliver_large(&cluster).await?;
+    let snapshot = || -> anyhow::Result<(String, PathBuf)> {
+        let taken = ask::json(&cluster, "snapshot create DB1")?;
+        let text = |name: &str| taken[name].as_str().map(str::to_owned).context("a text");
+        Ok((text("snapshot_id")?, text("path")?.into()))
+    };
+    let ((damaged, files), (usable, _)) = (snapshot()?, snapshot()?);
+    flip_each(&files, "MANIFEST")?;
+    flip_bit(&body_file, 2_000)?;
+    ask::exits_with(&cluster, &format!("snapshot verify {usable}"), 3, "is usable")?;
+    deliver(&cluster, 0..1).await?;
+
+    let log = body_file.parent().context("a directory")?;
+    cluster.kill("n1")?;
+    std::fs::remove_dir_all(log)?;
+    cluster.restart(&cluster.names()).await?;
+    let restore = |id: &str| format!("db restore DB1 --from-snapshot {id}");
+    let plan = wait::for_success(CALM, || ask::plan(&cluster, &restore(&usable)))?;
+    ensure!(plan["source"]["bad_bodies"] == 1, "{plan:#}");
+    ask::refused_with(&cluster, &format!("{} --apply", restore(&damaged)), "source-verified")?;
+    let restored = ask::json(&cluster, &format!("{} --apply", restore(&usable)))?;
+    ensure!(restored["generation"] == 2, "{restored:#}");
+    deliver(&cluster, 1..2).await
+}
