@@ -143,7 +143,7 @@ fn a_departure_that_fails_half_way_is_taken_back_the_failed_step_too() {
 
 fn reform() -> Reform {
     Reform {
-        salvage: false,
+        salvage: String::new(),
         verifies: false,
         request: "r".into(),
         database: 16,

@@ -98,7 +98,8 @@ async fn an_entry_that_is_damaged_on_every_copy_costs_only_its_message() -> anyh
     for (node, number) in [("n1", 5), ("n1", 7), ("n2", 5), ("n3", 5), ("n3", 9)] {
         damage_entry(&cluster, node, number)?;
     }
-    cluster.kill_all(&cluster.names())?;
+    let names = cluster.names();
+    cluster.kill_all(&names)?;
     let plan = salvage(&mut cluster).await?;
     ensure!(plan["node"] == "n2" && plan["estimated_loss"] == 1, "{plan:#}");
     let client = trial::client(&cluster, CALM)?;
