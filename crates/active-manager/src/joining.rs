@@ -158,11 +158,9 @@ fn itself(state: &ControlState, node: &NodeDefinition, answer: &Answer, own: &st
         None => "not a member of any DAG".into(),
     };
     let same = answer.dag.is_none_or(|other| other == dag);
-    checks.push(
-        Check::new("other-dag", same, value, "a node that belongs to no DAG").advice(
-            "a node belongs to one DAG permanently; move its data directory aside and restart it",
-        ),
-    );
+    checks.push(Check::new("other-dag", same, value, "a node that belongs to no DAG").advice(
+        "a node belongs to one DAG permanently; move its data directory aside and restart it",
+    ));
     // One that was admitted with this very store, and goes on where it was left.
     let goes_on = state.node(NodeId(node.node)).is_some_and(|known| known.store() == answer.store);
     let value = match answer.dag {

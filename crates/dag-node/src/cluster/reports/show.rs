@@ -131,8 +131,7 @@ impl Node {
                 )
             }
             Stage::Member(_) if self.is_leaving() => {
-                "This node is leaving the DAG. Once it is removed, stop it."
-                    .into()
+                "This node is leaving the DAG. Once it is removed, stop it.".into()
             }
             Stage::Member(_) if self.control_state().is_err() => {
                 "This node is a member and is waiting for the control group's state.".into()

@@ -1,5 +1,8 @@
 //! `dagctl db reform`: a database that lost its majority goes on from the best copy that is left.
-//! Many of them at once, as after the loss of a site: [`reform_all`].
+//! Many of them at once, as after the loss of a site: [`reform_all`]. `dagctl db salvage` is the same
+//! from a failed copy.
+
+use std::time::Instant;
 
 use active_manager::sources::Source;
 use dag_admin::recoveries::{better, lines};
@@ -11,7 +14,9 @@ use serde::Serialize;
 use crate::admin::{Admin, Client};
 use crate::change::{Change, ChangeArgs, Object};
 use crate::command::db::reform_all;
-use crate::failure::Result;
+use crate::command::db::reform_source::SourceFindings;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::operation::ATTEMPT;
 use crate::output::Form;
@@ -34,6 +39,19 @@ pub struct ReformArgs {
     pub(super) how: ChangeArgs,
 }
 
+/// Which database, and what is accepted.
+#[derive(Debug, clap::Args)]
+pub struct SalvageArgs {
+    /// Database to salvage
+    database: String,
+    /// Execute the plan that --plan printed with this token, and accept the data loss that it
+    /// reported
+    #[arg(long, value_name = "TOKEN", conflicts_with = "plan")]
+    apply: Option<String>,
+    #[command(flatten)]
+    how: ChangeArgs,
+}
+
 /// The database that goes on in a new generation.
 #[derive(Debug, Serialize)]
 pub(super) struct Forming {
@@ -52,6 +70,8 @@ pub(super) struct Forming {
     pub(super) token: String,
     /// The sources that lose less, for people.
     pub(super) better_sources: Vec<String>,
+    /// Null if the source was not read.
+    source: Option<SourceFindings>,
     /// For people: when the snapshot was taken that it goes on from.
     #[serde(skip)]
     pub(super) taken: Option<String>,
@@ -78,6 +98,7 @@ impl Object for Forming {
     fn headline(&self) -> String {
         let Self { database, generation, verdict, verdict_reason, .. } = self;
         let better = if self.formed { String::new() } else { lines(&self.better_sources) };
+        let source = self.source.as_ref().map(SourceFindings::lines).unwrap_or_default();
         match (&self.taken, self.formed) {
             (Some(taken), true) => {
                 format!(
@@ -86,7 +107,9 @@ impl Object for Forming {
                 )
             }
             (Some(taken), false) => {
-                format!("{database} continues from its state at {taken}: {verdict_reason}{better}")
+                format!(
+                    "{database} continues from its state at {taken}: {verdict_reason}{source}{better}"
+                )
             }
             (None, _) => {
                 let node = self.node.as_deref().unwrap_or("no copy");
@@ -95,7 +118,7 @@ impl Object for Forming {
                 });
                 format!(
                     "{database}: generation {generation}, from {node}\n\
-                     what may be lost: {verdict}: {verdict_reason}{after}{better}"
+                     what may be lost: {verdict}: {verdict_reason}{after}{source}{better}"
                 )
             }
         }
@@ -107,31 +130,77 @@ pub async fn run(args: ReformArgs, admin: &Admin, form: Form) -> Result {
     let [database] = args.databases.as_slice() else {
         return reform_all::run(&args, admin, form).await;
     };
-    let status = admin.get_status().await?;
-    let request = ReformDatabaseRequest {
-        database_name: database.clone(),
-        plan_only: args.how.plan,
-        token: args.apply.unwrap_or_default(),
-        reason: args.how.reason,
-        ..ReformDatabaseRequest::default()
-    };
-    let answer = ask(request, admin).await?;
-    let mut change = change(database, &answer, &Names::of(&status));
-    change.object.compare(&status);
-    let again = format!("dagctl db reform {database}");
-    change.apply = format!("{again} --apply {}", answer.token);
-    change.look = format!("{again} --plan");
-    change.end(answer.operation, "be reformed", admin, form).await
+    let request = ReformDatabaseRequest { database_name: database.clone(), ..Default::default() };
+    run_one(request, args.apply, args.how, admin, form).await
 }
 
-/// Has one database formed anew, or only planned.
+/// Forms a database anew from what is readable of its failed copies, and waits until it serves.
+pub async fn salvage(args: SalvageArgs, admin: &Admin, form: Form) -> Result {
+    let database_name = args.database;
+    let request = ReformDatabaseRequest { database_name, salvage: true, ..Default::default() };
+    // An older control leader ignores the flag, and would reform the database instead.
+    let plan =
+        ask(ReformDatabaseRequest { plan_only: true, ..request.clone() }, admin, form).await?;
+    if !plan.checks.iter().any(|check| check.name == "no-copy-left") {
+        return Err(Failure::new(
+            Exit::Refused,
+            format!("Cannot salvage {}.", request.database_name),
+        )
+        .why("the control leader runs a release without this command; upgrade every node")
+        .next("dagctl dag version"));
+    }
+    run_one(request, args.apply, args.how, admin, form).await
+}
+
+async fn run_one(
+    request: ReformDatabaseRequest,
+    token: Option<String>,
+    how: ChangeArgs,
+    admin: &Admin,
+    form: Form,
+) -> Result {
+    let (status, is_salvage) = (admin.get_status().await?, request.salvage);
+    let (database, verb) = (request.database_name.clone(), verb(&request));
+    let done = if request.salvage { "be salvaged" } else { "be reformed" };
+    let (plan_only, token, reason) = (how.plan, token.unwrap_or_default(), how.reason);
+    let answer =
+        ask(ReformDatabaseRequest { plan_only, token, reason, ..request }, admin, form).await?;
+    let mut change = change(&database, &answer, &Names::of(&status));
+    match is_salvage {
+        true => change.object.better_sources = better(&status, &database, Source::Salvage, None),
+        false => change.object.compare(&status),
+    }
+    let again = format!("dagctl db {verb} {database}");
+    change.apply = format!("{again} --apply {}", answer.token);
+    change.look = format!("{again} --plan");
+    change.end(answer.operation, done, admin, form).await
+}
+
+fn verb(request: &ReformDatabaseRequest) -> &'static str {
+    if request.salvage { "salvage" } else { "reform" }
+}
+
+/// Has one database formed anew, or only planned. Waits while its source is read and that makes progress; otherwise
+/// the answer has a failed check that says so.
 pub(super) async fn ask(
     mut request: ReformDatabaseRequest,
     admin: &Admin,
+    form: Form,
 ) -> Result<ReformDatabaseResponse> {
     request.request_id = uuid::Uuid::new_v4().to_string();
-    let doing = format!("Cannot reform {}.", request.database_name);
-    admin.change(&doing, ATTEMPT, &request, Client::reform_database).await
+    let doing = format!("Cannot {} {}.", verb(&request), request.database_name);
+    let (mut read, mut since) = (None, Instant::now());
+    loop {
+        let answer = admin.change(&doing, ATTEMPT, &request, Client::reform_database).await?;
+        match answer.examined_bytes {
+            Some(bytes) if read != Some(bytes) => {
+                (read, since) = (Some(bytes), Instant::now());
+                form.say(format!("{}: {} MiB read", request.database_name, bytes >> 20));
+            }
+            Some(_) if since.elapsed() < admin.patience() => {}
+            _ => return Ok(answer),
+        }
+    }
 }
 
 /// An answer as people see it, before anything has come of it.
@@ -152,6 +221,7 @@ pub(super) fn change(
         missing: names.list(&answer.missing),
         token: answer.token.clone(),
         better_sources: Vec::new(),
+        source: answer.source.as_ref().map(SourceFindings::of),
         taken: None,
     };
     Change::new(forming, answer.steps.clone(), &answer.checks)

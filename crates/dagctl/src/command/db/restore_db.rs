@@ -160,7 +160,7 @@ async fn in_place(
         snapshot_node_id: holder.id,
         ..ReformDatabaseRequest::default()
     };
-    let plan = reform::ask(request.clone(), admin).await?;
+    let plan = reform::ask(request.clone(), admin, form).await?;
     let status = admin.get_status().await?;
     let mut change = reform::change(database, &plan, &Names::of(&status));
     change.object.better_sources = better_than(snapshot, &status);
@@ -171,7 +171,7 @@ async fn in_place(
         return change.end(0, "be restored", admin, form).await;
     }
     let request = ReformDatabaseRequest { plan_only: false, token: plan.token, ..request };
-    let begun = reform::ask(request, admin).await?;
+    let begun = reform::ask(request, admin, form).await?;
     change.end(begun.operation, "be restored", admin, form).await
 }
 
