@@ -97,6 +97,12 @@ fn orders() -> Vec<Order> {
         Order::RetireNode(RetireNode { node: 4, stays: false, term: 1 }),
         Order::PlaceControlVoters(PlaceControlVoters { nodes: vec![1, 3, 5], term: 1 }),
         Order::RemoveNode(RemoveNode { node: 4, term: 1 }),
+        Order::RebuildControlCopy(crate::control::command::RebuildControlCopy {
+            node: 2,
+            replica: 2,
+            term: 1,
+        }),
+        Order::SalvageDatabase(crate::control::command::ReformFromOldCopy::default()),
         Order::AdmitNode(admit),
         Order::DismissNode(DismissNode { node: 6, store: sixteen(6), keeps: 0, term: 1 }),
         Order::SettleNode(SettleNode { node: 6, term: 1 }),
@@ -123,6 +129,7 @@ fn orders() -> Vec<Order> {
                 repository: "r".into(),
                 progress: Some(Progress { serial: 1, reported_ms: NOW, ..Progress::default() }),
                 drill: Some(Drill { reported_ms: NOW, ..Drill::default() }),
+                newest_dag_version: 0,
             },
             only_if_known: false,
         }),
@@ -133,6 +140,11 @@ fn orders() -> Vec<Order> {
         }),
         Order::RevokeAcceptance(Revocation { id: "d".into() }),
         Order::ForgetGateway(ForgottenGateway { name: "g".into(), until_ms: NOW }),
+        Order::FenceDatabase(control::fence::FenceDatabase {
+            database: 16,
+            generation: 1,
+            ..Default::default()
+        }),
         Order::ForgetBackup(ForgetBackup { repository: "r".into() }),
         Order::SetRestoring(crate::control::command::SetRestoring {
             restoring: true,

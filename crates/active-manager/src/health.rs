@@ -2,7 +2,7 @@
 //! Exchange administrator knows; the others are about what Exchange does not have.
 
 pub mod advice;
-mod backups;
+pub(crate) mod backups;
 pub mod clocks;
 pub mod consoles;
 mod damage;
@@ -178,8 +178,8 @@ pub const CODES: [(Code, &str, &str); 60] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
-        "check the node's log; if the copy is corrupt, restart the node with an empty data \
-         directory and run `dagctl node replace NODE`",
+        "keep the node's data directory; the copy is rebuilt automatically while the control \
+         group has a majority, and `dagctl copies` shows what it is waiting for",
     ),
     (
         Code::NoControlLeader,
@@ -249,8 +249,8 @@ pub const CODES: [(Code, &str, &str); 60] = [
     (
         Code::DatabaseMajorityLost,
         "DATABASE_MAJORITY_LOST",
-        "restore the nodes that hold its other copies; if they are permanently lost, run `dagctl \
-         db reform DB --plan`",
+        "bring back the nodes that hold its other copies; otherwise use the source that loses \
+         least, which `dagctl status` names",
     ),
     (
         Code::DatabaseOneFromStopping,
@@ -638,7 +638,8 @@ fn of_node(
         say(Code::DiskLow, format!("{name} has less free space than its reserve"));
     }
     for database in &report.mail_to_restore {
-        let of = state.database(*database).map_or_else(String::new, |known| known.name.clone());
+        let known = state.database(*database).map(|it| it.name.as_str());
+        let of = known.or_else(|| Some(state.fence(*database)?.name.as_str())).unwrap_or_default();
         let message = format!("{name} keeps a snapshot of {of} with mail that no copy has");
         let (node, database) = (Some(report.node), Some(*database));
         found.push(Finding { code: Code::MailToRestore, node, database, message });

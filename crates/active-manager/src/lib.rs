@@ -76,12 +76,14 @@ pub mod rehearsal;
 pub mod removal;
 pub mod report;
 pub mod restore;
+pub mod salvage;
 #[cfg(test)]
 mod scene;
 pub mod seed;
 pub mod seed_course;
 pub mod site;
 pub mod snapshot;
+pub mod sources;
 pub mod takeover;
 pub mod tolerance;
 pub mod witness;

@@ -43,7 +43,7 @@ pub fn plan_restore(
     let checks = alloc::vec![
         seed::control_majority(reports),
         reform::not_mounted(state, reports, database),
-        no_copy_left(state, reports, database),
+        no_copy_left(state, reports, database, |_| false),
         holder(state, database, from.node),
         reform::may_serve(state, database, from.node),
         reform::gates_closed(state, reports, &missing),
@@ -67,9 +67,42 @@ pub fn plan_restore(
     Reform { checks, best: None, verdict, reason, estimated_loss, missing_after, missing, token }
 }
 
-fn no_copy_left(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> Check {
+/// The checks before a database is fenced so that its mailboxes can be restored elsewhere. `wait` is as above.
+pub fn plan_fence(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    wait: Option<Millis>,
+) -> Vec<Check> {
+    let missing = missing(reports, database);
+    alloc::vec![
+        reform::not_mounted(state, reports, database),
+        no_copy_left(state, reports, database, |_| false),
+        reform::nothing_runs(state, database),
+        reform::takeover_wait(state, &missing, wait),
+    ]
+}
+
+/// The failed check that keeps a fenced database from being reformed or restored in place.
+pub fn fenced(state: &ControlState, database: &DatabaseRecord) -> Option<Check> {
+    state.is_fenced(database.id()).then(|| {
+        let value = "its mailboxes are being restored into another database".into();
+        Check::new("not-fenced", false, value, "a database that is not fenced")
+            .advice("finish that restore by repeating `dagctl db restore` with `--to`")
+    })
+}
+
+/// `is_out` names further copies that count as failed.
+pub(crate) fn no_copy_left(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    is_out: impl Fn(&ReplicaRecord) -> bool,
+) -> Check {
     let stays = |copy: &&ReplicaRecord| {
-        reports.reaches(copy.node()) && !reform::has_failed(state, reports, database.id(), copy)
+        reports.reaches(copy.node())
+            && !reform::has_failed(state, reports, database.id(), copy)
+            && !is_out(copy)
     };
     let nodes = database.replicas.iter().filter(stays).map(ReplicaRecord::node);
     let nodes: Vec<NodeId> = nodes.collect();
@@ -78,7 +111,7 @@ fn no_copy_left(state: &ControlState, reports: &Reports, database: &DatabaseReco
         false => format!("not failed: the copy of {}", reform::names(state, &nodes)),
     };
     let advice = format!(
-        "a copy holds more mail than a snapshot; run `dagctl db reform {} --plan`, or resume the \
+        "a copy holds more mail than a snapshot or the backup; run `dagctl db reform {} --plan`, or resume the \
          suspended copies",
         database.name
     );
@@ -87,7 +120,7 @@ fn no_copy_left(state: &ControlState, reports: &Reports, database: &DatabaseReco
 }
 
 /// The new copy stands where the snapshot lies, and shares its files.
-fn holder(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Check {
+pub(crate) fn holder(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Check {
     let has_place = database.replica_on(node).is_some();
     let value = match has_place {
         true => format!("{} is assigned a copy", state.name_of(node)),

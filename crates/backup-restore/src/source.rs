@@ -130,7 +130,8 @@ impl Source {
 
     /// Reads a point, and the earlier ones that it depends on. It reads the rows of unlisted mailboxes only.
     pub async fn read(repository: &Repository, marks: &Marks, number: u64) -> Result<Self> {
-        let point = repository.point(number).await.map_err(cannot_use("read the restore point"))?;
+        let point = repository.point(number).await.and_then(Point::understood);
+        let point = point.map_err(cannot_use("read the restore point"))?;
         let ordinary = point.header.databases.iter().filter(|database| !database.is_holding);
         let mut source = Self {
             number,
@@ -301,7 +302,8 @@ impl Source {
         let needed = self.header.dag_version.max(DagVersion::BACKUP.0);
         let limit = format!("version {needed} or later");
         CheckLine {
-            advice: "install a newer release on every node".to_owned(),
+            advice: "install a newer release on every node, then run `dagctl dag version --raise`"
+                .to_owned(),
             ..CheckLine::new("dag-version", format!("version {version}"), &limit, version >= needed)
         }
     }

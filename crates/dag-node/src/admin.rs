@@ -533,7 +533,14 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::RaiseDagVersionResponse>, Status> {
         let deadline = self.deadline(&request);
         let caller = caller(&request, |request| &request.reason);
-        respond(self.leader.raise_version(request.into_inner().plan_only, caller, deadline).await)
+        respond(self.leader.raise_version(request.into_inner(), caller, deadline).await)
+    }
+
+    async fn fence_database(
+        &self,
+        request: Request<api::FenceDatabaseRequest>,
+    ) -> Result<Response<api::FenceDatabaseResponse>, Status> {
+        respond(self.leader.fence_database(DatabaseId(request.get_ref().database_id)).await)
     }
 
     async fn require_dag_version(
@@ -542,6 +549,22 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::RequireDagVersionResponse>, Status> {
         self.node.check_leader(&request, request.get_ref().control_term)?;
         respond(self.node.require_version(request.into_inner()).await)
+    }
+
+    async fn examine_source(
+        &self,
+        request: Request<api::ExamineSourceRequest>,
+    ) -> Result<Response<api::ExamineSourceResponse>, Status> {
+        self.node.check_leader(&request, request.get_ref().control_term)?;
+        respond(Ok(self.node.examine_source(request.into_inner()).await))
+    }
+
+    async fn get_control_rows(
+        &self,
+        request: Request<api::GetControlRowsRequest>,
+    ) -> Result<Response<api::GetControlRowsResponse>, Status> {
+        self.check_dag(&request.get_ref().dag_id)?;
+        respond(self.node.control_rows(request.into_inner()).await)
     }
 
     async fn hold_copy(

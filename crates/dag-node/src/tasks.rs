@@ -9,8 +9,8 @@ use crate::cluster::failovers::Failover;
 use crate::cluster::{drift, duplicates, gate, notes, time};
 use crate::copies::snapshots::SnapshotEvent;
 use crate::copies::{
-    compare, driver, erasure, indexer, marks, presence, repair, scrub, seeds, snapshots, space,
-    tidy,
+    compare, driver, erasure, indexer, marks, presence, rebuild, repair, scrub, seeds, snapshots,
+    space, tidy,
 };
 use crate::leader;
 use crate::mailboxes::{
@@ -43,6 +43,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(presence::run(here()));
     node.spawn(repair::run(here()));
     node.spawn(repair::census::run(here()));
+    node.spawn(rebuild::run(here()));
     node.spawn(compare::run(here()));
     node.spawn(time::run(here()));
     node.spawn(sweep::run(here()));

@@ -79,6 +79,8 @@ pub fn apply<V: StateView>(
         Order::ReformFromOldCopy(order) => {
             reform::reform_from_old_copy(&mut change, at, command, order)?
         }
+        Order::SalvageDatabase(order) => reform::salvage(&mut change, at, command, order)?,
+        Order::RebuildControlCopy(order) => members::rebuild_copy(&mut change, at, order)?,
         Order::RaiseVersion(order) => version::raise(&mut change, at, order)?,
         Order::ActivateSite(order) => site::activate(&mut change, at, command, order)?,
         Order::StartSite(order) => site::start(&mut change, at, order)?,
@@ -97,6 +99,7 @@ pub fn apply<V: StateView>(
         Order::ForgetBackup(order) => backup::forget(&mut change, order)?,
         Order::NoteRehearsal(record) => super::rehearsal::note(&mut change, record)?,
         Order::BeginRehearsal(order) => super::rehearsal::begin(&mut change, command, order)?,
+        Order::FenceDatabase(order) => super::fence::apply(&mut change, at, command, order)?,
         Order::SetRestoring(order) => restoring::set(&mut change, order)?,
         other => activation::change(&mut change, at, command, other)?,
     };

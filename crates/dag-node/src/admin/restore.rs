@@ -43,6 +43,14 @@ impl RestoreServer {
     fn restore<T>(&self, request: &Request<T>) -> Result<Restore, Problem> {
         Restore::new(self.node.clone(), deadline_of(request))
     }
+
+    /// Fences the database from which a call may take mailboxes. 0 names none.
+    async fn fence(&self, restore: &Restore, lost: u64) -> Result<(), Problem> {
+        match restore.lost(lost).await? {
+            Some(lost) => self.leader.ensure_fenced(lost, restore.deadline).await,
+            None => Ok(()),
+        }
+    }
 }
 
 fn deadline_of<T>(request: &Request<T>) -> Instant {
@@ -76,8 +84,9 @@ impl RestoreService for RestoreServer {
         &self,
         request: Request<api::HoldMailboxesRequest>,
     ) -> Result<Response<api::HoldMailboxesResponse>, Status> {
-        let caller = Caller::of(&request);
-        respond(self.restore(&request)?.hold(request.into_inner(), &caller).await)
+        let (caller, restore) = (Caller::of(&request), self.restore(&request)?);
+        self.fence(&restore, request.get_ref().lost_database_id).await?;
+        respond(restore.hold(request.into_inner(), &caller).await)
     }
 
     async fn list_awaited_mailboxes(
@@ -91,7 +100,9 @@ impl RestoreService for RestoreServer {
         &self,
         request: Request<api::BeginMailboxRequest>,
     ) -> Result<Response<api::BeginMailboxResponse>, Status> {
-        respond(self.restore(&request)?.begin(request.into_inner()).await)
+        let restore = self.restore(&request)?;
+        self.fence(&restore, request.get_ref().lost_database_id).await?;
+        respond(restore.begin(request.into_inner()).await)
     }
 
     async fn adopt_rows(
@@ -122,6 +133,7 @@ impl RestoreService for RestoreServer {
         request: Request<api::HandOverMailboxRequest>,
     ) -> Result<Response<api::HandOverMailboxResponse>, Status> {
         let restore = Restore::new(self.node.clone(), Instant::now() + PATIENCE_MAX)?;
+        self.fence(&restore, request.get_ref().lost_database_id).await?;
         let (stopping, (done, result)) = (self.node.stopping.clone(), oneshot::channel());
         self.node.spawn(async move {
             let work = restore.hand_over(request.into_inner());

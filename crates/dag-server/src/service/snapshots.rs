@@ -38,6 +38,8 @@ const WAIT: Duration = Duration::from_secs(2);
 /// Between two words on how far a verification is.
 const TOLD: Duration = Duration::from_millis(200);
 
+/// How long one call waits for the lost database to be fenced.
+const FENCED: Duration = Duration::from_secs(8);
 /// How long one call orders mailboxes back.
 const ORDERED: Duration = Duration::from_secs(10);
 /// Mailboxes that one call orders back; the next one goes on.
@@ -247,6 +249,11 @@ impl SnapshotServer {
         }
         let anywhere = Anywhere::new(self.node.clone());
         anywhere.check_versions().await?;
+        let leader = Leader::of(&self.node);
+        match request.only_look {
+            true => leader.check_fence(lost).await?,
+            false => leader.ensure_fenced(lost, tokio::time::Instant::now() + FENCED).await?,
+        }
         let by = tokio::time::Instant::now() + ORDERED;
         anywhere.level_directory(by).await?;
         let (waiting, trouble) = self.apart(move |node| mailboxes_in(node, lost)).await?;
@@ -400,6 +407,7 @@ fn shown(node: &Node, database: DatabaseId, shelf: &Shelf, kept: &Kept) -> api::
     let space = shelf.space(kept.id);
     let name = node.database(database).map(|record| record.name).unwrap_or_default();
     let bad = kept.bad();
+    let body_findings = || kept.verdict.iter().flat_map(|it| it.findings.clone()).collect();
     let state = match (&bad, &kept.verdict) {
         (Some(_), _) => api::SnapshotState::Bad,
         (None, Some(_)) => api::SnapshotState::Good,
@@ -414,7 +422,7 @@ fn shown(node: &Node, database: DatabaseId, shelf: &Shelf, kept: &Kept) -> api::
         alone_bytes: space.alone,
         state: state.into(),
         verify_time: kept.verdict.as_ref().and_then(|verdict| time(verdict.at)),
-        findings: bad.into_iter().collect(),
+        findings: bad.map_or_else(body_findings, |bad| vec![bad]),
         path: shelf.folder().join(kept.id.to_string()).display().to_string(),
         ..api::Snapshot::default()
     };

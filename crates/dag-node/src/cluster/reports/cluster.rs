@@ -36,16 +36,20 @@ impl Node {
         let group = member.registry.get(DatabaseId::CONTROL);
         let control = group.map(|group| group.status());
         let (newest, differing) = (newest_mounts(copies), differing(copies));
-        let control_failed: BTreeSet<u64> = copies
-            .iter()
-            .filter(|copy| copy.database_id == DatabaseId::CONTROL.0)
-            .filter(|copy| copy.status() == api::CopyStatus::Failed)
-            .map(|copy| copy.node_id)
-            .collect();
+        let is_down = |copy: &api::DatabaseCopy| {
+            copy.database_id == DatabaseId::CONTROL.0
+                && matches!(copy.status(), api::CopyStatus::Failed | api::CopyStatus::Seeding)
+        };
+        let control_down: BTreeSet<u64> =
+            copies.iter().filter(|copy| is_down(copy)).map(|copy| copy.node_id).collect();
         let report = |gate: &api::GateStatus| {
             let report = self.node_report(gate, fresh);
+            // A node may speak of another copy than the one that this node's control log names.
+            let said = self.reports.of(report.node);
+            let is_said_down =
+                said.is_some_and(|said| said.copies_of(DatabaseId::CONTROL).iter().any(is_down));
             let control_copy_runs =
-                report.control_copy_runs && !control_failed.contains(&gate.node_id);
+                report.control_copy_runs && !control_down.contains(&gate.node_id) && !is_said_down;
             NodeReport { control_copy_runs, ..report }
         };
         Reports {
@@ -53,6 +57,7 @@ impl Node {
             backups: self.heard_backups(),
             steady_time: self.steady_time().map(|steady| Millis(steady.time_ms)),
             future_times: self.reported_future_times(gates),
+            idle: self.reports.idle(),
             control: ControlReport {
                 leader: control.as_ref().and_then(|status| status.leader).map(|at| at.node),
                 term: control.map_or(0, |status| status.term),
@@ -91,6 +96,7 @@ impl Node {
             settings_operator: self.settings_operator(),
             round_trips_us: self.reports.round_trips_us(),
             mail_to_restore: self.snapshots.to_restore(),
+            snapshots: self.snapshots.newest(),
         }
     }
 
@@ -98,8 +104,10 @@ impl Node {
         let node = NodeId(gate.node_id);
         let own = node == self.id();
         let answers = own || gate.age_ms < fresh.as_millis() as u64;
-        let report = self.reports.of(node).filter(|_| answers);
+        let report = self.reports.of(node);
         let apart = report.and_then(|it| self.member().ok()?.peers.apart(it.chain.as_ref()?));
+        // A fork does not end because its other side falls silent.
+        let apart = apart.filter(|kinship| answers || *kinship == dag_types::Kinship::Forked);
         let reachable = answers && apart.is_none();
         let lineage = gate.lineage.as_ref().and_then(|lineage| Lineage::try_from(lineage).ok());
         let facts = match own {
@@ -125,6 +133,7 @@ impl Node {
                 .as_ref()
                 .map(|it| it.mail_to_restore.clone())
                 .unwrap_or_default(),
+            snapshots: facts.as_ref().map(|it| it.snapshots.clone()).unwrap_or_default(),
             round_trips_us: facts.as_ref().map(|it| it.round_trips_us.clone()).unwrap_or_default(),
             reads: facts.as_ref().map(|facts| facts.reads).unwrap_or_default(),
             running: facts.as_ref().map_or(Millis(0), |facts| facts.running),

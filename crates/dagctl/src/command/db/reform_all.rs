@@ -55,8 +55,12 @@ pub async fn run(args: &ReformArgs, admin: &Admin, form: Form) -> Result {
     if args.all {
         databases.retain(|line| !goes_on_by_itself(&line.change));
     }
+    if args.how.plan {
+        databases.iter_mut().for_each(|line| line.change.object.compare(&status));
+    }
     let mut all = All { token: token(&databases), databases };
     if all.databases.is_empty() {
+        accepted(args, &all)?;
         return form.print(&all, |_| nothing_lost(&status));
     }
     if args.how.plan {
@@ -66,7 +70,7 @@ pub async fn run(args: &ReformArgs, admin: &Admin, form: Form) -> Result {
         return plan_results(checks, "be reformed", &apply);
     }
     accepted(args, &all)?;
-    let begun = begin(&mut all, &args.how.reason, admin).await;
+    let begun = begin(&mut all, &args.how.reason, admin, form).await;
     let left = end.saturating_duration_since(Instant::now());
     let operations = begun.keys().copied().collect();
     let (known, _) = follow_all(&operations, Some(left), admin, &mut Progress::new(form)).await;
@@ -143,7 +147,7 @@ async fn plan(
         let plan = |database: &String| {
             let database = database.clone();
             async move {
-                let answer = ask(order(&database, true, ""), admin).await?;
+                let answer = ask(order(&database, true, ""), admin, form).await?;
                 let change = change(&database, &answer, names);
                 let refused =
                     failing(&change).map(|check| format!("{}: {}", check.name, check.value));
@@ -204,18 +208,19 @@ fn accepted(args: &ReformArgs, all: &All) -> Result {
              databases are affected, then pass the plan's token to --apply to accept the loss",
         ),
         Some(token) if *token == all.token => Ok(()),
-        Some(_) => refused("plan-token: the state of the DAG has changed since the plan was made"),
+        Some(_) => refused("plan-token: the state of the DAG has changed since the plan was made")
+            .map_err(|failure| Failure { check: Some("plan-token".into()), ..failure }),
     }
 }
 
 /// Begins all that are possible. Gives the operations, each with the place of its database.
-async fn begin(all: &mut All, reason: &str, admin: &Admin) -> BTreeMap<u64, usize> {
+async fn begin(all: &mut All, reason: &str, admin: &Admin, form: Form) -> BTreeMap<u64, usize> {
     let possible = all.databases.iter().enumerate().filter(|(_, line)| line.refused.is_none());
     let orders = possible.map(|(at, line)| {
         let Forming { database, token, .. } = &line.change.object;
         let order =
             ReformDatabaseRequest { reason: reason.into(), ..order(database, false, token) };
-        async move { (at, ask(order, admin).await) }
+        async move { (at, ask(order, admin, form).await) }
     });
     let answers: Vec<_> = stream::iter(orders).buffer_unordered(AT_ONCE).collect().await;
     let mut begun = BTreeMap::new();
@@ -271,6 +276,9 @@ fn show(all: &All) -> String {
              changes that no other copy has.\nThe estimate is how far the copy is behind the most \
              advanced position that any copy last reported.",
         );
+    }
+    for line in &all.databases {
+        text.push_str(&dag_admin::recoveries::lines(&line.change.object.better_sources));
     }
     text
 }
