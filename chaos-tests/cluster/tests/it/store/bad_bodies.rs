@@ -46,7 +46,7 @@ async fn unreadable(cluster: &ScratchCluster, bytes: usize) -> anyhow::Result<Ve
     for message in client.list_all(ANN, &inbox).await? {
         let number = u64::from(message.uid) - 1;
         match client.fetch(ANN, &inbox, message.uid).await {
-            Err(error) if error.reason() == Some(Reason::DigestMismatch) => bad.push(number),
+            Err(error) if error.problem().is_some_and(|it| it.reason == Reason::DigestMismatch) => bad.push(number),
             fetched => ensure!(fetched?.content == numbered(number, bytes), "{number} differs"),
         }
     }
@@ -236,7 +236,7 @@ async fn a_lost_body_blocks_no_erasure_and_an_equal_message_puts_it_back() -> an
 
     let again = deliver_one(&client, "again", ANN, numbered(1, LARGE)).await?;
     let inbox = client.inbox(ANN).await?.folder_id;
-    for uid in [2, again.uid] {
+    for uid in [2, again.result.uid] {
         ensure!(client.fetch(ANN, &inbox, uid).await?.content == numbered(1, LARGE));
     }
     ask::wait_healthy(&cluster, CALM)?;

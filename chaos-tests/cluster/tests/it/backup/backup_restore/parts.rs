@@ -191,7 +191,7 @@ async fn the_status_and_the_plans_prefer_a_current_backup_to_an_older_snapshot()
     let lists_both = |it: &Value| it["verdict"]["advice"].to_string().contains(snapshot);
     let status = ask::wait_for(&cluster, "both sources", CALM, lists_both)?;
     let command = "db restore DB1 --from-backup --to DB2";
-    ensure!(status["verdict"]["command"] == format!("dagctl {command} --plan"), "{status:#}");
+    ensure!(status["verdict"]["command"] == ["dagctl", command, "--plan"].join(" "), "{status:#}");
     for to in ["", "--to DB2"] {
         let worse = format!("db restore DB1 --from-snapshot {snapshot} {to}");
         ask::expect_plan(&cluster, &worse, &["To lose less of DB1", command])?;
