@@ -19,7 +19,7 @@ use dag_types::LogId;
 use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use openraft::{AsyncRuntime, OptionalSend};
+use openraft::{AsyncRuntime, EntryPayload, OptionalSend};
 use storage::log::{CopyLog, LogEntry, LogFault, VoteRecord};
 use tokio::sync::oneshot;
 
@@ -203,7 +203,17 @@ impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogStore<R> {
     where
         B: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.entries_stream(range).await.try_collect().await
+        // When it starts, openraft reads single applied entries for their ids alone.
+        let (from, to) = self.clamp(&range);
+        if from + 1 != to || self.state.applied().is_none_or(|applied| applied.index < from) {
+            return self.entries_stream(range).await.try_collect().await;
+        }
+        match (self.read_log(from, to, CHUNK_BYTES).await, self.log.id_at(from)) {
+            (Err(LogFault::BodyDamaged { .. }), Some(id)) => {
+                Ok(vec![RaftEntry { log_id: raft_log_id(id), payload: EntryPayload::Blank }])
+            }
+            (read, _) => self.decode_all(read),
+        }
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {

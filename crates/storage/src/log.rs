@@ -577,13 +577,14 @@ impl Shared {
     }
 
     /// A segment that was recycled while it was being read gives nonsense: that is no fault of the
-    /// log. Anything else is one, and ends it.
+    /// log. Neither is a bad body, which spoils only its entry. Anything else is one, and ends it.
     fn explain(&self, from: u64, fault: LogFault) -> LogFault {
         let mut memory = self.memory();
         if from < memory.index.first() {
             return LogFault::Gone { index: from };
         }
-        if !fault.is_harmless() && memory.fault.is_none() {
+        let is_body = matches!(fault, LogFault::BodyDamaged { .. });
+        if !fault.is_harmless() && !is_body && memory.fault.is_none() {
             memory.fault = Some(fault.clone());
         }
         fault

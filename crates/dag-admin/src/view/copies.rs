@@ -52,6 +52,21 @@ pub struct CopyLine {
     pub erasure: Option<ErasureLine>,
     /// Its index. Null if that is unknown, or the copy holds no mail.
     pub index: Option<IndexLine>,
+    /// Its damaged message bodies. Null if it has had none, or if that is unknown.
+    pub damage: Option<DamageLine>,
+}
+
+/// The damaged message bodies of a copy.
+#[derive(Debug, Serialize)]
+pub struct DamageLine {
+    /// Those that another copy may still have.
+    pub unrepaired_bodies: u64,
+    /// Those that are damaged on every copy.
+    pub lost_bodies: u64,
+    /// Those that were repaired since its node started.
+    pub repairs: u64,
+    /// The bytes that other nodes sent for that.
+    pub fetched_bytes: u64,
 }
 
 /// When removed mail was last erased from a copy.
@@ -100,6 +115,12 @@ pub fn line(copy: &DatabaseCopy, names: &Names) -> CopyLine {
         age_ms: copy.age_ms,
         message: copy.message.clone(),
         seed: copy.seed.as_ref().map(|seed| SeedLine::of(seed, names)),
+        damage: copy.damage.as_ref().map(|damage| DamageLine {
+            unrepaired_bodies: damage.unrepaired_bodies,
+            lost_bodies: damage.lost_bodies,
+            repairs: damage.repairs,
+            fetched_bytes: damage.fetched_bytes,
+        }),
         scrub: copy.scrub.as_ref().map(|scrub| ScrubLine {
             reading: scrub.reading,
             read_bytes: scrub.read_bytes,

@@ -9,7 +9,7 @@ use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::snapshot_service_client::SnapshotServiceClient;
 use dag_api::{Problem, Reason};
 use dag_format::links;
-use dag_types::{DatabaseId, Lineage, Millis, NodeId};
+use dag_types::{DatabaseId, Kinship, Lineage, Millis, NodeId};
 use futures::TryFutureExt as _;
 use replication::peer::{PeerRegistry as _, Refusal};
 use tokio::time::Instant;
@@ -91,7 +91,10 @@ impl Node {
             member.peers.heard_chain(&theirs);
             Some(theirs)
         })?;
-        if member.peers.apart(&chain).is_some() {
+        if let Some(kinship) = member.peers.apart(&chain) {
+            let is_fork =
+                kinship == Kinship::Forked || (kinship == Kinship::Older && open_for.is_some());
+            word.forked_from = is_fork.then(|| self.lineage());
             answer.copies.clear();
             answer.witness_logs.clear();
             answer.acknowledged.clear();

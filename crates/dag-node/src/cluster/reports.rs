@@ -43,7 +43,7 @@ use active_manager::control::command::EndMerge;
 use dag_api::admin::v1::{
     CopyStatus, DatabaseCopy, GateStatus, ListCopiesResponse, Warning, WitnessLog,
 };
-use dag_types::{DagVersion, DatabaseId, LineageChain, Millis, NodeId, ReadableVersions};
+use dag_types::{DagVersion, DatabaseId, Lineage, LineageChain, Millis, NodeId, ReadableVersions};
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -82,6 +82,8 @@ pub struct Report {
     pub facts: Option<Facts>,
     /// Its lineage.
     pub chain: Option<LineageChain>,
+    /// This node's lineage when it heard this, if the other node was serving on another branch.
+    pub forked_from: Option<Lineage>,
     /// It has merged its old copies, and waits for that to be noted.
     pub merged: Option<EndMerge>,
     /// What it keeps as a witness.
@@ -128,6 +130,8 @@ pub struct Word {
     pub asked: Option<Instant>,
     /// Its lineage.
     pub chain: Option<LineageChain>,
+    /// This node's lineage when it heard this, if the other node was serving on another branch.
+    pub forked_from: Option<Lineage>,
 }
 
 impl Word {
@@ -141,7 +145,7 @@ impl Word {
         if let (Some(gate), Some(facts)) = (&answer.gate, &answer.facts) {
             node.hear_clocks(NodeId(gate.node_id), facts, asked);
         }
-        Some(Self { answer, asked: Some(began), chain: None })
+        Some(Self { answer, asked: Some(began), chain: None, forked_from: None })
     }
 
     fn facts(&self) -> Option<Facts> {
@@ -221,6 +225,7 @@ impl PeerReports {
             gate,
             facts,
             chain: word.chain,
+            forked_from: word.forked_from,
             merged,
             witness_logs,
             backups: backups.filter_map(|record| BackupRecord::decode(record).ok()).collect(),

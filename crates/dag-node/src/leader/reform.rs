@@ -653,8 +653,10 @@ fn check_accepted(
     request: &api::ReformDatabaseRequest,
 ) -> Result<(), Problem> {
     let refused = |check, text: String| {
-        let verb = if request.salvage { "salvage" } else { "reform" };
-        let next = format!("dagctl db {verb} {} --plan", database.name);
+        let next = match request.salvage {
+            true => format!("dagctl db salvage {} --plan", database.name),
+            false => format!("dagctl db reform {} --plan", database.name),
+        };
         let text = format!("{check}: {text}");
         Err(Problem::new(Reason::CheckFailed, text).check(check).database(database.id()).next(next))
     };

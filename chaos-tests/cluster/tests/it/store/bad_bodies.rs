@@ -46,7 +46,9 @@ async fn unreadable(cluster: &ScratchCluster, bytes: usize) -> anyhow::Result<Ve
     for message in client.list_all(ANN, &inbox).await? {
         let number = u64::from(message.uid) - 1;
         match client.fetch(ANN, &inbox, message.uid).await {
-            Err(error) if error.problem().is_some_and(|it| it.reason == Reason::DigestMismatch) => bad.push(number),
+            Err(error) if error.problem().is_some_and(|it| it.reason == Reason::DigestMismatch) => {
+                bad.push(number)
+            }
             fetched => ensure!(fetched?.content == numbered(number, bytes), "{number} differs"),
         }
     }

@@ -105,9 +105,11 @@ impl Node {
         let own = node == self.id();
         let answers = own || gate.age_ms < fresh.as_millis() as u64;
         let report = self.reports.of(node);
-        let apart = report.and_then(|it| self.member().ok()?.peers.apart(it.chain.as_ref()?));
-        // A fork does not end because its other side falls silent.
-        let apart = apart.filter(|kinship| answers || *kinship == dag_types::Kinship::Forked);
+        let apart = report.and_then(|it| match answers {
+            true => self.member().ok()?.peers.apart(it.chain.as_ref()?),
+            // A fork does not end because its other side falls silent, but only by a choice.
+            false => (it.forked_from? == self.lineage()).then_some(dag_types::Kinship::Forked),
+        });
         let reachable = answers && apart.is_none();
         let lineage = gate.lineage.as_ref().and_then(|lineage| Lineage::try_from(lineage).ok());
         let facts = match own {
