@@ -655,10 +655,19 @@ impl Asker {
 }
 
 /// Asks model and cluster one command after the other; gives how many were refused.
-async fn play(asker: &Asker, model: &mut Model, steps: Vec<Step>) -> anyhow::Result<(u64, u64)> {
+async fn play(
+    asker: &Asker,
+    model: &mut Model,
+    steps: Vec<Step>,
+    disturbed: &AtomicU64,
+) -> anyhow::Result<(u64, u64)> {
     let (mut asked, mut refusals) = (0, 0);
     for (operation, actor, request, _) in steps {
         let Some(operation) = fit(operation) else { continue };
+        // Optimised programs would otherwise answer everything before the first move.
+        if disturbed.load(Ordering::Relaxed) < 2 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
         let actor = if may_have_an_actor(&operation) { actor } else { &[] };
         let actor = actor.iter().map(|name| (*name).to_owned()).collect();
         let command = Command::new(format!("r{request}"), NOW, operation).on_behalf_of(actor);
@@ -672,10 +681,13 @@ async fn play(asker: &Asker, model: &mut Model, steps: Vec<Step>) -> anyhow::Res
 }
 
 /// Kills the active node or moves the database away, until the commands are done.
-async fn disturb(cluster: &mut ScratchCluster, done: &AtomicBool) -> anyhow::Result<u64> {
-    let mut times = 0;
+async fn disturb(
+    cluster: &mut ScratchCluster,
+    done: &AtomicBool,
+    times: &AtomicU64,
+) -> anyhow::Result<u64> {
     while !done.load(Ordering::Relaxed) {
-        if times % 2 == 0 {
+        if times.load(Ordering::Relaxed).is_multiple_of(2) {
             let victim = ask::active(cluster, DATABASE)?;
             cluster.kill(&victim)?;
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -687,10 +699,10 @@ async fn disturb(cluster: &mut ScratchCluster, done: &AtomicBool) -> anyhow::Res
             continue;
         }
         ask::wait_healthy(cluster, Duration::from_secs(90))?;
-        times += 1;
+        times.fetch_add(1, Ordering::Relaxed);
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    Ok(times)
+    Ok(times.load(Ordering::Relaxed))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -726,17 +738,17 @@ async fn every_answer_is_the_models_while_the_active_copy_is_killed_and_moved() 
     let wanted = expected(&model.run(&keep));
     ensure!(asker.ask(&keep).await? == wanted, "Anna keeps what she expunges");
 
-    let done = Arc::new(AtomicBool::new(false));
+    let (done, times) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let begun = Instant::now();
     let playing = tokio::spawn({
-        let (asker, done) = (asker.clone(), done.clone());
+        let (asker, done, times) = (asker.clone(), done.clone(), times.clone());
         async move {
-            let played = play(&asker, &mut model, steps(seed, commands)).await;
+            let played = play(&asker, &mut model, steps(seed, commands), &times).await;
             done.store(true, Ordering::Relaxed);
             played.map(|counts| (counts, model))
         }
     });
-    let disturbed = disturb(&mut cluster, &done).await;
+    let disturbed = disturb(&mut cluster, &done, &times).await;
     let ((asked, refusals), model) =
         playing.await?.with_context(|| format!("HOLDFAST_SEED={seed}"))?;
     let (took, unknown) = (begun.elapsed(), asker.unknown.load(Ordering::Relaxed));
