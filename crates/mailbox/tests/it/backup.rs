@@ -338,7 +338,11 @@ fn a_folder_that_was_deleted_after_a_snapshot_keeps_its_messages() {
     let snapshot = used();
     let record = backup::guarded(id(ANNA), &record(&snapshot).encode_to_vec()).unwrap();
     adopt(
-        &Prepared { record, ..prepared(&snapshot, &Preparation::default()) },
+        &Prepared {
+            record,
+            rows: rows(&snapshot).split_off(1),
+            ..prepared(&snapshot, &Preparation::default())
+        },
         &snapshot,
         &mut world,
     );

@@ -46,6 +46,8 @@ fn salvage(part: &str, damage: impl Fn(&mut [u8])) -> (Vec<Row>, Vec<Row>, bool)
     let contents =
         || files(&from, "").into_iter().map(|it| fs::read(it).unwrap()).collect::<Vec<_>>();
     let damaged = contents();
+    // The first engine still has the blocks in its cache.
+    let engine = SharedResources::new(StateBudget::default()).unwrap();
     let is_whole = engine.salvage(&from, &to, &|_| true).unwrap();
     assert!(contents() == damaged, "the damaged files were changed");
     (before, engine.open(&to).unwrap().scan(&[0], END_KEY, usize::MAX).unwrap(), is_whole)
