@@ -79,7 +79,12 @@ async fn node_lost() -> anyhow::Result<()> {
         ask::active_in(status, "DB1").is_some_and(|active| active != lost)
     };
     ask::wait_for(&trial.cluster, "another node serves", Duration::from_secs(30), served)?;
-    ask::refused_by_check(&trial.cluster, &format!("db move DB1 --to {lost}"), "reachable")?;
+    // A failover can end before the node is reported as unreachable. A move back is rejected in both states.
+    let move_back = format!("db move DB1 --to {lost}");
+    ask::refused_by_check(&trial.cluster, &move_back, "copy-status")?;
+    let missed = |status: &serde_json::Value| crate::store::members::misses(status, &lost);
+    ask::wait_for(&trial.cluster, "the node is missed", Duration::from_secs(30), missed)?;
+    ask::refused_by_check(&trial.cluster, &move_back, "reachable")?;
     trial.cluster.restart(std::slice::from_ref(&lost)).await?;
     ask::wait_healthy(&trial.cluster, Duration::from_secs(60))?;
     trial.fault("node lost", &[lost], from, Some(now()))?;
