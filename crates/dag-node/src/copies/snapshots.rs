@@ -354,8 +354,8 @@ impl Snapshots {
         let (verdict, damaged) = verified.map_err(|fault| failed(&fault))?;
         if !verdict.is_good() {
             self.mounts.close(id);
-            self.fail_sharer(node, database, &shelf, id, &damaged);
         }
+        self.fail_sharer(node, database, &shelf, id, &damaged);
         if !verdict.is_good() && kept.bad().is_none() {
             let what = verdict.findings.join("; ");
             tracing::error!(db = %database, snapshot = %id, what, "a snapshot is corrupt");

@@ -76,7 +76,7 @@ pub(super) struct Checked {
 
 impl Shelf {
     /// Reads every file of a snapshot against its manifest, opens it, and keeps what was found.
-    /// Gives that, and the names of the damaged files other than body files. An error is no verdict: it was
+    /// Gives that, and the names of the files that are damaged. An error is no verdict: it was
     /// broken off, or the snapshot is gone.
     pub fn verify(
         &self,
@@ -114,7 +114,7 @@ impl Shelf {
         for file in &manifest.files {
             if let Some(finding) = self.check_file(manifest.id, file, pace)? {
                 checked.findings.push(finding);
-                checked.damaged.extend((!is_body_file(&file.name)).then(|| file.name.clone()));
+                checked.damaged.push(file.name.clone());
             }
         }
         let expected: BTreeSet<&str> = manifest.files.iter().map(|f| f.name.as_str()).collect();

@@ -1,11 +1,12 @@
 //! Snapshots of real nodes: what is in them, what rots in them, and what comes back out of them.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::damage::{files_below, flip_bit};
+use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::{ask, trial};
 use cluster::{setup, wait};
 use dag_client::v1::{DeleteFolderRequest, Folder, SystemFlag, UidSet};
@@ -165,6 +166,15 @@ pub async fn killed_restore(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_in_a_snapshot_is_found_and_the_copy_with_the_same_file_is_built_anew()
 -> anyhow::Result<()> {
+    damage_shared_file("sst").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flipped_bit_in_a_snapshots_body_file_is_repaired_in_the_copy() -> anyhow::Result<()> {
+    damage_shared_file("body").await
+}
+
+async fn damage_shared_file(extension: &str) -> anyhow::Result<()> {
     let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let filed = Filed::make(&cluster, 40).await?;
     let (id, taken) = create(&cluster, "--reason flip")?;
@@ -175,28 +185,31 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_the_copy_with_the_same_file_is
     ensure!(good["state"] == "Good", "{good}");
     let folder = PathBuf::from(taken["path"].as_str().context("a path")?);
     let files = files_below(&folder)?;
-    let table = files.iter().find(|file| file.extension().is_some_and(|kind| kind == "sst"));
-    let file = table.context("a table")?;
-    flip_bit(file, 20)?;
+    // A table that the copy has compacted since then belongs to the snapshot alone.
+    let is_shared = |file: &&PathBuf| file.metadata().is_ok_and(|facts| facts.nlink() > 1);
+    let mut of_kind =
+        files.iter().filter(|file| file.extension().is_some_and(|it| it == extension));
+    let file = of_kind.find(is_shared).context("a file that the copy shares")?;
+    flip_bit(file, find_mail(file)?.unwrap_or(20))?;
     let (code, words) = ended(&cluster, &format!("snapshot verify {id}"))?;
     let name = file.file_name().context("a name")?.to_string_lossy().into_owned();
     ensure!(code == 3 && words.contains(&name), "{code}: {words}");
-    for command in [
-        format!("mail restore {ADDRESS} --from-snapshot {id}"),
-        format!("snapshot mailboxes {id}"),
-        format!("mail export {ADDRESS} {}/out --from-snapshot {id}", folder.display()),
-    ] {
-        let (code, words) = ended(&cluster, &command)?;
-        ensure!(code == 1 && words.contains("is corrupt"), "{command}: {code}: {words}");
-    }
-    let listed = ask::json(&cluster, "snapshot list DB1")?;
-    ensure!(listed["snapshots"][0]["state"] == "Bad", "{listed}");
-    // The file was the copy's as well. A message is repaired, and other damage has the copy built from the others.
-    wait_event(&cluster, "snapshot damaged")?;
-    if name.ends_with(".body") {
+    if extension == "body" {
+        ask::json(&cluster, &format!("snapshot mailboxes {id}"))?;
         let is_repaired = || Ok(cluster::damage::repairs(&cluster, &node)? > 0);
         ask::eventually("the message is repaired", Duration::from_secs(60), is_repaired)?;
     } else {
+        for command in [
+            format!("mail restore {ADDRESS} --from-snapshot {id}"),
+            format!("snapshot mailboxes {id}"),
+            format!("mail export {ADDRESS} {}/out --from-snapshot {id}", folder.display()),
+        ] {
+            let (code, words) = ended(&cluster, &command)?;
+            ensure!(code == 1 && words.contains("is corrupt"), "{command}: {code}: {words}");
+        }
+        let listed = ask::json(&cluster, "snapshot list DB1")?;
+        ensure!(listed["snapshots"][0]["state"] == "Bad", "{listed}");
+        wait_event(&cluster, "snapshot damaged")?;
         wait_event(&cluster, "admit copy")?;
     }
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
