@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dag_format::FormatError;
 use dag_format::meta::{CopyMeta, NodeMeta};
 use dag_types::{DatabaseId, Generation, NodeId, ReadableVersions, ReplicaId, StoreId};
 use rustix::fs::FlockOperation;
@@ -49,6 +50,8 @@ pub struct StoppedRoot {
     pub node: NodeId,
     /// Its store.
     pub store: StoreId,
+    /// What is wrong with `node.meta`, if the identity was taken from a copy instead.
+    pub damage: Option<FormatError>,
     _lock: Option<File>,
 }
 
@@ -61,10 +64,17 @@ pub struct StoppedCopy {
 }
 
 impl StoppedRoot {
-    /// Reads the identity of a data directory and locks it against a start.
-    pub fn open(folder: &Path) -> Result<Self, StoppedFault> {
+    /// Reads the identity of a data directory and locks it against a start. If its record is corrupt, the first
+    /// readable one of the directories `copies` says whose it is.
+    pub fn open(folder: &Path, copies: &[PathBuf]) -> Result<Self, StoppedFault> {
         let path = folder.join("node.meta");
         let meta = NodeMeta::decode(&fs::read(&path).map_err(about(&path))?);
+        if let Err(damage @ (FormatError::Short { .. } | FormatError::Checksum { .. })) = &meta
+            && let Some(CopyMeta { node, store, .. }) =
+                copies.iter().find_map(|it| copy_meta(it).ok())
+        {
+            return Ok(Self { node, store, damage: Some(*damage), _lock: share_lock(folder)? });
+        }
         let meta = meta.map_err(about(&path))?;
         let (found, reads) = (meta.dag_version, ReadableVersions::OURS);
         if !reads.includes(found) {
@@ -72,15 +82,13 @@ impl StoppedRoot {
                 format!("the DAG is at version {found}, but this release supports {reads}");
             return Err(StoppedFault::File { path, detail });
         }
-        Ok(Self { node: meta.node, store: meta.store, _lock: share_lock(folder)? })
+        Ok(Self { node: meta.node, store: meta.store, damage: None, _lock: share_lock(folder)? })
     }
 
     /// The copy in a directory, which must be this store's.
     pub fn copy(&self, folder: &Path) -> Result<StoppedCopy, StoppedFault> {
         let path = fs::canonicalize(folder).map_err(about(folder))?;
-        let file = path.join("META");
-        let meta = CopyMeta::decode(&fs::read(&file).map_err(about(&file))?);
-        let meta = meta.map_err(about(&file))?;
+        let meta = copy_meta(&path)?;
         if meta.store != self.store {
             let detail = format!("it belongs to another data directory, of node {}", meta.node);
             return Err(StoppedFault::File { path, detail });
@@ -142,6 +150,11 @@ impl LogObserver for ScratchObserver {
     }
 
     fn vote_saved(&self, _: VoteRecord) {}
+}
+
+fn copy_meta(folder: &Path) -> Result<CopyMeta, StoppedFault> {
+    let file = folder.join("META");
+    CopyMeta::decode(&fs::read(&file).map_err(about(&file))?).map_err(about(&file))
 }
 
 /// Takes a shared lock, which conflicts with a node's exclusive one. A backup may have left the lock file out.

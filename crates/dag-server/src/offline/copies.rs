@@ -48,7 +48,9 @@ impl Copies {
         named: &[PathBuf],
         scratch: &Path,
     ) -> Result<(Self, OfflineInventory), StoppedFault> {
-        let root = StoppedRoot::open(folder)?;
+        let databases = entries(&folder.join("copies"));
+        let own: Vec<PathBuf> = databases.iter().flat_map(|it| copies_in(it)).collect();
+        let root = StoppedRoot::open(folder, &own)?;
         let failed = |detail: String| StoppedFault::File { path: scratch.into(), detail };
         let began = Instant::now();
         let clock = Arc::new(move || Millis(began.elapsed().as_millis() as u64));
@@ -61,6 +63,9 @@ impl Copies {
         let mut copies = Self { folder, root, scratch, volume, engine, open: None };
 
         let mut inventory = OfflineInventory { node_id: copies.root.node.0, ..Default::default() };
+        inventory.notes.extend(copies.root.damage.iter().map(|damage| {
+    format!("{damage}, so the DAG's version is unknown; export with the node's release or a newer one")
+}));
         let mut found = copies.find(named, &mut inventory)?;
         let control = copies.control(found.remove(&DatabaseId::CONTROL).unwrap_or_default());
         match &control {
