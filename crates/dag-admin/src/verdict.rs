@@ -193,7 +193,10 @@ fn without_knowledge(best: &GetStatusResponse, Asker { naming, .. }: &Asker) -> 
         ),
         NodeState::Member => (
             format!("{node} cannot read its copy of the control log"),
-            Action::words(format!("ask the other nodes, by naming them {naming}")),
+            Action::words(format!(
+                "keep its data directory, and ask the other nodes by naming them {naming}; if none \
+                 of them can read its copy, see docs/runbooks/control-copy-failed.md"
+            )),
         ),
         NodeState::Prepared => (
             format!("the creation of a DAG with {node} was not finished"),
