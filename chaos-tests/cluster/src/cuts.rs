@@ -16,14 +16,22 @@ use anyhow::{Context as _, ensure};
 use local_cluster::cluster::LocalCluster;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-/// Set where a test runs in a network of its own.
+/// Set where a test runs in a namespace of its own.
 const OWN: &str = "HOLDFAST_OWN_NETWORK";
 
 /// Whether this process has a network of its own. Where it has not, the calling test has run to
 /// its end in a process that has, and nothing is left to be done.
 pub fn in_own_network() -> anyhow::Result<bool> {
-    if std::env::var_os(OWN).is_some() {
+    let is_inside = in_own_namespace("--net")?;
+    if is_inside {
         ip(&["link", "set", "lo", "up"])?;
+    }
+    Ok(is_inside)
+}
+
+/// The same for the kind of namespace that this option of `unshare` names.
+pub(crate) fn in_own_namespace(option: &str) -> anyhow::Result<bool> {
+    if std::env::var_os(OWN).is_some() {
         return Ok(true);
     }
     let thread = std::thread::current();
@@ -32,7 +40,7 @@ pub fn in_own_network() -> anyhow::Result<bool> {
     if !rustix::process::geteuid().is_root() {
         inner.args(["--user", "--map-root-user"]);
     }
-    inner.args(["--net", "--"]).arg(std::env::current_exe()?);
+    inner.args([option, "--"]).arg(std::env::current_exe()?);
     inner
         .args(["--exact", test, "--nocapture", "--include-ignored", "--color=never"])
         .env(OWN, "1");
@@ -42,7 +50,7 @@ pub fn in_own_network() -> anyhow::Result<bool> {
     print!("{report}");
     ensure!(
         output.status.success(),
-        "the test failed in a network namespace of its own, or could not make one (user namespaces \
+        "the test failed in a namespace of its own, or could not make one (user namespaces \
          must be allowed, or the test run as root)"
     );
     ensure!(report.contains("test result: ok. 1 passed;"), "no test named {test} ran");

@@ -1,13 +1,14 @@
-//! What disks do to files: a flipped bit, a cut end.
+//! What disks do to files: a flipped bit, a zeroed or misplaced block, a cut end.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
+use local_cluster::mail::Dice;
 use testkit::scratch::ScratchCluster;
 
 use crate::{ask, node, wait};
@@ -67,6 +68,82 @@ pub fn cut(file: &Path, size: u64) -> anyhow::Result<()> {
     ensure!(opened.metadata()?.len() > size, "{} is not longer than {size}", file.display());
     opened.set_len(size)?;
     Ok(opened.sync_all()?)
+}
+
+/// A kind of damage to a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Harm {
+    /// One bit changes.
+    FlippedBit,
+    /// A block reads as zeros.
+    ZeroedBlock,
+    /// A block has the content of another one, from the same file if it has several.
+    MisplacedBlock,
+    /// The file ends early.
+    Truncation,
+}
+
+impl Harm {
+    /// Every kind.
+    pub const ALL: [Self; 4] =
+        [Self::FlippedBit, Self::ZeroedBlock, Self::MisplacedBlock, Self::Truncation];
+
+    /// Damages a file at a byte that is in use, and returns its position. Hard links share the damage.
+    pub fn inflict(self, file: &Path, dice: &mut Dice) -> anyhow::Result<u64> {
+        const BLOCK: usize = 4096;
+        let content = fs::read(file)?;
+        let used: Vec<usize> = (0..content.len()).filter(|at| content[*at] != 0).collect();
+        let at = *draw(&used, dice).with_context(|| format!("{} is blank", file.display()))?;
+        let start = at - at % BLOCK;
+        let block = &content[start..content.len().min(start + BLOCK)];
+        let mut written = match self {
+            Self::FlippedBit => return flip_bit(file, at as u64).map(|()| at as u64),
+            Self::Truncation => return cut(file, at as u64).map(|()| at as u64),
+            Self::ZeroedBlock => Vec::new(),
+            Self::MisplacedBlock => {
+                let is_other = |other: &&[u8]| *other != block && other.iter().any(|it| *it != 0);
+                let others: Vec<&[u8]> = content.chunks(BLOCK).filter(is_other).collect();
+                draw(&others, dice).map_or_else(|| numbered(0, BLOCK), |other| other.to_vec())
+            }
+        };
+        written.resize(block.len(), 0);
+        let opened = OpenOptions::new().write(true).open(file)?;
+        opened.write_all_at(&written, start as u64)?;
+        Ok(opened.sync_all().map(|()| at as u64)?)
+    }
+}
+
+/// One of the items, unless there is none.
+pub fn draw<'a, T>(items: &'a [T], dice: &mut Dice) -> Option<&'a T> {
+    items.get(dice.below(items.len().max(1) as u64) as usize)
+}
+
+/// The files of a node that are not empty and match a pattern such as `copies/16/gen-*/log/*.seg`, by name.
+pub fn files_like(
+    cluster: &ScratchCluster,
+    node: &str,
+    pattern: &str,
+) -> anyhow::Result<Vec<PathBuf>> {
+    let root = &cluster.node(node)?.folder;
+    let fits = |(name, part): (&str, &str)| match part.split_once('*') {
+        Some((start, end)) => name.starts_with(start) && name.ends_with(end),
+        None => name == part,
+    };
+    let mut files = files_below(root)?;
+    files.retain(|file| {
+        let path = file.strip_prefix(root).unwrap_or(file).to_string_lossy();
+        path.split('/').count() == pattern.split('/').count()
+            && path.split('/').zip(pattern.split('/')).all(fits)
+            && file.metadata().is_ok_and(|it| it.len() > 0)
+    });
+    files.sort();
+    Ok(files)
+}
+
+/// Whether every copy in a status has been scrubbed after this moment.
+pub fn is_scrubbed(status: &serde_json::Value, since: SystemTime) -> bool {
+    let since = since.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    ask::items(&status["copies"]).all(|copy| copy["scrub"]["sound_at_ms"].as_u64() > Some(since))
 }
 
 /// Where the bytes of this text stand in a file; the first place.

@@ -22,6 +22,8 @@
 //! | [`dovecot`] | another mail server, whose mail comes here |
 //! | [`front`], [`gateway`] | `holdfast-front` before a cluster, and clients of its protocols; its process |
 //! | [`imap_proxy`], [`scripted_imap`] | an IMAP server that misbehaves as a test says |
+//! | [`operator`] | does what `dagctl status` advises, and knows nothing else |
+//! | [`power`] | machines that lose their power, and everything that was not flushed |
 //! | [`prometheus`] | what watches a cluster by the rules that we ship |
 //! | [`s3_server`] | SeaweedFS and Garage, as targets of a backup |
 //! | [`secured`] | a cluster with TLS, and callers with names |
@@ -43,7 +45,9 @@ pub mod gateway;
 pub mod imap_proxy;
 pub mod mail;
 pub mod node;
+pub mod operator;
 pub mod ops;
+pub mod power;
 pub mod prometheus;
 pub mod public;
 pub mod s3_server;
