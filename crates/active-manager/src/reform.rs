@@ -327,16 +327,17 @@ fn survivor(state: &ControlState, best: Option<&Survivor>) -> Check {
 pub(crate) fn may_serve(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Check {
     let blocked = ActivationPolicy::Blocked as i32;
     let copy = state.copy_policy(database.id(), node);
-    let value = if copy.suspended || copy.activation_suspended {
-        "the copy is suspended"
+    let obstacle = if copy.suspended || copy.activation_suspended {
+        Some("the copy is suspended")
     } else if state.node_policy(node).policy == blocked {
-        "its node is blocked"
+        Some("its node is blocked")
     } else if state.database_policy(database.id()).policy == blocked {
-        "the database is blocked"
+        Some("the database is blocked")
     } else {
-        "it may"
+        None
     };
-    Check::new("survivor-may-serve", value == "it may", value.into(), "not blocked, not suspended")
+    let value = obstacle.unwrap_or("it may").into();
+    Check::new("survivor-may-serve", obstacle.is_none(), value, "not blocked, not suspended")
         .advice("run `dagctl node allow` or `dagctl copy resume`")
 }
 

@@ -230,7 +230,7 @@ impl Shelf {
     /// Notes what was found to be wrong with a snapshot while it was read. Durable on return.
     pub fn mark_bad(&self, id: SnapshotId, now: Millis, finding: &str) -> Result<(), SeedFault> {
         let Some(kept) = self.find(id)? else { return Ok(()) };
-        let verdict = Verdict { at: now, findings: vec![finding.to_owned()] };
+        let verdict = Verdict::bad(now, finding.to_owned());
         self.save(id, &verdict.after(kept.verdict.as_ref())).map(drop)
     }
 
@@ -324,12 +324,8 @@ impl Shelf {
             Err(fault) if fault.kind() == io::ErrorKind::NotFound => None,
             read => {
                 let found = read.ok().and_then(|bytes| Verdict::decode(&bytes));
-                Some(found.unwrap_or_else(|| Verdict {
-                    at: Millis(0),
-                    findings: vec![format!(
-                        "its file `{VERDICT}` has changed since it was written"
-                    )],
-                }))
+                let changed = || format!("its file `{VERDICT}` has changed since it was written");
+                Some(found.unwrap_or_else(|| Verdict::bad(Millis(0), changed())))
             }
         }
     }

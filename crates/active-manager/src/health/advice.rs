@@ -180,7 +180,7 @@ fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) 
     Some(match command {
         Some(command) => {
             // A site's mail is merged when it returns, so a failover need not wait for a loss to be permanent.
-            let condition = match command.starts_with("dagctl site activate") {
+            let condition = match site_to_activate.is_some() {
                 true => format!(
                     "{wait}; if they will not be back soon, weigh the wait against the recent mail \
                      that would be missing until they return: "

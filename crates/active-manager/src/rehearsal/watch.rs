@@ -39,6 +39,15 @@ pub struct Watch {
     unprobed_ms: Option<u64>,
 }
 
+/// An interruption that is in progress.
+struct Trouble {
+    what: String,
+    /// How long it is known to have lasted.
+    age_ms: u64,
+    /// When it ends the rehearsal; none if the operator has accepted it.
+    limit_ms: Option<u64>,
+}
+
 /// What a rehearsal does after a look.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
@@ -70,7 +79,6 @@ impl Watch {
         let is_meant = |it: &&DatabaseRecord| if is_canary { it.canary } else { is_moved(it) };
         let databases = state.databases.iter().filter(is_meant);
         let probed = databases.clone().filter(|it| it.is_mailbox_database() && !it.holding);
-        let conditions = probes.concerning(&site, probed.clone());
 
         let is_served = |it: &DatabaseRecord| {
             reports.active(it.id()).is_some_and(|node| state.site_of(node) == site)
@@ -78,22 +86,28 @@ impl Watch {
         let is_new =
             |it: &DatabaseRecord| !it.canary && now_ms.abs_diff(it.created_at_ms) < MOUNTING_MS;
         let unserved = databases.filter(|it| !is_served(it) && !is_new(it));
-        let unserved =
-            unserved.map(|it| (format!("{} was not active in {site}", it.name), 0, UNSERVED_MS));
-        // A failure that the operator has accepted by skipping the check is recorded, and ends nothing.
-        let is_accepted = |name: &str| {
-            let check = record.checks.iter().find(|check| check.name == PROBES);
-            check.is_some_and(|it| it.state() == CheckState::Skipped)
-                && name.starts_with("gateway ")
-        };
-        let failing = conditions.iter().filter_map(|(name, condition)| {
-            let Condition::Failing(for_ms) = *condition else { return None };
-            let is_older = for_ms > held_ms && is_accepted(name);
-            let limit = if is_older { u64::MAX } else { FAILING_MS };
-            Some((format!("probes of {name} failed"), for_ms, limit))
+        let unserved = unserved.map(|it| Trouble {
+            what: format!("{} was not active in {site}", it.name),
+            age_ms: 0,
+            limit_ms: Some(UNSERVED_MS),
         });
-        let present: Vec<(String, u64, u64)> = unserved.chain(failing).collect();
-        let overdue = self.follow(record, &present, now_ms);
+        // A gateway's failure that the operator has accepted by skipping the check is recorded, and ends nothing.
+        let is_skipped =
+            record.checks.iter().any(|it| it.name == PROBES && it.state() == CheckState::Skipped);
+        let of_gateways = probes.concerning(&site, []).into_iter().map(|it| (it, is_skipped));
+        let of_databases = probed.clone().map(|it| ((it.name.clone(), probes.of(it.id())), false));
+        let failing =
+            of_gateways.chain(of_databases).filter_map(|((name, condition), is_accepted)| {
+                let Condition::Failing(age_ms) = condition else { return None };
+                let limit_ms = (age_ms <= held_ms || !is_accepted).then_some(FAILING_MS);
+                Some(Trouble { what: format!("probes of {name} failed"), age_ms, limit_ms })
+            });
+        let (unserved, failing) = (Vec::from_iter(unserved), Vec::from_iter(failing));
+        let present = || unserved.iter().chain(&failing);
+        self.open.retain(|open, _| present().any(|it| it.what == *open));
+        let mut overdue = self.follow(record, &unserved, now_ms);
+        let failed = self.follow(record, &failing, now_ms);
+        overdue.extend(failed.iter().cloned());
         record.held_ms = held_ms;
 
         let is_confirmed = |it: &DatabaseRecord| match probes.of(it.id()) {
@@ -108,9 +122,7 @@ impl Watch {
         let is_waiting = relies && !unconfirmed.is_empty();
         self.unprobed_ms = is_waiting.then(|| self.unprobed_ms.unwrap_or(now_ms));
 
-        let is_troubled = present.iter().any(|(_, _, limit)| *limit != u64::MAX);
-        let failed = |it: &&String| it.starts_with(PROBES);
-        let failed: Vec<String> = overdue.iter().filter(failed).cloned().collect();
+        let is_troubled = present().any(|it| it.limit_ms.is_some());
         if !failed.is_empty() {
             let advice = "see docs/runbooks/probe-failing.md";
             record.set_check(CheckRecord::of(PROBES_THERE, &failed, "", advice));
@@ -130,16 +142,15 @@ impl Watch {
         }
     }
 
-    /// Takes each present interruption with its known age and its limit. Returns those that exceed their limit.
+    /// Records interruptions, and returns those that exceed their limit.
     fn follow(
         &mut self,
         record: &mut RehearsalRecord,
-        present: &[(String, u64, u64)],
+        present: &[Trouble],
         now_ms: u64,
     ) -> Vec<String> {
-        self.open.retain(|open, _| present.iter().any(|(what, ..)| what == open));
         let mut overdue = Vec::new();
-        for (what, age_ms, limit_ms) in present {
+        for Trouble { what, age_ms, limit_ms } in present {
             let started_ms = *self.open.entry(what.clone()).or_insert_with(|| {
                 let started_ms = now_ms.saturating_sub(*age_ms).max(self.since_ms);
                 record.interruption_count += 1;
@@ -154,7 +165,7 @@ impl Watch {
             if let Some(it) = listed.rfind(|it| it.what == *what && it.started_ms == started_ms) {
                 it.duration_ms = duration_ms;
             }
-            if duration_ms >= *limit_ms {
+            if limit_ms.is_some_and(|limit_ms| duration_ms >= limit_ms) {
                 overdue.push(format!("{what} for {} s", duration_ms / 1000));
             }
         }

@@ -3,6 +3,8 @@
 //! A signed URL is a credential, so no error contains one.
 
 use std::convert::Infallible;
+use std::error::Error;
+use std::io;
 use std::path::Path;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use jiff::Timestamp;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
-use tokio_rustls::rustls::RootCertStore;
+use tokio_rustls::rustls::{self, RootCertStore};
 
 use crate::ErrorKind;
 use crate::error::Cause;
@@ -134,12 +136,16 @@ fn stalled(what: &str, after: Duration) -> Cause {
 }
 
 /// The outer errors only name the layer, so the innermost one is the detail.
-fn broken(mut error: &dyn std::error::Error) -> Cause {
-    while let Some(source) = error.source() {
-        error = source;
+fn broken(mut error: &(dyn Error + 'static)) -> Cause {
+    // The `source` of an I/O error skips the error that it wraps.
+    while let Some(inner) = match error.downcast_ref::<io::Error>() {
+        Some(error) => error.get_ref().map(|it| it as &(dyn Error + 'static)),
+        None => error.source(),
+    } {
+        error = inner;
     }
     let text = error.to_string();
-    if text.contains("invalid peer certificate") {
+    if let Some(rustls::Error::InvalidCertificate(_)) = error.downcast_ref() {
         let detail =
             format!("the server's certificate is not trusted ({text}); see the setting `ca`");
         return Cause::new(ErrorKind::Invalid, detail);

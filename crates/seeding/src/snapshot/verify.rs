@@ -17,6 +17,8 @@ pub struct Verdict {
     pub at: Millis,
     /// Everything that is not as it was written, each by its file.
     pub findings: Vec<String>,
+    /// There are findings, and all of them are about body files.
+    pub(super) is_only_bodies: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -25,17 +27,25 @@ struct Row {
     at_ms: u64,
     #[prost(string, repeated, tag = "2")]
     findings: Vec<String>,
+    #[prost(bool, tag = "3")]
+    is_only_bodies: bool,
 }
 
 impl Verdict {
+    /// That of a snapshot that cannot be used.
+    pub(super) fn bad(at: Millis, finding: String) -> Self {
+        Self { at, findings: vec![finding], is_only_bodies: false }
+    }
+
     /// Whether the snapshot can be used. Each body has checksums of its own, so a damaged body file costs only the bodies
     /// that fail them.
     pub fn is_good(&self) -> bool {
-        self.findings.iter().all(|finding| is_about_bodies(finding))
+        self.findings.is_empty() || self.is_only_bodies
     }
 
     /// Together with what was found earlier: what was bad once stays bad.
     pub(super) fn after(self, earlier: Option<&Self>) -> Self {
+        let is_good = self.is_good() && earlier.is_none_or(Self::is_good);
         let before = earlier.into_iter().flat_map(|earlier| earlier.findings.clone());
         let mut findings: Vec<String> = before.collect();
         for finding in self.findings {
@@ -43,24 +53,19 @@ impl Verdict {
                 findings.push(finding);
             }
         }
-        Self { at: self.at, findings }
+        Self { at: self.at, is_only_bodies: is_good && !findings.is_empty(), findings }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let row = Row { at_ms: self.at.0, findings: self.findings.clone() };
-        manifest::guarded(&row.encode_to_vec())
+        let Self { at, findings, is_only_bodies } = self.clone();
+        manifest::guarded(&Row { at_ms: at.0, findings, is_only_bodies }.encode_to_vec())
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let row = Row::decode(manifest::unguarded(bytes)?).ok()?;
-        Some(Self { at: Millis(row.at_ms), findings: row.findings })
+        let Row { at_ms, findings, is_only_bodies } =
+            Row::decode(manifest::unguarded(bytes)?).ok()?;
+        Some(Self { at: Millis(at_ms), findings, is_only_bodies })
     }
-}
-
-/// Earlier releases have recorded these findings in the same words.
-fn is_about_bodies(finding: &str) -> bool {
-    let name = finding.strip_prefix("the file ").and_then(|rest| rest.split(' ').next());
-    name.is_some_and(is_body_file)
 }
 
 pub(super) fn is_body_file(name: &str) -> bool {
@@ -72,6 +77,13 @@ pub(super) fn is_body_file(name: &str) -> bool {
 pub(super) struct Checked {
     pub(super) findings: Vec<String>,
     pub(super) damaged: Vec<String>,
+}
+
+impl Checked {
+    /// Each damaged file has one finding.
+    fn is_only_bodies(&self) -> bool {
+        self.damaged.iter().filter(|name| is_body_file(name)).count() == self.findings.len()
+    }
 }
 
 impl Shelf {
@@ -86,11 +98,12 @@ impl Shelf {
         pace: Pace<'_>,
     ) -> Result<(Verdict, Vec<String>), SeedFault> {
         let kept = self.find(id)?.ok_or(super::NOT_THERE)?;
-        let Checked { findings, damaged } = match &kept.manifest {
+        let checked = match &kept.manifest {
             Err(why) => Checked { findings: vec![why.clone()], damaged: Vec::new() },
             Ok(manifest) => self.check(manifest, engine, pace)?,
         };
-        let verdict = Verdict { at: now, findings }.after(kept.verdict.as_ref());
+        let (is_only_bodies, Checked { findings, damaged }) = (checked.is_only_bodies(), checked);
+        let verdict = Verdict { at: now, findings, is_only_bodies }.after(kept.verdict.as_ref());
         self.keep_verdict(&kept, &verdict)?;
         Ok((verdict, damaged))
     }
@@ -123,7 +136,7 @@ impl Shelf {
                 checked.findings.push(format!("the file {} does not belong to it", file.name));
             }
         }
-        if checked.findings.iter().all(|finding| is_about_bodies(finding)) {
+        if checked.is_only_bodies() {
             let applied = engine.open_read_only(&folder).and_then(|state| state::applied(&*state));
             match applied {
                 Ok(at) if at == Some(manifest.position) => {}
