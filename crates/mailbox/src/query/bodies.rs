@@ -8,7 +8,8 @@ use dag_types::gap;
 use super::{Email, need, read};
 use crate::command::StageChunk;
 use crate::keys::{self, BodyDigest, table};
-use crate::records::BodyRecord;
+use crate::limits::BODY_CHUNK_BYTES;
+use crate::records::{BodyRecord, body_chunks, chunk_bytes};
 use crate::transaction::decode;
 use crate::view::{Fault, MailboxView};
 
@@ -65,20 +66,34 @@ impl Body {
         }
     }
 
-    /// One of its rows in its stored form, for another database or generation. A gap stays one.
+    /// The number of chunks in which commands carry it.
+    pub(super) fn chunks(&self) -> u32 {
+        if self.record.size == 0 { 0 } else { body_chunks(self.record.size) }
+    }
+
+    /// One of its chunks in its stored form, for another database or generation. A gap stays one.
     pub(super) fn read_chunk<V: MailboxView>(
         &self,
         view: &V,
         chunk: u32,
     ) -> Result<StageChunk, V::Error> {
-        let key = self.record.row_key(&self.digest, chunk);
-        let bytes = need(&key, view.get(&key)?)?;
-        let compressed = self.record.compressed_bytes(chunk);
-        if !gap::is_gap(&key, &bytes) {
-            return Ok(self.chunk(chunk, bytes, compressed.is_some()));
+        // The first release stored even the largest body as one row.
+        let is_part = self.record.chunks == 0 && self.chunks() > 1;
+        let row = if is_part { 0 } else { chunk };
+        let key = self.record.row_key(&self.digest, row);
+        let mut bytes = need(&key, view.get(&key)?)?;
+        let compressed = self.record.compressed_bytes(row);
+        let plain_bytes = chunk_bytes(self.record.size, chunk);
+        if gap::is_gap(&key, &bytes) {
+            let empty = self.chunk(chunk, Bytes::new(), compressed.is_some());
+            return Ok(StageChunk { lost_bytes: compressed.unwrap_or(plain_bytes), ..empty });
         }
-        let lost_bytes = compressed.unwrap_or(self.record.row_bytes(chunk));
-        Ok(StageChunk { lost_bytes, ..self.chunk(chunk, Bytes::new(), compressed.is_some()) })
+        if is_part {
+            let begin = chunk as usize * BODY_CHUNK_BYTES.max as usize;
+            let part = bytes.get(begin..begin + plain_bytes as usize);
+            bytes = bytes.slice_ref(need(&key, part)?);
+        }
+        Ok(self.chunk(chunk, bytes, compressed.is_some()))
     }
 
     /// The body that an email refers to.

@@ -346,8 +346,8 @@ impl OldMailbox {
 fn content<V: MailboxView>(view: &V, key: &Bytes) -> Result<(Vec<StageChunk>, Content), V::Error> {
     let email: EmailRecord = need(key, read(view, key)?)?;
     let body = Body::of(view, need(key, email.blake3.as_ref().try_into().ok())?)?;
-    let rows = (0..body.record.rows()).filter(|_| email.size > 0);
-    let mut chunks = rows.map(|row| body.read_chunk(view, row)).collect::<Result<Vec<_>, _>>()?;
+    let chunks = (0..body.chunks()).map(|chunk| body.read_chunk(view, chunk));
+    let mut chunks = chunks.collect::<Result<Vec<_>, _>>()?;
     // Compressed rows cannot be expanded here. The checksums of the store have covered them.
     if !chunks.iter().any(|chunk| chunk.compressed || chunk.is_gap()) {
         let mut hasher = blake3::Hasher::new();

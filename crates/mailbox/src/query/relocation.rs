@@ -136,7 +136,7 @@ fn body_chunk<V: MailboxView>(
     let email: EmailRecord = decode(&row.key, value)?;
     let Ok(digest) = keys::BodyDigest::try_from(email.blake3.as_ref()) else { return Ok(None) };
     let body = Body::of(view, digest)?;
-    if chunk >= body.record.rows() || body.record.size == 0 {
+    if chunk >= body.chunks() {
         return Ok(None);
     }
     body.read_chunk(view, chunk).map(Some)

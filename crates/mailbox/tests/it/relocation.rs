@@ -110,6 +110,20 @@ fn it_has_the_same_numbers_there_and_loses_nothing_that_came_meanwhile() {
 }
 
 #[test]
+fn a_large_body_that_the_first_release_stored_as_one_row_moves_in_chunks() {
+    let (mut from, mut to) = (anna_and_ben(), World { fresh_id: 1_000_000, ..World::default() });
+    let body: String = (0..900_000).map(|line| format!("{line}\n")).collect();
+    from.append(append(ANNA, INBOX, &body));
+    assert_eq!(from.rows(table::BODY), 1);
+    send(None, &from, &mut to, ANNA);
+    arrive(&from, &mut to, ANNA);
+    let rows = to.view.rows().iter().filter(|(key, _)| key[0] == table::BODY);
+    let chunks: Vec<&[u8]> = rows.map(|(_, chunk)| &chunk[..]).collect();
+    assert!(chunks.len() == 2 && chunks.concat() == body.as_bytes());
+    to.check_digest();
+}
+
+#[test]
 fn the_place_that_it_left_is_purged_and_it_can_come_back() {
     let (mut from, mut to) = used();
     from.run(SealMailbox::new(id(ANNA), DB2));
