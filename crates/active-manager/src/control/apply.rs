@@ -77,9 +77,11 @@ pub fn apply<V: StateView>(
         Order::RemoveDatabase(order) => removal::remove(&mut change, order)?,
         Order::RestoreDatabase(order) => reform::restore(&mut change, at, command, order)?,
         Order::ReformFromOldCopy(order) => {
-            reform::reform_from_old_copy(&mut change, at, command, order)?
+            reform::from_old_copy(&mut change, at, command, (order, false))?
         }
-        Order::SalvageDatabase(order) => reform::salvage(&mut change, at, command, order)?,
+        Order::SalvageDatabase(order) => {
+            reform::from_old_copy(&mut change, at, command, (order, true))?
+        }
         Order::RebuildControlCopy(order) => members::rebuild_copy(&mut change, at, order)?,
         Order::RaiseVersion(order) => version::raise(&mut change, at, order)?,
         Order::ActivateSite(order) => site::activate(&mut change, at, command, order)?,

@@ -58,25 +58,15 @@ pub(super) fn restore<V: StateView>(
     begin(change, at, command, (&order.reform.clone().unwrap_or_default(), &origin))
 }
 
-pub(super) fn reform_from_old_copy<V: StateView>(
+/// `salvaged`: the copy has failed, and only what is readable of it is used.
+pub(super) fn from_old_copy<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     command: &Command,
-    order: &ReformFromOldCopy,
+    (order, salvaged): (&ReformFromOldCopy, bool),
 ) -> Result<Verdict, V> {
     let ReformFromOldCopy { generation, replica, missed, .. } = *order;
-    let origin = Origin::OldCopy { generation, replica, missed, salvaged: false };
-    begin(change, at, command, (&order.reform.clone().unwrap_or_default(), &origin))
-}
-
-pub(super) fn salvage<V: StateView>(
-    change: &mut Change<'_, V>,
-    at: LogId,
-    command: &Command,
-    order: &ReformFromOldCopy,
-) -> Result<Verdict, V> {
-    let ReformFromOldCopy { generation, replica, missed, .. } = *order;
-    let origin = Origin::OldCopy { generation, replica, missed, salvaged: true };
+    let origin = Origin::OldCopy { generation, replica, missed, salvaged };
     begin(change, at, command, (&order.reform.clone().unwrap_or_default(), &origin))
 }
 
