@@ -179,8 +179,11 @@ pub struct NodeReport {
     pub gate: GateReport,
     /// The last link that it knows.
     pub lineage: Lineage,
-    /// It answers and follows another control group, so it is not `reachable`: what its lineage is to this one.
+    /// It follows another control group, so it is not `reachable`: what its lineage is to this one. Of a silent node
+    /// only a fork is remembered.
     pub apart: Option<Kinship>,
+    /// It is `apart`, and answers now.
+    pub answers_apart: bool,
     /// Its copy of the control group runs.
     pub control_copy_runs: bool,
     /// Its disk has less free space than the reserve.

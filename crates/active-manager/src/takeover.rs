@@ -93,7 +93,7 @@ fn lost_sites(state: &ControlState, reports: &Reports, site: &str) -> Vec<String
 pub fn is_needed(state: &ControlState, reports: &Reports, former: &Participant) -> bool {
     let runs = |node: &&NodeId| reports.node(**node).is_some_and(|it| it.control_copy_runs);
     let has_majority = 2 * former.voters.iter().filter(runs).count() > former.voters.len();
-    let answers = |node| reports.node(node).is_some_and(|it| it.reachable || it.apart.is_some());
+    let answers = |node| reports.node(node).is_some_and(|it| it.reachable || it.answers_apart);
     !has_majority || reports.is_forked() || !is_confirmed(state, answers)
 }
 
@@ -198,10 +198,11 @@ fn silence(state: &ControlState, reports: &Reports, participants: &[Participant]
 }
 
 /// The nodes that an operator has to name so that `site` can go on without them. The other side of a fork is among
-/// them where it shares the site, because the site's name then does not say which side is chosen.
+/// them where it shares the site, because the site's name then does not say which side is chosen. While it is silent,
+/// it cannot be told to stop, and counts like any silent node.
 pub(crate) fn to_be_named(state: &ControlState, reports: &Reports, site: &str) -> Vec<NodeId> {
     let must_be_named = |node: &&NodeRecord| {
-        if reports.node(node.id()).is_some_and(|it| it.apart.is_some()) {
+        if reports.node(node.id()).is_some_and(|it| it.answers_apart) {
             return node.site == site && reports.is_forked();
         }
         node.site == site || state.is_started(&node.site)

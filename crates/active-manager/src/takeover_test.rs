@@ -126,6 +126,19 @@ fn no_gate_opens_before_more_than_half_of_the_site_have_the_link() {
 }
 
 #[test]
+fn the_other_side_of_a_fork_has_to_be_named_once_it_is_silent() {
+    for (answers, expected) in [(true, &[][..]), (false, &["surely-lost"])] {
+        let mut scene = without(&[1, 2]);
+        for node in [1, 2] {
+            let report = scene.node(node);
+            (report.apart, report.answers_apart) = (Some(Kinship::Forked), answers);
+        }
+        assert_eq!(failing(&planned(&scene, &[])), expected);
+        assert!(failing(&planned(&scene, &[1, 2])).is_empty());
+    }
+}
+
+#[test]
 fn sites_that_go_on_apart_give_out_different_numbers() {
     let numbers = |site, former, lost| {
         let mut scene = without(&[]);

@@ -64,7 +64,7 @@ impl Survey {
     }
 
     fn request(&self, promise: bool) -> api::TakePartRequest {
-        let answering = self.reports.nodes.iter().filter(|it| it.reachable || it.apart.is_some());
+        let answering = self.reports.nodes.iter().filter(|it| it.reachable || it.answers_apart);
         api::TakePartRequest {
             dag_id: self.state.dag.dag.clone(),
             activation_id: self.id.0.to_vec().into(),
