@@ -1,13 +1,13 @@
 //! After the faults: everything has power and network again, and must become well.
 //!
-//! A copy that Failed on a harmed disk is built anew, by the nodes themselves or because somebody asks. One of
-//! the control group comes back with another disk only: its node is replaced, as an operator would do it.
+//! A copy that Failed on a harmed disk is built anew, by the nodes themselves or because somebody asks. The nodes
+//! rebuild one of the control group; where they cannot, its node is replaced, as an operator would do it.
 //! Within a bounded time every database must serve and every copy must hold everything.
 
 use std::collections::BTreeSet;
 
 use active_manager::control::ReplicaRecord;
-use dag_types::{DatabaseId, NodeId, ReplicaId};
+use dag_types::{DagVersion, DatabaseId, NodeId, ReplicaId};
 
 use crate::operator::running;
 use crate::seeds::Wished;
@@ -178,10 +178,32 @@ fn is_held(world: &World) -> bool {
     })
 }
 
-/// A node takes its own place again, with an empty disk if its copy of the control group has failed. A scrub can
-/// find such damage at any time.
+/// Whether the nodes have to rebuild a node's copy of the control group by themselves.
+fn is_rebuildable(world: &World, id: u64) -> bool {
+    let Some((node, state)) = world.nodes[&id].running().zip(world.control()) else { return false };
+    let known = state.node(NodeId(id)).filter(|known| !known.is_joining());
+    state.dag.version() >= DagVersion::CONTROL_COPIES_REBUILD
+        && known.is_some_and(|known| known.store() == node.store_id())
+        && node.rebuild_obstacle().is_none()
+}
+
+/// A node takes its own place again. If its copy of the control group has failed and cannot be rebuilt, it gets an
+/// empty disk. A scrub can find such damage at any time.
 fn join_again(world: &mut World, id: u64) -> bool {
-    if world.failed.contains_key(&(id, DatabaseId::CONTROL)) {
+    let has_failed = |world: &World| world.failed.contains_key(&(id, DatabaseId::CONTROL));
+    if has_failed(world) {
+        let is_rebuilt = |world: &World| {
+            let has_own = world.nodes[&id].running().is_some_and(|node| node.has_own_control());
+            has_own && !has_failed(world) && is_member(world, id)
+        };
+        if !world.until(SEED_MS, |world| is_rebuilt(world) || !is_rebuildable(world, id)) {
+            let how = standing(world, DatabaseId::CONTROL);
+            world.find(format!("L2: the control copy of node {id} is not rebuilt: {how}"));
+            return false;
+        }
+        if is_rebuilt(world) {
+            return true;
+        }
         world.replace(id);
     } else {
         world.take_place(id);
