@@ -114,6 +114,12 @@ chaos: faults-built ## Every test with real processes, which takes hours (ONLY="
 test-tools: ## Installs the outside programs that tests need, and builds the released versions; as root on a test machine
 	tools/needs install
 
+# Make would expand a dollar sign in this text.
+ifdef BECAUSE
+override BECAUSE := $(value BECAUSE)
+export BECAUSE
+endif
+
 .PHONY: release-check
 release-check: PROGRAMS := --bin xtask
 release-check: build ## Every check on the shipped programs of this commit, resumable: MINUTES=45 (FAMILY=, OLDEST=, ONLY=)
