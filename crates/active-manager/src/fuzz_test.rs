@@ -129,7 +129,7 @@ fn orders() -> Vec<Order> {
                 repository: "r".into(),
                 progress: Some(Progress { serial: 1, reported_ms: NOW, ..Progress::default() }),
                 drill: Some(Drill { reported_ms: NOW, ..Drill::default() }),
-                newest_dag_version: 0,
+                ..BackupRecord::default()
             },
             only_if_known: false,
         }),

@@ -33,7 +33,7 @@ fn back_up(scene: &mut Scene) {
         repository: "r".into(),
         progress: Some(Progress { locked: true, ..Progress::default() }),
         drill: Some(Drill { passed: true, reported_ms: scene.now, ..Drill::default() }),
-        newest_dag_version: 0,
+        ..BackupRecord::default()
     };
     scene.done(Order::NoteBackup(NoteBackup { record, only_if_known: false }));
 }

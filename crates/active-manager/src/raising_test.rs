@@ -110,8 +110,8 @@ fn an_old_gateway_or_agent_that_reported_within_a_day_blocks_the_raise() {
     let agent = |serial, newest_dag_version| BackupRecord {
         repository: "r".into(),
         progress: Some(Progress { serial, reported_ms: NOW + 1, ..Progress::default() }),
-        drill: None,
         newest_dag_version,
+        ..BackupRecord::default()
     };
     scene.done(Order::NoteBackup(NoteBackup { record: agent(1, 0), only_if_known: false }));
     scene.reports.at_ms = NOW + 2;

@@ -47,6 +47,8 @@ impl Job {
 pub struct Gauges {
     pub complete_until_ms: Option<u64>,
     pub databases: BTreeMap<String, u64>,
+    /// For the DAG only: until when each database can be restored whole, by its id.
+    pub restorable_until_ms: BTreeMap<u64, u64>,
     pub point: Option<u64>,
     pub mailboxes: Option<u64>,
     pub unprotected: Option<u64>,
@@ -220,6 +222,7 @@ mod tests {
         *health.gauges() = Gauges {
             complete_until_ms: Some(1),
             databases: [("DB1".to_owned(), 1)].into(),
+            restorable_until_ms: BTreeMap::new(),
             point: Some(1),
             mailboxes: Some(1),
             unprotected: Some(0),

@@ -19,15 +19,27 @@ pub fn assess(context: &Context, point: &Point, names: &BTreeMap<DatabaseId, Str
     let unknown = Directory::default();
     let directory = point.round.as_ref().map_or(&unknown, |round| round.directory());
     let (broken, mut mailboxes, mut unprotected) = (lock(&context.damage).broken.clone(), 0, 0);
-    for slot in saved.ledger.mailboxes.keys().filter(|slot| !repository.is_erased(slot.mailbox)) {
+    // A mailbox that is not saved yet has the time until which it had no mail. One that is unusable counts as 0.
+    let mut restorable: BTreeMap<u64, u64> = BTreeMap::new();
+    let slots = saved.ledger.mailboxes.iter();
+    for (slot, known) in slots.filter(|(slot, _)| !repository.is_erased(slot.mailbox)) {
         let entry = saved.entries.get(slot).filter(|_| saved.has_rows(*slot));
         if entry.is_some() || is_awaited(directory, *slot) {
             let has_start =
                 entry.is_some_and(|it| !it.needs_base || anchor(repository, it).is_some());
             mailboxes += 1;
-            unprotected += u64::from(!has_start || broken.contains(slot));
+            let is_usable = has_start && !broken.contains(slot);
+            unprotected += u64::from(!is_usable);
+            if let Some(listing) = directory.listing(*slot).filter(|it| it.is_live) {
+                let counts = is_usable || !saved.has_rows(*slot);
+                let own_ms = if counts { saved.ledger.complete_until_ms(known) } else { 0 };
+                let until_ms = restorable.entry(listing.database.0);
+                let until_ms = until_ms.or_insert(saved.ledger.directory_until_ms);
+                *until_ms = own_ms.min(*until_ms);
+            }
         }
     }
+    restorable.retain(|_, until_ms| *until_ms > 0);
     let until_ms = |(database, name): (&DatabaseId, &String)| {
         Some((name.clone(), saved.ledger.databases.get(database)?.complete_until_ms))
     };
@@ -43,6 +55,7 @@ pub fn assess(context: &Context, point: &Point, names: &BTreeMap<DatabaseId, Str
     gauges.missing_bodies = Some(missing_bodies);
     gauges.complete_until_ms = Some(complete_until_ms).filter(|time| *time > 0);
     gauges.databases = names.iter().filter_map(until_ms).collect();
+    gauges.restorable_until_ms = restorable;
     gauges.point = Some(saved.number());
     (gauges.mailboxes, gauges.unprotected) = (Some(mailboxes), Some(unprotected));
     gauges.last_comparison_ms = saved.compared_ms.values().min().copied();
@@ -62,6 +75,7 @@ pub async fn report(context: &Context, dag: DagId) -> anyhow::Result<()> {
         damaged_objects: gauges.damaged.unwrap_or(0),
         failure: failures.into_iter().next().unwrap_or_default(),
         newest_dag_version: ReadableVersions::OURS.newest.0,
+        databases_until_ms: gauges.restorable_until_ms.into_iter().collect(),
     };
     let request = ReportBackupRequest {
         dag_id: Bytes::copy_from_slice(&dag.0),

@@ -3,12 +3,13 @@
 //! An agent reports after every round, which is too often for the log. The node that receives a report tells the other
 //! nodes, and the control leader records the newest one now and then. [`current`] combines both.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::StateView;
 use dag_types::change::{Change, Fault, read, read_table};
+use dag_types::{DatabaseId, StateView};
 
 use super::apply::Verdict;
 use super::record::text_key;
@@ -37,6 +38,10 @@ pub struct BackupRecord {
     /// always 0 in the log, because an older node would store the record without it.
     #[prost(uint32, tag = "13")]
     pub newest_dag_version: u32,
+    /// [`Progress::complete_until_ms`] for each database whose saved mailboxes can all be restored. It too is only in
+    /// the nodes' memory.
+    #[prost(btree_map = "uint64, uint64", tag = "14")]
+    pub databases_until_ms: BTreeMap<u64, u64>,
 }
 
 /// A report of an agent. Times are milliseconds since 1970.
@@ -164,6 +169,19 @@ pub fn current(recorded: &[BackupRecord], heard: &[BackupRecord]) -> Vec<BackupR
     recorded.iter().map(updated).collect()
 }
 
+/// Until when a repository has everything of one database, if the newest report about it says so.
+pub fn database_until_ms(
+    current: &BackupRecord,
+    heard: &[BackupRecord],
+    database: DatabaseId,
+) -> Option<u64> {
+    let is_newest =
+        |it: &&BackupRecord| it.repository == current.repository && it.progress == current.progress;
+    let until = *heard.iter().find(is_newest)?.databases_until_ms.get(&database.0)?;
+    // An agent's clock cannot make its backup newer than the report.
+    Some(until.min(current.progress.as_ref()?.reported_ms))
+}
+
 /// The reports that the control leader should record now.
 pub fn due(recorded: &[BackupRecord], heard: &[BackupRecord], now_ms: u64) -> Vec<NoteBackup> {
     let is_due = |(old, new): &(&BackupRecord, BackupRecord)| {
@@ -202,7 +220,7 @@ pub(super) fn note<V: StateView>(
         repository: record.repository.clone(),
         progress: newest(&record.repository, before.into_iter().chain([record])).cloned(),
         drill: record.drill.clone().or_else(|| before?.drill.clone()),
-        newest_dag_version: 0,
+        ..BackupRecord::default()
     };
     change.put(text_key(BACKUPS, &record.repository), &after);
     Ok(Verdict::Audited)

@@ -61,7 +61,9 @@ async fn an_unreachable_database_keeps_its_time_and_holds_up_no_other() -> Resul
     let point = world.repository().await?.point_at(None).await?;
     assert_eq!(point.complete_until(point.entry(id("ann"))?), Some(timestamp(world.now())));
     assert_eq!(point.complete_until(point.entry(id("bob"))?), Some(timestamp(before)));
-    assert_eq!(world.dag.state().report.as_ref().map(|it| it.complete_until_ms), Some(before));
+    let report = world.dag.state().report.clone().unwrap_or_default();
+    assert_eq!(report.complete_until_ms, before);
+    assert_eq!([DB1, DB2].map(|it| report.databases_until_ms[&it.0]), [world.now(), before]);
 
     world.dag.state().down.clear();
     assert_eq!(world.once().await?.comparisons.get(), 0);

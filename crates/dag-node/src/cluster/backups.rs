@@ -83,7 +83,7 @@ fn shown_progress(progress: Progress) -> api::BackupProgress {
         locked: progress.locked,
         damaged_objects: progress.damaged_objects,
         failure: progress.failure,
-        newest_dag_version: 0,
+        ..api::BackupProgress::default()
     }
 }
 

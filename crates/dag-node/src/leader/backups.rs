@@ -50,12 +50,16 @@ impl Leader {
         let (heard, now_ms) = (self.node.heard_backups(), self.node.wall().0);
         let before = backup::newest(id, heard.iter().chain(known));
         let newest_dag_version = said.newest_dag_version;
+        let until_ms = |id: u64| Some((id, *said.databases_until_ms.get(&id)?));
+        let databases_until_ms =
+            state.databases.iter().filter_map(|it| until_ms(it.database)).collect();
         let progress = Some(progress(said).received(before, now_ms));
         let record = BackupRecord { repository: id.clone(), progress, ..Default::default() };
         if known.is_none() {
             self.note_backup(record.clone()).await?;
         }
-        self.node.backups.keep(BackupRecord { newest_dag_version, ..record.clone() }, &state);
+        let kept = BackupRecord { newest_dag_version, databases_until_ms, ..record.clone() };
+        self.node.backups.keep(kept, &state);
         let record = BackupRecord { drill: known.and_then(|it| it.drill.clone()), ..record };
         Ok(api::ReportBackupResponse { backup: Some(shown(record, now_ms)) })
     }
@@ -84,7 +88,7 @@ impl Leader {
             repository: id.clone(),
             progress,
             drill: Some(drill),
-            newest_dag_version: 0,
+            ..BackupRecord::default()
         };
         self.note_backup(record.clone()).await?;
         Ok(api::ReportDrillResponse { backup: Some(shown(record, now_ms)) })
