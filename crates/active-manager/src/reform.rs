@@ -125,9 +125,7 @@ pub(crate) fn has_failed(
     database: DatabaseId,
     copy: &ReplicaRecord,
 ) -> bool {
-    use CopyStatus as S;
-    let known = reports.copy(database, copy.node());
-    let failed = known.is_some_and(|it| matches!(it.status, S::Failed | S::FailedAndSuspended));
+    let failed = reports.copy(database, copy.node()).is_some_and(CopyReport::has_failed);
     let replaced = state.node(copy.node()).is_some_and(|node| node.store() != copy.store());
     replaced || ((failed || copy.left_behind) && reports.reaches(copy.node()))
 }

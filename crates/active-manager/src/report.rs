@@ -65,6 +65,34 @@ pub struct CopyReport {
     pub index_obstacle: Option<(String, Millis)>,
     /// Its bad message bodies; none if it has had none, or does not report them.
     pub damage: Option<DamageReport>,
+    /// It has failed, and is shown as Seeding because another is to be built in its place.
+    pub failed_before_seed: bool,
+    /// What the plan of a salvage found in it.
+    pub salvage: Option<SalvageSummary>,
+}
+
+/// What the plan of a salvage found in one failed copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SalvageSummary {
+    /// The generation of the copy that was read; 0 if nothing could be read.
+    pub generation: Generation,
+    /// Entries may have followed the last readable one.
+    pub tail_lost: bool,
+    /// The mailboxes of which nothing is left.
+    pub lost_mailboxes: u64,
+    /// When it was last known to be up to date; since 1970.
+    pub current_at: Option<Millis>,
+}
+
+impl CopyReport {
+    /// Whether its node says that it has failed.
+    pub fn has_failed(&self) -> bool {
+        match self.status {
+            CopyStatus::Failed | CopyStatus::FailedAndSuspended => true,
+            CopyStatus::Seeding => self.failed_before_seed,
+            _ => false,
+        }
+    }
 }
 
 /// The bad message bodies of one copy.

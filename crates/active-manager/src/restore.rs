@@ -43,7 +43,7 @@ pub fn plan_restore(
     let checks = alloc::vec![
         seed::control_majority(reports),
         reform::not_mounted(state, reports, database),
-        no_copy_left(state, reports, database, |_| false),
+        no_copy_left(state, reports, database),
         holder(state, database, from.node),
         reform::may_serve(state, database, from.node),
         reform::gates_closed(state, reports, &missing),
@@ -77,7 +77,7 @@ pub fn plan_fence(
     let missing = missing(reports, database);
     alloc::vec![
         reform::not_mounted(state, reports, database),
-        no_copy_left(state, reports, database, |_| false),
+        no_copy_left(state, reports, database),
         reform::nothing_runs(state, database),
         reform::takeover_wait(state, &missing, wait),
     ]
@@ -92,17 +92,13 @@ pub fn fenced(state: &ControlState, database: &DatabaseRecord) -> Option<Check> 
     })
 }
 
-/// `is_out` names further copies that count as failed.
 pub(crate) fn no_copy_left(
     state: &ControlState,
     reports: &Reports,
     database: &DatabaseRecord,
-    is_out: impl Fn(&ReplicaRecord) -> bool,
 ) -> Check {
     let stays = |copy: &&ReplicaRecord| {
-        reports.reaches(copy.node())
-            && !reform::has_failed(state, reports, database.id(), copy)
-            && !is_out(copy)
+        reports.reaches(copy.node()) && !reform::has_failed(state, reports, database.id(), copy)
     };
     let nodes = database.replicas.iter().filter(stays).map(ReplicaRecord::node);
     let nodes: Vec<NodeId> = nodes.collect();

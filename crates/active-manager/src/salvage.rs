@@ -8,10 +8,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use dag_types::{CopyStatus, DagVersion, Generation, LogId, Millis, NodeId, ReplicaId};
+use dag_types::{DagVersion, Generation, LogId, Millis, NodeId, ReplicaId};
 
 use crate::check::Check;
-use crate::control::{ControlState, DatabaseRecord, ReplicaRecord};
+use crate::control::{ControlState, DatabaseRecord};
 use crate::reform::{self, Reform, Survivor, Verdict};
 use crate::report::Reports;
 use crate::{restore, seed, site};
@@ -70,17 +70,10 @@ pub fn preconditions(
          the suspended copies",
         database.name
     );
-    // A copy that failed before the others is reported as Seeding, although its seed has lost its source.
-    let awaits_seed = |copy: &ReplicaRecord| {
-        let report = reports.copy(database.id(), copy.node());
-        let seed =
-            report.filter(|it| it.status == CopyStatus::Seeding).and_then(|it| it.seed.as_ref());
-        seed.is_some_and(|seed| seed.replica != copy.id())
-    };
     alloc::vec![
         seed::control_majority(reports),
         reform::not_mounted(state, reports, database),
-        restore::no_copy_left(state, reports, database, awaits_seed).advice(instead),
+        restore::no_copy_left(state, reports, database).advice(instead),
         site::reads_version(state, reports, DagVersion::SALVAGE),
         reform::gates_closed(state, reports, &missing),
         reform::takeover_wait(state, &missing, wait),

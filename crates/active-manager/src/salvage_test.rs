@@ -1,3 +1,5 @@
+use dag_types::CopyStatus;
+
 use super::*;
 use crate::control::Order;
 use crate::control::command::{RebuildControlCopy, ReformDatabase, ReformFromOldCopy};

@@ -3,25 +3,31 @@
 //! The status, the console and the plans of all recoveries take their order from [`ranked`]:
 //!
 //! 1. The unreachable nodes that have a copy or a vote.
-//! 2. A current copy that runs. While there is one, nothing replaces the database, and a newer backup only adds to it.
-//! 3. Old copies, the backup and snapshots, the newest first.
+//! 2. A current copy that runs. While there is one, nothing replaces the database, and a backup only adds to it.
+//! 3. The plan of a salvage, until it has read the failed copies: it changes nothing, and only it can tell the loss.
+//! 4. Old copies, the backup, snapshots and a salvage, the newest first.
 //!
-//! The loss of a salvage is unknown until its plan has run. It follows the sources that reach up to the time when the
-//! database stopped, and precedes those that are certain to lose more. The witness's log is no source by itself.
+//! A salvage is as new as its copy if that has the end of its log and every mailbox. What it lacks of older mail can be
+//! added from the other sources, whereas nothing adds its newest mail to them. Any other salvage follows the sources
+//! that reach up to the time when the database stopped, and precedes those that are certain to lose more. The witness's
+//! log is no source by itself.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use dag_types::{CopyStatus, DagVersion, Millis, NodeId};
+use dag_types::{DagVersion, DatabaseId, Generation, Millis, NodeId};
 
 use crate::control::{ControlState, DatabaseRecord, ReplicaRecord, backup};
 use crate::health::backups::backup_age_limit_ms;
 use crate::health::clocks::span;
 use crate::reform::{self, Verdict, names};
-use crate::report::Reports;
-use crate::{old_copy, restore};
+use crate::report::{Reports, SalvageSummary};
+use crate::{old_copy, restore, site};
+
+/// A copy notes only every few seconds that it is up to date, and the copies of a database do not fail at one moment.
+const MARK_SLACK: Millis = Millis(60_000);
 
 /// A kind of source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +66,21 @@ pub enum Loss {
     After(Millis),
     /// It is not known.
     Unknown,
+    /// It is not known until the recovery has been planned.
+    Unmeasured,
+}
+
+/// The place of a source among those that replace all copies; the least is first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Unmeasured,
+    /// It reaches up to the time when the database stopped.
+    Current(Reverse<Millis>),
+    /// A salvage that may lack the newest mail, or whole mailboxes.
+    Partial,
+    Behind(Reverse<Millis>),
+    Unknown,
+    Unreadable,
 }
 
 /// One way to recover a database.
@@ -87,21 +108,21 @@ pub fn ranked(state: &ControlState, reports: &Reports, database: &DatabaseRecord
         let copy = case.copy();
         let is_newer = |backup: &Recovery| match (copy.loss, backup.loss) {
             (Loss::After(copy), Loss::After(backup)) => backup > copy,
-            _ => false,
+            (copy, _) => copy != Loss::Nothing,
         };
         let newer: Vec<Recovery> = case.backups(true).filter(is_newer).collect();
         all.push(copy);
         all.extend(newer);
         return all;
     }
-    let mut others: Vec<Recovery> = case.backups(false).collect();
-    others.extend(case.old_copy().into_iter().chain(case.snapshot()).chain(case.salvage()));
-    let current = case.current_since();
-    others.sort_by_key(|it| match it.loss {
-        Loss::After(time) => (if time >= current { 0 } else { 2 }, Reverse(time)),
-        _ => (if it.source == Source::Salvage { 1 } else { 3 }, Reverse(Millis(0))),
-    });
-    all.extend(others);
+    let with_rank = |it: Recovery| match it.loss {
+        Loss::After(time) => (case.rank_at(time), it),
+        _ => (Rank::Unknown, it),
+    };
+    let dated = case.backups(false).chain(case.old_copy()).chain(case.snapshot());
+    let mut others: Vec<(Rank, Recovery)> = dated.map(with_rank).chain(case.salvage()).collect();
+    others.sort_by_key(|(rank, _)| *rank);
+    all.extend(others.into_iter().map(|(_, recovery)| recovery));
     all
 }
 
@@ -126,6 +147,7 @@ impl Case<'_> {
                 format!("{what}, which has all mail up to {age} ago")
             }
             Loss::Unknown => format!("{what}, which may lose mail"),
+            Loss::Unmeasured => format!("{what}, because its loss is unknown until then"),
         };
         Recovery { source, loss, words, command }
     }
@@ -138,6 +160,13 @@ impl Case<'_> {
         let idle = self.reports.idle.get(&self.database.id()).map_or(0, |idle| idle.0);
         let lag = backup_age_limit_ms(interval.unwrap_or(0));
         Millis(self.reports.at_ms.saturating_sub(idle).saturating_sub(lag))
+    }
+
+    fn rank_at(&self, time: Millis) -> Rank {
+        match time >= self.current_since() {
+            true => Rank::Current(Reverse(time)),
+            false => Rank::Behind(Reverse(time)),
+        }
     }
 
     fn nodes(&self, has_copy: bool) -> Option<Recovery> {
@@ -190,9 +219,10 @@ impl Case<'_> {
         let all = backup::current(&self.state.backups, &self.reports.backups).into_iter();
         all.filter(|_| self.database.accepts_mailboxes()).filter_map(move |record| {
             let progress = record.progress.as_ref()?;
-            let until = Some(progress.complete_until_ms);
+            let own = backup::database_until_ms(&record, &self.reports.backups, self.database.id());
+            let until = own.or(Some(progress.complete_until_ms));
             let until = until.filter(|until| *until > self.database.created_at_ms)?;
-            let is_whole = progress.unprotected_mailboxes == 0;
+            let is_whole = own.is_some() || progress.unprotected_mailboxes == 0;
             let loss = if is_whole { Loss::After(Millis(until)) } else { Loss::Unknown };
             let name = record.name();
             if adds {
@@ -244,23 +274,42 @@ impl Case<'_> {
         self.recovery(source, &what, loss, Some(format!("dagctl db create {new}{copies}")))
     }
 
-    fn salvage(&self) -> Option<Recovery> {
+    fn salvage(&self) -> Option<(Rank, Recovery)> {
         let Self { state, reports, database } = *self;
-        let is_damaged = |copy: &ReplicaRecord| {
-            let status = reports.copy(database.id(), copy.node()).map(|it| it.status);
-            let has_files = state.node(copy.node()).is_some_and(|it| it.store() == copy.store());
-            matches!(status, Some(CopyStatus::Failed | CopyStatus::FailedAndSuspended))
-                && has_files
+        let is_possible = database.id() != DatabaseId::CONTROL
+            && site::reads_version(state, reports, DagVersion::SALVAGE).passed;
+        let has_files = |copy: &&ReplicaRecord| {
+            state.node(copy.node()).is_some_and(|it| it.store() == copy.store())
                 && !copy.left_behind
                 && reports.reaches(copy.node())
         };
-        let is_possible = state.dag.version() >= DagVersion::GAPS && database.is_mailbox_database();
-        (is_possible && database.replicas.iter().any(is_damaged)).then(|| Recovery {
-            source: Source::Salvage,
-            loss: Loss::Unknown,
-            words: "salvage the failed copies, whose loss only the plan can tell".into(),
-            command: Some(format!("dagctl db salvage {} --plan", database.name)),
-        })
+        let copies = database.replicas.iter().filter(has_files);
+        let failed = copies.filter_map(|it| reports.copy(database.id(), it.node()));
+        let ranks = failed.filter(|it| it.has_failed()).map(|it| self.salvage_rank(it.salvage));
+        let rank = ranks.min().filter(|_| is_possible)?;
+        let (what, loss) = match rank {
+            Rank::Unmeasured => {
+                ("plan a salvage, and check the status again afterwards", Loss::Unmeasured)
+            }
+            Rank::Unreadable => ("try again to salvage the unreadable copies", Loss::Unknown),
+            _ => ("salvage the failed copies", Loss::Unknown),
+        };
+        let command = format!("dagctl db salvage {} --plan", database.name);
+        Some((rank, self.recovery(Source::Salvage, what, loss, Some(command))))
+    }
+
+    fn salvage_rank(&self, found: Option<SalvageSummary>) -> Rank {
+        let Some(found) = found else { return Rank::Unmeasured };
+        let is_whole = !found.tail_lost && found.lost_mailboxes == 0;
+        // No other copy can have gone on without the only one.
+        let is_only =
+            self.database.replicas.len() == 1 && found.generation == self.database.generation();
+        let now = is_only.then_some(Millis(self.reports.at_ms));
+        match now.or(found.current_at) {
+            _ if found.generation == Generation(0) => Rank::Unreadable,
+            Some(time) if is_whole => self.rank_at(time + MARK_SLACK),
+            _ => Rank::Partial,
+        }
     }
 }
 

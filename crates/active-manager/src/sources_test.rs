@@ -1,4 +1,4 @@
-use dag_types::{DatabaseId, LogId};
+use dag_types::{CopyStatus, LogId};
 
 use super::*;
 use crate::control::backup::{BackupRecord, Progress};
@@ -24,6 +24,16 @@ fn back_up(scene: &mut Scene, age_ms: u64) {
     scene.control.backups = alloc::vec![record];
 }
 
+/// The plan of a salvage has found this in every copy.
+fn measure(scene: &mut Scene, found: SalvageSummary) {
+    (1..=3).for_each(|node| scene.copy("DB1", node).salvage = Some(found));
+}
+
+fn intact() -> SalvageSummary {
+    let current_at = Some(Millis(TODAY - 30_000));
+    SalvageSummary { generation: Generation::FIRST, current_at, ..SalvageSummary::default() }
+}
+
 fn recoveries(scene: &Scene) -> Vec<Recovery> {
     ranked(&scene.control, &scene.reports, &scene.database("DB1"))
 }
@@ -33,7 +43,58 @@ fn order(scene: &Scene) -> Vec<&'static str> {
 }
 
 #[test]
-fn the_newest_source_is_first_and_a_salvage_precedes_those_that_are_behind() {
+fn a_salvage_is_measured_first_and_stays_first_only_if_it_has_the_newest_mail() {
+    let mut scene = failed(&["DB1", "DB2"]);
+    back_up(&mut scene, 20_000);
+    scene.node(2).snapshots.insert(DB1, (7, Millis(TODAY - 5 * HOUR)));
+    assert_eq!(order(&scene), ["salvage", "backup", "snapshot"]);
+    assert_eq!(recoveries(&scene)[0].loss, Loss::Unmeasured);
+    for (found, place) in [
+        (intact(), 0),
+        (SalvageSummary { tail_lost: true, ..intact() }, 1),
+        (SalvageSummary { lost_mailboxes: 1, ..intact() }, 1),
+        (SalvageSummary { current_at: None, ..intact() }, 1),
+        (SalvageSummary { current_at: Some(Millis(TODAY - HOUR)), ..intact() }, 1),
+        (SalvageSummary { current_at: Some(Millis(TODAY - 9 * HOUR)), ..intact() }, 2),
+        (SalvageSummary::default(), 2),
+    ] {
+        measure(&mut scene, found);
+        let salvage = &recoveries(&scene)[place];
+        assert_eq!((salvage.source, salvage.loss), (Source::Salvage, Loss::Unknown), "{found:?}");
+    }
+}
+
+#[test]
+fn a_backup_has_the_time_of_the_database_in_question() {
+    let mut scene = failed(&["DB1", "DB2"]);
+    measure(&mut scene, SalvageSummary::default());
+    scene.node(2).snapshots.insert(DB1, (7, Millis(TODAY - HOUR)));
+    back_up(&mut scene, 9 * HOUR);
+    let progress = scene.control.backups[0].progress.as_mut().unwrap();
+    (progress.reported_ms, progress.unprotected_mailboxes) = (TODAY, 1);
+    let mut heard = scene.control.backups[0].clone();
+    for (database, expected) in [(17, "snapshot"), (DB1.0, "backup")] {
+        heard.databases_until_ms = [(database, TODAY - 1_000)].into();
+        scene.reports.backups = alloc::vec![heard.clone()];
+        assert_eq!(order(&scene)[0], expected);
+    }
+    assert_eq!(recoveries(&scene)[0].loss, Loss::After(Millis(TODAY - 1_000)));
+    scene.control.backups[0].progress.as_mut().unwrap().serial += 1;
+    assert_eq!(order(&scene)[0], "snapshot", "a later report does not have the time");
+}
+
+#[test]
+fn a_failed_copy_whose_seed_has_lost_its_source_is_no_survivor() {
+    let mut scene = failed(&["DB1", "DB2"]);
+    back_up(&mut scene, 1_000);
+    let copy = scene.copy("DB1", 2);
+    (copy.status, copy.failed_before_seed) = (CopyStatus::Seeding, true);
+    assert_eq!(order(&scene), ["salvage", "backup"]);
+    assert!(restore::no_copy_left(&scene.control, &scene.reports, &scene.database("DB1")).passed);
+}
+
+#[test]
+fn the_newest_source_is_first_and_a_partial_salvage_precedes_those_that_are_behind() {
     for (backup, snapshot, idle, expected) in [
         (20_000, HOUR, 0, ["backup", "salvage", "snapshot"]),
         (20_000, 10_000, 0, ["snapshot", "backup", "salvage"]),
@@ -41,6 +102,7 @@ fn the_newest_source_is_first_and_a_salvage_precedes_those_that_are_behind() {
         (9 * HOUR, 20 * HOUR, 9 * HOUR, ["backup", "salvage", "snapshot"]),
     ] {
         let mut scene = failed(&["DB1", "DB2"]);
+        measure(&mut scene, SalvageSummary { tail_lost: true, ..intact() });
         back_up(&mut scene, backup);
         scene.node(2).snapshots.insert(DB1, (7, Millis(TODAY - snapshot)));
         scene.reports.idle.insert(DB1, Millis(idle));
@@ -60,7 +122,7 @@ fn a_restore_names_its_target_or_creates_one() {
     ] {
         let mut scene = failed(databases);
         back_up(&mut scene, 1_000);
-        assert_eq!(recoveries(&scene)[0].command.as_deref(), Some(command));
+        assert_eq!(recoveries(&scene)[1].command.as_deref(), Some(command));
     }
 }
 

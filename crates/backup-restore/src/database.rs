@@ -155,8 +155,9 @@ fn no_copy_left(status: &GetStatusResponse, lost: &Database) -> CheckLine {
     let has_failed = |node: u64| {
         let mut own = status.copies.iter().filter(|copy| copy.database_id == lost.database_id);
         own.any(|copy| {
-            copy.node_id == node
-                && matches!(copy.status(), CopyStatus::Failed | CopyStatus::FailedAndSuspended)
+            let failed =
+                matches!(copy.status(), CopyStatus::Failed | CopyStatus::FailedAndSuspended);
+            copy.node_id == node && (failed || copy.failed_before_seed)
         })
     };
     let nodes = lost.copy_nodes.iter().copied();

@@ -38,7 +38,13 @@ pub fn better_than_backup(status: &GetStatusResponse, database: &str) -> Vec<Str
     better(status, database, Source::Backup, None)
 }
 
-/// The same as lines to append to a plan.
+/// Whether the status still lists a source of a database whose loss only its plan can tell.
+pub fn is_unmeasured(status: &GetStatusResponse, database: &str) -> bool {
+    let found = status.databases.iter().filter(|it| it.name.eq_ignore_ascii_case(database));
+    found.flat_map(|it| &it.recoveries).any(|it| it.unmeasured)
+}
+
+/// The sentences of [`better`] as lines to append to a plan.
 pub fn lines(better: &[String]) -> String {
     better.iter().map(|it| format!("\n{it}")).collect()
 }

@@ -10,6 +10,7 @@
 //! A bad body never rejects a source, so bodies are only counted, and only for a plan. The work continues while the
 //! leader keeps asking for its result.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -61,6 +62,8 @@ pub struct Examinations {
     turn: tokio::sync::Mutex<()>,
     /// The bytes of all jobs, so that one that waits for its turn shows progress too.
     read_bytes: AtomicU64,
+    /// What was found in each failed copy. It outlasts its job, because the status ranks a salvage by it.
+    salvages: Mutex<BTreeMap<ReplicaId, api::SalvageSummary>>,
 }
 
 struct Job {
@@ -99,6 +102,11 @@ impl Examinations {
         };
         name.to_str().is_some_and(|name| name == SCRATCH || name.starts_with(SALVAGED))
             && !self.jobs().iter().any(needs_it)
+    }
+
+    /// What the plan of a salvage has found in the place of this copy.
+    pub fn salvage_of(&self, replica: ReplicaId) -> Option<api::SalvageSummary> {
+        self.salvages.lock().expect(UNPOISONED).get(&replica).copied()
     }
 
     fn jobs(&self) -> MutexGuard<'_, Vec<Arc<Job>>> {
@@ -189,19 +197,22 @@ impl Source<'_> {
                 .node
                 .database(self.database)
                 .and_then(|it| it.replica_on(self.node.id()).cloned());
-            let is_out = |own: ReplicaRecord| {
+            let is_out = |own: &ReplicaRecord| {
                 self.node.failed.of_copy(self.database, own.id()).is_some()
                     || (running.is_none()
                         && (!own.unfit.is_empty() || own.store() != self.node.store_id()))
             };
-            if !own.is_some_and(is_out) {
-                return Err("its copy has not failed".into());
-            }
-            // A copy that a fault has stopped is still open.
-            member.registry.stop(self.database).await;
-            self.node.seeds.close_source(self.database);
-            self.node.close_copy(self.database).await;
-            self.salvage()
+            let outcome = if own.as_ref().is_some_and(is_out) {
+                // A copy that a fault has stopped is still open.
+                member.registry.stop(self.database).await;
+                self.node.seeds.close_source(self.database);
+                self.node.close_copy(self.database).await;
+                self.salvage()
+            } else {
+                Err("its copy has not failed".into())
+            };
+            self.note_salvage(own.unwrap_or_default().id(), &outcome);
+            outcome
         } else if !self.request.snapshot_id.is_empty() {
             self.snapshot()
         } else if running == Some(ReplicaId(self.request.replica_id)) {
@@ -222,6 +233,24 @@ impl Source<'_> {
         store.disk.rename(&scratch, &salvaged_folder(copy))?;
         store.disk.sync_dir(&self.within)?;
         Ok(report)
+    }
+
+    fn note_salvage(&self, replica: ReplicaId, outcome: &Outcome) {
+        let summary = match outcome {
+            Ok(report) => api::SalvageSummary {
+                generation: report.generation,
+                tail_lost: report.tail_lost,
+                lost_mailboxes: report.lost_mailboxes,
+                current_at_ms: self
+                    .node
+                    .last_whole_at(self.database, Generation(report.generation))
+                    .map_or(0, |at| at.0),
+            },
+            // Abandoned work says nothing about the copy.
+            Err(_) if !(self.pace)(0) => return,
+            Err(_) => api::SalvageSummary::default(),
+        };
+        self.node.examinations.salvages.lock().expect(UNPOISONED).insert(replica, summary);
     }
 
     fn snapshot(&self) -> Outcome {
@@ -276,6 +305,9 @@ impl Source<'_> {
         read.map_err(|fault| {
             let why = fault.to_string();
             let own = node.database(database).and_then(|it| Some(it.replica_on(node.id())?.id()));
+            if is_damage(&fault) {
+                node.reject_old_copy(database, replica);
+            }
             // It is not started again when its hold ends, and the next plan does without it.
             if is_damage(&fault)
                 && own == Some(replica)

@@ -202,6 +202,12 @@ impl Node {
         ago.map(|ago| self.wall().saturating_sub(ago)).or(written.map(|mark| mark.asked))
     }
 
+    /// The Unix time at which this node's copy of a generation was last known to be whole, even if it has failed since.
+    pub fn last_whole_at(&self, database: DatabaseId, generation: Generation) -> Option<Millis> {
+        let mark = *self.marks.known().written.get(&database)?;
+        (Generation::of_term(mark.end.term) == generation).then_some(mark.asked)
+    }
+
     /// Writes down up to when the copies here are whole, where other nodes could be lost; blocks.
     pub fn save_marks(&self) -> std::io::Result<()> {
         let state = self.control().filter(|state| state.nodes.len() > 1);

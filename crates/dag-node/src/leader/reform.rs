@@ -77,7 +77,8 @@ pub struct Reform {
     /// Every copy has failed, and an operator has accepted the loss of the plan with this token. Empty: no salvage.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub salvage: String,
-    /// The source is read before the generation is formed. A site activation does not wait for that.
+    /// The source is read before the generation is formed. A site activation does not wait for that: it is urgent, and
+    /// every copy is kept until its replacement has been admitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub verifies: bool,
 }

@@ -116,6 +116,7 @@ async fn a_damaged_body_in_the_last_log_costs_only_that_body() -> anyhow::Result
     deliver(&cluster, 0..3).await?;
     cluster.kill("n1")?;
     flip_bit(&file, 2_000)?;
+    flip_each(file.parent().and_then(|log| log.parent()).context("a copy")?, "MANIFEST")?;
     let plan = salvage(&mut cluster).await?;
     let (source, mailbox) = (&plan["source"], &plan["source"]["mailboxes"][0]);
     ensure!(plan["estimated_loss"] == 0 && source["bodies_read"] == 4, "{plan:#}");
@@ -140,6 +141,27 @@ async fn a_reform_gives_nothing_up_for_a_damaged_copy() -> anyhow::Result<()> {
     cluster.restart(&["n2".to_owned()]).await?;
     ask::wait_healthy(&cluster, CALM)?;
     expect_mails(&cluster, MAILS).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_from_a_damaged_copy_keeps_its_files_for_a_salvage() -> anyhow::Result<()> {
+    let mut cluster = with_mail("three-node").await?;
+    // The running copy does not notice this.
+    damage_entry(&cluster, "n1", 5)?;
+    cluster.kill_all(&["n2".to_owned(), "n3".to_owned()])?;
+    let recover = "dag recover --lost n2,n3";
+    let plan = wait::for_success(CALM, || ask::plan(&cluster, recover))?;
+    let token = plan["token"].as_str().context("a token")?;
+    ask::refused_with(&cluster, &format!("{recover} --apply {token}"), "DB1")?;
+    let is_advised =
+        |it: &Value| it["warnings"].to_string().contains("dagctl db salvage DB1 --plan");
+    ask::wait_for(&cluster, "the advice to plan a salvage", CALM, is_advised)?;
+    let plan = wait::for_success(CALM, || ask::plan(&cluster, "db salvage DB1"))?;
+    let token = plan["token"].as_str().context("a token")?;
+    ask::json(&cluster, &format!("db salvage DB1 --apply {token}"))?;
+    let left = trial::client(&cluster, CALM)?.inbox(ADDRESS).await?.exists;
+    ensure!(u64::from(left) >= MAILS - 1, "{left} messages are left: {plan:#}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

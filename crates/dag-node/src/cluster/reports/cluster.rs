@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use active_manager::report::{
     ControlReport, CopyReport, DamageReport, GateReport, GroupReport, NodeReport, Reports,
-    SeedProgress, SeedReport,
+    SalvageSummary, SeedProgress, SeedReport,
 };
 use dag_api::admin::v1 as api;
 use dag_types::{
@@ -205,6 +205,13 @@ fn copy_report(copy: &api::DatabaseCopy, newest: &BTreeMap<u64, (u32, u64)>) -> 
             lost_messages: it.lost_messages.unwrap_or(it.lost_bodies),
             lost_names: it.lost_names.clone(),
             is_disk_failing: it.disk_failing,
+        }),
+        failed_before_seed: copy.failed_before_seed,
+        salvage: copy.salvage.map(|it| SalvageSummary {
+            generation: Generation(it.generation),
+            tail_lost: it.tail_lost,
+            lost_mailboxes: it.lost_mailboxes,
+            current_at: (it.current_at_ms > 0).then_some(Millis(it.current_at_ms)),
         }),
     }
 }

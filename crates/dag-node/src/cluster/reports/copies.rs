@@ -136,7 +136,8 @@ pub(super) fn blank_copy(record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
 }
 
 fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> api::DatabaseCopy {
-    let copy = blank_copy(record, replica);
+    let salvage = node.examinations.salvage_of(replica.id());
+    let copy = api::DatabaseCopy { salvage, ..blank_copy(record, replica) };
     let copy = seeds::with_progress(node, copy);
     if let Some(policy) = rests(node, record, replica) {
         let copy = api::DatabaseCopy {

@@ -157,8 +157,10 @@ pub(super) fn instead(
         let sound = group.is_some() && !failed && replica.unfit.is_empty();
         let here = state.node(node.id()).is_some();
         if here && !sound {
-            let message = words(seed);
-            return Some(with_status(copy.clone(), CopyStatus::Seeding, message));
+            let fault = node.failed.of_copy(DatabaseId(copy.database_id), replica.id());
+            let failed_before_seed = fault.is_some() || !replica.unfit.is_empty();
+            let copy = api::DatabaseCopy { failed_before_seed, ..copy.clone() };
+            return Some(with_status(copy, CopyStatus::Seeding, words(seed)));
         }
         return None;
     }

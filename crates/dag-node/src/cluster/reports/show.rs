@@ -343,6 +343,7 @@ impl Node {
             description: it.words,
             command: it.command.unwrap_or_default(),
             lossless: it.loss == Loss::Nothing,
+            unmeasured: it.loss == Loss::Unmeasured,
             complete_until_ms: if let Loss::After(time) = it.loss { time.0 } else { 0 },
         };
         let mut reports = None;

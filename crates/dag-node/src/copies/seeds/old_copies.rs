@@ -89,6 +89,13 @@ impl Node {
         (is_closed && state.keeps_old_copies(self.id(), record.id())).then_some(own)
     }
 
+    /// Stops offering an old copy that opens, but has turned out to be damaged.
+    pub fn reject_old_copy(&self, database: DatabaseId, replica: ReplicaId) {
+        if let Some(search) = self.seeds.old_copies.searches().get_mut(&database) {
+            search.found.take_if(|old| old.replica_id == replica.0);
+        }
+    }
+
     /// Adds what is known about this node's old copy to the report about its current one.
     pub fn with_old_copy(
         &self,

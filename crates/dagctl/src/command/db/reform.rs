@@ -2,10 +2,10 @@
 //! Many of them at once, as after the loss of a site: [`reform_all`]. `dagctl db salvage` is the same
 //! from a failed copy.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use active_manager::sources::Source;
-use dag_admin::recoveries::{better, lines};
+use dag_admin::recoveries::{better, is_unmeasured, lines};
 use dag_api::admin::v1::{
     GetStatusResponse, LossVerdict, ReformDatabaseRequest, ReformDatabaseResponse,
 };
@@ -21,6 +21,9 @@ use crate::names::Names;
 use crate::operation::ATTEMPT;
 use crate::output::Form;
 use crate::time::moment;
+
+/// How long it may take until every node has heard the reports of the others.
+const HEARD: Duration = Duration::from_secs(5);
 
 /// Which databases, and what is accepted.
 #[derive(Debug, clap::Args)]
@@ -148,6 +151,14 @@ pub async fn salvage(args: SalvageArgs, admin: &Admin, form: Form) -> Result {
         )
         .why("the control leader runs a release without this command; upgrade every node")
         .next("dagctl dag version"));
+    }
+    // The plan names the better sources by the status, whose node hears of the findings a moment later.
+    let end = Instant::now() + HEARD;
+    while plan.source.is_some()
+        && Instant::now() < end
+        && is_unmeasured(&admin.get_status().await?, &request.database_name)
+    {
+        tokio::time::sleep(HEARD / 25).await;
     }
     run_one(request, args.apply, args.how, admin, form).await
 }

@@ -191,7 +191,14 @@ async fn the_status_and_the_plans_prefer_a_current_backup_to_an_older_snapshot()
     let lists_both = |it: &Value| it["verdict"]["advice"].to_string().contains(snapshot);
     let status = ask::wait_for(&cluster, "both sources", CALM, lists_both)?;
     let command = "db restore DB1 --from-backup --to DB2";
-    ensure!(status["verdict"]["command"] == ["dagctl", command, "--plan"].join(" "), "{status:#}");
+    // Only the plan of a salvage finds that the logs are gone. It fails if nothing had been flushed.
+    ensure!(status["verdict"]["command"] == "dagctl db salvage DB1 --plan", "{status:#}");
+    cluster::wait::for_success(CALM, || {
+        let planned = cluster.try_dagctl(["db", "salvage", "DB1", "--plan"])?;
+        let advised = ask::status(&cluster)?["verdict"]["command"].clone();
+        ensure!(advised == ["dagctl", command, "--plan"].join(" "), "{advised}: {planned:?}");
+        Ok(())
+    })?;
     for to in ["", "--to DB2"] {
         let worse = format!("db restore DB1 --from-snapshot {snapshot} {to}");
         ask::expect_plan(&cluster, &worse, &["To lose less of DB1", command])?;
@@ -201,4 +208,30 @@ async fn the_status_and_the_plans_prefer_a_current_backup_to_an_older_snapshot()
     let is_left = |it: &Value| it["verdict"]["command"] == "dagctl db remove DB1";
     ask::wait_for(&cluster, "the advice to remove DB1", CALM, is_left)?;
     ask::json(&cluster, "db remove DB1").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_salvage_that_has_the_newest_mail_is_preferred_to_a_current_backup() -> anyhow::Result<()>
+{
+    let mut cluster = Scratch::shape("single-node").formed().await?;
+    ask::json(&cluster, "db create DB1")?;
+    ask::json(&cluster, &format!("mailbox create {ANN} --db DB1"))?;
+    deliver(&client(&cluster, CALM)?, "saved", ANN).await?;
+    Backup::init(&cluster)?.once()?;
+    deliver(&client(&cluster, CALM)?, "not saved", ANN).await?;
+    let folder = cluster::node::copies_of(&cluster, "n1", "DB1")?;
+    cluster.stop("n1")?;
+    cluster::damage::flip_each(&folder, ".sst")?;
+    cluster.restart(&cluster.names()).await?;
+
+    let is_advised = |it: &Value| it["verdict"]["command"] == "dagctl db salvage DB1 --plan";
+    ask::wait_for(&cluster, "the advice to plan a salvage", CALM, is_advised)?;
+    let plan = cluster::wait::for_success(CALM, || ask::plan(&cluster, "db salvage DB1"))?;
+    let status = ask::status(&cluster)?;
+    ensure!(is_advised(&status) && ask::items(&plan["better_sources"]).count() == 0, "{status:#}");
+    ensure!(status["verdict"]["advice"].to_string().contains("restore the backup"), "{status:#}");
+    let token = plan["token"].as_str().context("a token")?;
+    ask::json(&cluster, &format!("db salvage DB1 --apply {token}"))?;
+    ensure!(client(&cluster, CALM)?.inbox(ANN).await?.exists == 2);
+    Ok(())
 }
