@@ -160,7 +160,7 @@ async fn a_recovery_from_a_damaged_copy_keeps_its_files_for_a_salvage() -> anyho
     let token = plan["token"].as_str().context("a token")?;
     ask::json(&cluster, &format!("db salvage DB1 --apply {token}"))?;
     let left = trial::client(&cluster, CALM)?.inbox(ADDRESS).await?.exists;
-    ensure!(u64::from(left) >= MAILS - 1, "{left} messages are left: {plan:#}");
+    ensure!(left >= MAILS - 1, "{left} messages are left: {plan:#}");
     Ok(())
 }
 
