@@ -102,6 +102,7 @@ mod types;
 mod wire;
 mod witness;
 
+pub use bodies::readable_bodies;
 pub use change_journal::Cursor;
 pub use command::Command;
 pub use copy_store::OpenCopy;

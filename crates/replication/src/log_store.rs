@@ -7,7 +7,8 @@
 //! | `truncate_after` | refused for what was agreed to: then another copy lost it, and this one keeps it |
 //! | `save_committed` | rides with the next write; lost with a crash, and harmless then |
 //! | `purge` | never beyond what the state has flushed (`storage` asserts it) |
-//! | `limited_get_log_entries` | at least one entry, then no more than 512 KiB; none if an applied one has a bad body |
+//! | `limited_get_log_entries` | at least one entry, then no more than 512 KiB; none if the first is applied and has a bad body |
+//! | other reads | a placeholder for an entry with a bad body, which can only be applied here |
 
 use std::fmt::Debug;
 use std::io;
@@ -19,15 +20,16 @@ use dag_types::LogId;
 use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use openraft::{AsyncRuntime, EntryPayload, OptionalSend};
-use storage::log::{CopyLog, LogEntry, LogFault, VoteRecord};
+use openraft::{AsyncRuntime, OptionalSend};
+use storage::log::{CopyLog, LogEntry, LogFault, StoredEntry, VoteRecord};
 use tokio::sync::oneshot;
 
 use crate::event::Event;
 use crate::fault::CopyFault;
 use crate::offload::Offload;
+use crate::replay::decode_stored;
 use crate::types::{RaftEntry, RaftLogId, RaftVote, Types, log_id, raft_log_id, raft_vote};
-use crate::wire::{payload_of, payload_parts};
+use crate::wire::payload_parts;
 
 /// Bytes of one replication message, unless a single entry is larger.
 const MESSAGE_BYTES: usize = 512 << 10;
@@ -145,38 +147,23 @@ impl<R> LogStore<R> {
     }
 
     /// Entries from `from`, below `to`, at least one where there is one, within `max_bytes`.
-    async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<RaftEntry>> {
-        self.decode_all(self.read_log(from, to, max_bytes).await)
-    }
-
-    async fn read_log(
-        &self,
-        from: u64,
-        to: u64,
-        max_bytes: usize,
-    ) -> Result<Vec<LogEntry>, LogFault> {
+    async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<StoredEntry>> {
         if from >= to {
             return Ok(Vec::new());
         }
         let log = self.log.clone();
         let cached = log.in_memory(from);
-        let read = move || log.read(from, to, max_bytes);
-        if cached { read() } else { self.offload.run(read).await }
-    }
-
-    fn decode_all(&self, entries: Result<Vec<LogEntry>, LogFault>) -> io::Result<Vec<RaftEntry>> {
-        let entries = entries.map_err(|fault| self.failed(fault))?;
-        entries.into_iter().map(|entry| self.decode(entry)).collect()
+        let read = move || log.read_stored(from, to, max_bytes);
+        let entries = if cached { read() } else { self.offload.run(read).await };
+        entries.map_err(|fault| self.failed(fault))
     }
 
     /// An entry of an unknown kind fails the copy: passing over it would make another database.
-    fn decode(&self, entry: LogEntry) -> io::Result<RaftEntry> {
-        let payload = payload_of(u32::from(entry.kind), entry.payload).map_err(|detail| {
-            let detail = format!("entry {} of the log: {detail}", entry.id.index);
-            self.fault.note(&detail);
-            io::Error::other(detail)
-        })?;
-        Ok(RaftEntry { log_id: raft_log_id(entry.id), payload })
+    fn decode(&self, entries: Vec<StoredEntry>) -> io::Result<Vec<RaftEntry>> {
+        entries.into_iter().map(decode_stored).collect::<Result<_, _>>().map_err(|fault| {
+            self.fault.note(&fault.detail);
+            io::Error::other(fault)
+        })
     }
 
     /// The part of a range that the log holds, as `[from, to)`.
@@ -203,17 +190,7 @@ impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogStore<R> {
     where
         B: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // When it starts, openraft reads single applied entries for their ids alone.
-        let (from, to) = self.clamp(&range);
-        if from + 1 != to || self.state.applied().is_none_or(|applied| applied.index < from) {
-            return self.entries_stream(range).await.try_collect().await;
-        }
-        match (self.read_log(from, to, CHUNK_BYTES).await, self.log.id_at(from)) {
-            (Err(LogFault::BodyDamaged { .. }), Some(id)) => {
-                Ok(vec![RaftEntry { log_id: raft_log_id(id), payload: EntryPayload::Blank }])
-            }
-            (read, _) => self.decode_all(read),
-        }
+        self.entries_stream(range).await.try_collect().await
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
@@ -226,13 +203,16 @@ impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogStore<R> {
         start: u64,
         end: u64,
     ) -> Result<Vec<RaftEntry>, io::Error> {
-        match (self.read_log(start, end, MESSAGE_BYTES).await, self.state.applied()) {
-            (Err(LogFault::BodyDamaged { detail }), Some(applied)) if applied.index >= start => {
-                self.fault.note_unreadable(applied.index.min(end - 1), &detail);
-                Ok(Vec::new())
+        // These entries go to other copies, so none may be a placeholder.
+        let mut entries = self.read(start, end, MESSAGE_BYTES).await?;
+        if let Some(detail) = entries.first_mut().and_then(|first| first.bad_body.take()) {
+            if self.state.applied().is_none_or(|applied| applied.index < start) {
+                return Err(self.failed(LogFault::BodyDamaged { detail }));
             }
-            (read, _) => self.decode_all(read),
+            self.fault.note_unreadable(start, &detail);
+            return Ok(Vec::new());
         }
+        self.decode(entries.into_iter().take_while(|it| it.bad_body.is_none()).collect())
     }
 
     async fn entries_stream<B>(
@@ -247,7 +227,7 @@ impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogStore<R> {
         let chunks = futures::stream::try_unfold(from, move |next| {
             let store = store.clone();
             async move {
-                let entries = store.read(next, to, CHUNK_BYTES).await?;
+                let entries = store.decode(store.read(next, to, CHUNK_BYTES).await?)?;
                 let Some(last) = entries.last() else { return Ok(None) };
                 let next = last.log_id.index + 1;
                 Ok::<_, io::Error>(Some((futures::stream::iter(entries).map(Ok), next)))

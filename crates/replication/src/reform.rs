@@ -16,12 +16,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dag_format::chain;
-use dag_types::{Chain, LogId, NodeId, ReplicaId, Write, gap};
+use dag_types::{Chain, LogId, NodeId, ReplicaId, Write};
 use storage::log::CopyLog;
 use storage::log::remains::SalvagedEntry;
 use storage::state::salvage::write_bounded;
-use storage::state::{self, Family, Position, StateStore};
+use storage::state::{self, Position, StateStore};
 
+use crate::bodies::mark_gap;
 use crate::machine::{Machine, MachineFault};
 use crate::offload::caught;
 use crate::replay::{Replay, decode};
@@ -129,17 +130,6 @@ pub fn level_salvaged(
         write_batches(state, |done| machine.mark_replayed(state, done))?;
     }
     Ok(lost)
-}
-
-/// Replaces the zeroes that stand for an unreadable body.
-fn mark_gap(write: &mut Write) {
-    if let Write::Put { key, value } = write
-        && Family::of(key) == Family::Bodies
-        && !value.is_empty()
-        && value.iter().all(|byte| *byte == 0)
-    {
-        *value = gap::value(key);
-    }
 }
 
 /// Makes a copy the only member of its group. Gives where the state ends.

@@ -4,7 +4,10 @@
 //! copy catches up by itself, but its start then takes as long and cannot be interrupted. A caller
 //! with other duties runs a [`Replay`] first, one batch at a time.
 
-use storage::log::{CopyLog, LogEntry};
+use bytes::Bytes;
+use dag_types::DagVersion;
+use openraft::EntryPayload;
+use storage::log::{CopyLog, LogEntry, LogFault, StoredEntry};
 use storage::state::{self, StateStore};
 
 use crate::copy_store::OpenCopy;
@@ -12,7 +15,7 @@ use crate::log_store::committed_in_log;
 use crate::machine::{Machine, MachineFault};
 use crate::offload::caught;
 use crate::state_machine::{Seen, apply_batch};
-use crate::types::{RaftEntry, raft_log_id};
+use crate::types::{Payload, RaftEntry, raft_log_id};
 use crate::wire::payload_of;
 
 /// Bytes of log that are held in memory at a time.
@@ -64,9 +67,9 @@ impl Replay {
         state: &dyn StateStore,
     ) -> Result<(), MachineFault> {
         if self.consumed == self.chunk.len() {
-            let read = log.read(self.next, self.end, CHUNK_BYTES);
+            let read = log.read_stored(self.next, self.end, CHUNK_BYTES);
             let entries = read.map_err(|fault| MachineFault::new(fault.to_string()))?;
-            self.chunk = entries.into_iter().map(decode).collect::<Result<_, _>>()?;
+            self.chunk = entries.into_iter().map(decode_stored).collect::<Result<_, _>>()?;
             self.consumed = 0;
         }
         let entries = &self.chunk[self.consumed..];
@@ -86,6 +89,33 @@ pub(crate) fn decode(entry: LogEntry) -> Result<RaftEntry, MachineFault> {
         MachineFault::new(format!("entry {} of the log: {detail}", entry.id.index))
     })?;
     Ok(RaftEntry { log_id: raft_log_id(entry.id), payload })
+}
+
+/// Decodes an entry that is to be applied. One with a bad body becomes a placeholder without a payload, so that its
+/// zeroes can reach nothing but [`apply_batch`], which turns them into gaps.
+pub(crate) fn decode_stored(stored: StoredEntry) -> Result<RaftEntry, MachineFault> {
+    if stored.bad_body.is_none() {
+        return decode(stored.entry);
+    }
+    let payload = EntryPayload::Normal(Payload(Bytes::new()));
+    Ok(RaftEntry { log_id: raft_log_id(stored.entry.id), payload })
+}
+
+pub(crate) fn is_placeholder(entry: &RaftEntry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(Payload(payload)) if payload.is_empty())
+}
+
+/// Reads the entry behind a placeholder, and says whether it still has zeroes for bodies.
+pub(crate) fn read_again(log: &CopyLog, index: u64) -> Result<(RaftEntry, bool), MachineFault> {
+    let failed = |fault: LogFault| MachineFault::new(fault.to_string());
+    let stored = log.read_stored(index, index + 1, 0).map_err(failed)?.pop();
+    let StoredEntry { entry, bad_body } = stored.ok_or_else(|| failed(LogFault::Gone { index }))?;
+    match bad_body {
+        Some(detail) if log.dag_version() < DagVersion::GAPS => {
+            Err(failed(LogFault::BodyDamaged { detail }))
+        }
+        bad_body => Ok((decode(entry)?, bad_body.is_some())),
+    }
 }
 
 #[cfg(test)]

@@ -43,6 +43,7 @@ use tokio::time::Instant;
 
 use self::preparer::Preparer;
 use crate::ahead::{PreparedEntries, PreparedEntry};
+use crate::bodies::{find_body, mark_gap};
 use crate::change_journal::{ChangeJournal, ChangeJournals, Cursor};
 use crate::copy_store::OpenCopy;
 use crate::event::Event;
@@ -52,6 +53,7 @@ use crate::machine::{Effect, Machine, MachineFault};
 use crate::offload::Offload;
 use crate::overlay::Overlay;
 use crate::pinned::{PinnedView, PinnedViews};
+use crate::replay::{is_placeholder, read_again};
 use crate::rows;
 use crate::snapshot::{Snapshot, SnapshotContent};
 use crate::types::{
@@ -242,6 +244,11 @@ impl CopyState {
         self.store.state().snapshot()
     }
 
+    /// A body that the log has, but that is not applied yet.
+    pub fn unapplied_body(&self, from: u64, key: &[u8]) -> Option<Bytes> {
+        find_body(self.machine.as_deref()?, self.store.log(), from, key)
+    }
+
     pub fn digest_marks(&self) -> Result<Vec<DigestAt>, MachineFault> {
         rows::marks(&*self.store.state())
     }
@@ -427,7 +434,10 @@ pub(crate) fn apply_batch(
 ) -> Result<(Vec<Reply>, Seen), MachineFault> {
     let expected = seen.applied.map_or(0, |applied| applied.index + 1);
     assert_eq!(entries[0].log_id.index, expected, "entries are applied in order, without a gap");
-    let entries = &entries[..entries.len().min(BATCH_ENTRIES)];
+    // An entry with a bad body is a batch of its own. No row but that of the body depends on its bytes.
+    let damaged = is_placeholder(&entries[0]).then(|| read_again(log, expected)).transpose()?;
+    let whole = entries.iter().take(BATCH_ENTRIES).take_while(|it| !is_placeholder(it)).count();
+    let entries = damaged.as_ref().map_or(&entries[..whole], |(it, _)| std::slice::from_ref(it));
     let view = Overlay::new(store, entries.iter().map(commands).sum());
     let mut batch = Batch { checks_mount: true, machine, view, seen };
     let (mut replies, mut starts, mut before) = (Vec::new(), Vec::new(), batch.seen.applied);
@@ -441,7 +451,10 @@ pub(crate) fn apply_batch(
     }
     let last = log_id(&entries[replies.len() - 1].log_id);
     let Batch { view, mut seen, .. } = batch;
-    let writes = view.into_writes();
+    let mut writes = view.into_writes();
+    if let Some((_, true)) = damaged {
+        writes.iter_mut().for_each(mark_gap);
+    }
     if let Some(journal) = journal {
         journal.record(starts, last, &writes);
     }

@@ -48,7 +48,9 @@ use self::presence::Samples;
 use self::read::{Source, Stored};
 use self::scheduler::LogKey;
 pub use self::segment::SegmentSizes;
-pub use self::types::{Done, LogBounds, LogEntry, LogFault, LogOpenFault, Position, VoteRecord};
+pub use self::types::{
+    Done, LogBounds, LogEntry, LogFault, LogOpenFault, Position, StoredEntry, VoteRecord,
+};
 use self::writer::{Next, Summary, Writer, Written};
 use crate::body_file::BodyFolder;
 use crate::disk::{AlignedBuffer, Disk, DiskFile};
@@ -375,9 +377,28 @@ impl CopyLog {
     /// Entries in `from..to`, in order, as many as there are and fit into `max_bytes` of payload,
     /// but one at least if there is one. May read the disk.
     pub fn read(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<LogEntry>, LogFault> {
+        let whole = |stored: StoredEntry| match stored.bad_body {
+            None => Ok(stored.entry),
+            Some(detail) => Err(self.shared.explain(from, LogFault::BodyDamaged { detail })),
+        };
+        self.read_stored(from, to, max_bytes)?.into_iter().map(whole).collect()
+    }
+
+    /// The same, but a bad body is no error. An entry that has one must never be sent to another copy.
+    pub fn read_stored(
+        &self,
+        from: u64,
+        to: u64,
+        max_bytes: usize,
+    ) -> Result<Vec<StoredEntry>, LogFault> {
         let sources = self.shared.sources(from, to, max_bytes)?;
         read::read_all(self.shared.body_folder(), sources)
             .map_err(|fault| self.shared.explain(from, fault))
+    }
+
+    /// The version whose formats its copy may write.
+    pub fn dag_version(&self) -> DagVersion {
+        self.shared.volume.dag_version()
     }
 
     /// Whether an entry is in memory: then those behind it most likely are too, and reading them
@@ -452,7 +473,6 @@ fn write_first(writer: &mut Writer) -> Result<(), LogOpenFault> {
 fn open_fault(operation: &'static str, fault: LogFault) -> LogOpenFault {
     match fault {
         LogFault::NoSpace { operation } => LogOpenFault::NoSpace { operation },
-        LogFault::BodyDamaged { detail } => LogOpenFault::BodyDamaged { detail },
         other => LogOpenFault::Disk { operation, detail: other.to_string() },
     }
 }

@@ -58,7 +58,11 @@ pub(super) async fn fetch<R: AsyncRuntime>(
 ) -> Result<Arc<dyn StateStore>, Refusal> {
     let (store, offload, db) = (group.store(), group.offload(), group.spec().database);
     let state = offload.run(move || store.unfinished()).await.map_err(state_refusal)?;
-    let mut target = DeltaTarget::new(state.clone(), Some(group.view()));
+    // The new state replaces the log too, which may hold the last good bytes of a body.
+    let copy = group.copy();
+    let unapplied = copy.applied().map_or(0, |applied| applied.index + 1);
+    let mut target = DeltaTarget::new(state.clone(), Some(group.view()))
+        .with_spare(Box::new(move |key| copy.unapplied_body(unapplied, key)));
     let mut reply = None;
     let outcome = loop {
         let work = move || {

@@ -62,10 +62,14 @@ enum Doing {
     Done,
 }
 
+/// Finds a body by its key.
+type BodySearch = Box<dyn Fn(&[u8]) -> Option<Bytes> + Send + Sync>;
+
 /// A state that becomes equal to the source's view.
 pub struct DeltaTarget {
     staged: Arc<dyn StateStore>,
     old: Option<Arc<dyn StateRead>>,
+    spare: Option<BodySearch>,
     /// The bodies that are gaps on the source, and whole here.
     rescued: BTreeSet<Bytes>,
     doing: Doing,
@@ -93,6 +97,7 @@ impl DeltaTarget {
         Self {
             staged,
             old: old.map(|old| Arc::new(GapView(old)) as _),
+            spare: None,
             rescued: BTreeSet::new(),
             doing: Doing::Beginning,
             next: Bytes::new(),
@@ -106,6 +111,11 @@ impl DeltaTarget {
             tally: DeltaTally::default(),
             durable: DeltaTally::default(),
         }
+    }
+
+    /// Adds a last place to search for the bodies that are gaps on the source.
+    pub fn with_spare(self, spare: BodySearch) -> Self {
+        Self { spare: Some(spare), ..self }
     }
 
     /// What it cost so far.
@@ -309,7 +319,10 @@ impl DeltaTarget {
     fn rescue(&mut self, key: Bytes) -> Result<(), StateError> {
         let whole = |value: Option<Bytes>| value.filter(|value| !gap::is_gap(&key, value));
         let old = || whole(has(self.old.as_ref()?.get(&key)));
-        match whole(self.staged_rows().get(&key)?).or_else(old) {
+        match whole(self.staged_rows().get(&key)?)
+            .or_else(old)
+            .or_else(|| self.spare.as_ref()?(&key))
+        {
             Some(value) => {
                 self.rescued.insert(key.clone());
                 self.reuse(vec![(key, value)])

@@ -10,7 +10,7 @@ use dag_format::log::SplitBody;
 
 use super::job::Stamped;
 use super::types::LogEntry;
-use crate::body_file::{BodyFile, BodyFolder, BodyRules};
+use crate::body_file::{BodyFault, BodyFile, BodyFolder, BodyRules};
 use crate::state::Row;
 
 /// A shorter body stays in its entry: a record never grows by being split.
@@ -151,4 +151,24 @@ pub(super) fn join(
     }
     payload.extend_from_slice(rest);
     payload.into()
+}
+
+/// Puts a payload together with zeroes for the bodies that cannot be read, and says what is wrong with the first.
+pub(super) fn join_readable(
+    folder: BodyFolder<'_>,
+    rest: &[u8],
+    bodies: &[SplitBody],
+) -> io::Result<(Bytes, Option<String>)> {
+    let (mut read, mut bad_body) = (Vec::new(), None);
+    for SplitBody { pointer, .. } in bodies {
+        read.push(match folder.read(*pointer, 0..usize::MAX) {
+            Ok(body) => body,
+            Err(BodyFault::Disk(error)) => return Err(error),
+            Err(fault @ (BodyFault::Damaged { .. } | BodyFault::Unreadable { .. })) => {
+                bad_body.get_or_insert(fault.to_string());
+                vec![0; pointer.bytes as usize].into()
+            }
+        });
+    }
+    Ok((join(rest, bodies, read.into_iter()), bad_body))
 }

@@ -10,8 +10,8 @@ use dag_types::LogId;
 use super::bodies;
 use super::index::Slot;
 use super::segment::Segment;
-use super::types::{LogEntry, LogFault};
-use crate::body_file::{BodyFault, BodyFolder};
+use super::types::{LogEntry, LogFault, StoredEntry};
+use crate::body_file::BodyFolder;
 use crate::disk::{AlignedBuffer, BLOCK, DiskFile};
 
 /// How much is read at once when entries stand side by side.
@@ -55,14 +55,14 @@ impl Stored {
 pub(super) fn read_all(
     folder: BodyFolder<'_>,
     sources: Vec<Source>,
-) -> Result<Vec<LogEntry>, LogFault> {
+) -> Result<Vec<StoredEntry>, LogFault> {
     let mut entries = Vec::with_capacity(sources.len());
     let mut run: Vec<Stored> = Vec::new();
     for source in sources {
         match source {
             Source::Memory(entry) => {
                 read_run(folder, &mut run, &mut entries)?;
-                entries.push(entry);
+                entries.push(StoredEntry { entry, bad_body: None });
             }
             Source::Disk(stored) => {
                 if !run.first().is_none_or(|first| joins(first, &stored)) {
@@ -86,7 +86,7 @@ fn joins(first: &Stored, next: &Stored) -> bool {
 fn read_run(
     folder: BodyFolder<'_>,
     run: &mut Vec<Stored>,
-    entries: &mut Vec<LogEntry>,
+    entries: &mut Vec<StoredEntry>,
 ) -> Result<(), LogFault> {
     let (Some(first), Some(last)) = (run.first(), run.last()) else { return Ok(()) };
     let from = first.offset - first.offset % BLOCK as u64;
@@ -101,15 +101,15 @@ fn read_run(
     let records: Vec<_> = run.drain(..).map(record).collect::<Result<_, _>>()?;
     let split = records.iter().flat_map(|(_, split)| split);
     let pointers: Vec<_> = split.map(|body| body.pointer).collect();
-    let read = folder.read_all(&pointers).map_err(|fault| match fault {
-        BodyFault::Disk(fault) => LogFault::from_io("read a body file", &fault),
-        BodyFault::Damaged { .. } | BodyFault::Unreadable { .. } => {
-            LogFault::BodyDamaged { detail: fault.to_string() }
-        }
-    })?;
-    let mut read = read.into_iter();
+    // After a failure, each body is read alone to find out which ones are bad.
+    let mut read = folder.read_all(&pointers).ok().map(Vec::into_iter);
     for (EntryRecord { id, kind, payload, .. }, split) in records {
-        entries.push(LogEntry { id, kind, payload: bodies::join(payload, &split, &mut read) });
+        let (payload, bad_body) = match &mut read {
+            Some(read) => (bodies::join(payload, &split, read), None),
+            None => bodies::join_readable(folder, payload, &split)
+                .map_err(|fault| LogFault::from_io("read a body file", &fault))?,
+        };
+        entries.push(StoredEntry { entry: LogEntry { id, kind, payload }, bad_body });
     }
     Ok(())
 }

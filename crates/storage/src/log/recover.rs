@@ -26,7 +26,7 @@ use dag_types::{Chain, Mutant};
 use super::index::{Index, Slot};
 use super::read::{self, Source, Stored};
 use super::segment::{self, Segment};
-use super::types::{LogOpenFault, Position};
+use super::types::{LogOpenFault, Position, StoredEntry};
 use super::writer::Summary;
 use crate::body_file::BodyFolder;
 use crate::disk::{AlignedBuffer, BLOCK, Disk, OpenMode};
@@ -458,7 +458,9 @@ impl Replay {
                 index.and_then(|index| self.index.position(index)).or(self.summary.purged);
             position.map_or(Chain::START, |(_, chain)| chain)
         };
-        for entry in read.map_err(|fault| super::open_fault("read the log", fault))? {
+        let read = read.map_err(|fault| super::open_fault("read the log", fault))?;
+        // The hash of an entry with a bad body is unknown. Its record's own checksum has covered the rest.
+        for StoredEntry { entry, .. } in read.into_iter().filter(|it| it.bad_body.is_none()) {
             let index = entry.id.index;
             let before = chain_at(index.checked_sub(1));
             let expected = chain::next(before, entry.id, entry.kind, &entry.payload);

@@ -13,7 +13,7 @@ use dag_types::{Chain, LogId};
 
 use super::types::LogEntry;
 use super::{bodies, segment};
-use crate::body_file::{BodyFault, BodyFolder};
+use crate::body_file::BodyFolder;
 use crate::disk::{BLOCK, Disk, OpenMode};
 use crate::state::salvage::Pace;
 
@@ -92,21 +92,10 @@ impl LogRemains {
     pub fn into_entries(self, disk: &dyn Disk) -> impl Iterator<Item = io::Result<SalvagedEntry>> {
         let Self { folder, entries, .. } = self;
         entries.into_values().map(move |(mut salvaged, split)| {
-            let mut read = Vec::new();
-            for SplitBody { pointer, .. } in &split {
-                read.push(
-                    match (BodyFolder { disk, path: &folder }).read(*pointer, 0..usize::MAX) {
-                        Ok(body) => body,
-                        Err(BodyFault::Disk(error)) => return Err(error),
-                        Err(BodyFault::Damaged { .. } | BodyFault::Unreadable { .. }) => {
-                            salvaged.has_bad_bodies = true;
-                            vec![0; pointer.bytes as usize].into()
-                        }
-                    },
-                );
-            }
-            salvaged.entry.payload =
-                bodies::join(&salvaged.entry.payload, &split, read.into_iter());
+            let folder = BodyFolder { disk, path: &folder };
+            let (payload, bad_body) =
+                bodies::join_readable(folder, &salvaged.entry.payload, &split)?;
+            (salvaged.entry.payload, salvaged.has_bad_bodies) = (payload, bad_body.is_some());
             Ok(salvaged)
         })
     }

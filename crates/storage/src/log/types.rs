@@ -25,6 +25,15 @@ pub struct LogEntry {
     pub payload: Bytes,
 }
 
+/// An entry as the disk has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredEntry {
+    /// Bodies that cannot be read are all zeroes in its payload.
+    pub entry: LogEntry,
+    /// What is wrong with the first such body.
+    pub bad_body: Option<String>,
+}
+
 /// Told once, from the log thread, how a request ended: durable, or why not.
 ///
 /// It must not wait for anything, least of all for another request to this volume.
@@ -68,7 +77,7 @@ pub enum LogFault {
         /// What is wrong.
         fault: FormatError,
     },
-    /// A body file does not hold what the log points to. The copy must be reseeded.
+    /// A body file does not hold what the log points to. Only that entry cannot be read.
     #[error("a message body in the log is corrupt: {detail}; reseed this copy")]
     BodyDamaged {
         /// The file, and what is wrong.
@@ -197,12 +206,6 @@ pub enum LogOpenFault {
     BrokenChain {
         /// The entry.
         index: u64,
-    },
-    /// A body file does not hold what the log points to.
-    #[error("a message body in the log is corrupt: {detail}")]
-    BodyDamaged {
-        /// The file, and what is wrong.
-        detail: String,
     },
     /// Entries do not follow one another.
     #[error("entry {index} of the log is missing, although later entries exist")]

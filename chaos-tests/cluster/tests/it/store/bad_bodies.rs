@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::damage::{cut, flip_bodies, locate_bodies, numbered, repairs};
+use cluster::damage::{
+    cut, flip_bit, flip_bodies, flip_each, in_log, locate_bodies, numbered, repairs,
+};
 use cluster::front::Front;
 use cluster::mail::{self, deliver_one};
 use cluster::{ANN, BOB, ask, node, ops, setup, trial, wait};
@@ -190,6 +193,74 @@ async fn a_follower_catches_up_although_the_log_has_a_bad_body() -> anyhow::Resu
     activate(&cluster, "n3")?;
     ensure!(unreadable(&cluster, LARGE).await?.is_empty());
     expect_no_failure(&cluster)
+}
+
+/// Flips a bit in a message that only the log of a killed node has.
+fn flip_logged(cluster: &ScratchCluster, node: &str, number: u64) -> anyhow::Result<()> {
+    let log = log_of(cluster, node)?;
+    let (file, at) = in_log(&log, format!("<<{number}>>").as_bytes())?.context("it is logged")?;
+    flip_bit(&file, at)
+}
+
+fn log_of(cluster: &ScratchCluster, node: &str) -> anyhow::Result<PathBuf> {
+    let copies = std::fs::read_dir(cluster.node(node)?.folder.join("copies/16"))?.flatten();
+    copies.map(|it| it.path().join("log")).find(|log| log.exists()).context("a log")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_body_that_a_start_replays_fails_no_copy() -> anyhow::Result<()> {
+    for (shape, lost) in [("three-node", &[][..]), ("single-node", &[1])] {
+        let mut cluster = with_mail(Scratch::shape(shape), 6, LARGE).await?;
+        let names = cluster.names();
+        ask::expect_equal(&cluster, "DB1", names.len())?;
+        cluster.kill_all(&names)?;
+        names.iter().zip(1..).try_for_each(|(node, number)| flip_logged(&cluster, node, number))?;
+        cluster.restart(&names).await?;
+        ensure!(unreadable(&cluster, LARGE).await? == lost, "{shape}");
+        deliver(&cluster, 6..7, LARGE).await?;
+        ask::expect_equal(&cluster, "DB1", names.len())?;
+        expect_no_failure(&cluster)?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_salvage_finds_a_body_in_the_log_of_another_failed_copy() -> anyhow::Result<()> {
+    let mut cluster = with_mail(Scratch::shape("two-servers"), 4, LARGE).await?;
+    ask::expect_equal(&cluster, "DB1", 2)?;
+    let servers = ["n1".to_owned(), "n2".to_owned()];
+    cluster.kill_all(&servers)?;
+    for (node, number) in servers.iter().zip(1..) {
+        flip_logged(&cluster, node, number)?;
+        flip_each(log_of(&cluster, node)?.parent().context("a copy")?, "MANIFEST")?;
+    }
+    cluster.restart(&servers).await?;
+    let plan = wait::for_success(CALM, || ask::plan(&cluster, "db salvage DB1"))?;
+    let token = plan["token"].as_str().context("a token")?;
+    ask::json(&cluster, &format!("db salvage DB1 --apply {token}"))?;
+    ask::wait_healthy(&cluster, CALM)?;
+    ensure!(unreadable(&cluster, LARGE).await?.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn catching_up_keeps_a_body_that_only_the_old_log_has() -> anyhow::Result<()> {
+    let mut cluster = with_mail(Scratch::shape("two-servers"), 0, LARGE).await?;
+    activate(&cluster, "n1")?;
+    // No later write records that this entry is committed, so a start does not replay it.
+    deliver(&cluster, 0..1, LARGE).await?;
+    cluster.kill("n1")?;
+    deliver(&cluster, 1..2, LARGE).await?;
+    flip_bodies(&cluster, "n2", "DB1", [0])?;
+    ensure!(unreadable(&cluster, LARGE).await? == [0]);
+    // This purges the log. It cannot finish while a copy is down.
+    let _ = cluster.dagctl(["db", "erase", "DB1", "--apply", "--timeout", "15"]);
+    cluster.restart(&["n1".to_owned()]).await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    let log = std::fs::read_to_string(&cluster.node("n1")?.log)?;
+    ensure!(log.contains("caught up by difference"));
+    ensure!(unreadable(&cluster, LARGE).await?.is_empty());
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

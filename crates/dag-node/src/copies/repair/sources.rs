@@ -4,7 +4,8 @@
 //! whatever its age, generation or health. The node that asks verifies them.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,14 +16,17 @@ use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem};
 use dag_types::{DatabaseId, NodeId};
 use mailbox::keys;
+use replication::readable_bodies;
 use seeding::snapshot::Shelf;
 use seeding::trash::TRASH;
-use storage::state::{StateError, StateRead};
+use storage::copy_directory::{LOG, STATE};
+use storage::log::remains::LogRemains;
+use storage::state::{StateError, StateRead, applied};
 
 use crate::copies::seeds::{self, Folder};
 use crate::node::Node;
 use crate::request::status;
-use crate::store::machine::ReadFault;
+use crate::store::machine::{ReadFault, machine};
 
 /// The time for one response, which has to carry a whole row over a thin link.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -166,12 +170,12 @@ fn search(
         response.is_behind |= is_behind && matches!(own, Some(Ok(None)));
         let mut value = own.map(unless_damaged).transpose()?.flatten();
         if value.is_none() && request.everywhere {
-            let states = match &mut closed {
-                Some(states) => states,
-                None => closed.insert(closed_states(node, database)?),
+            let Remains { states, logged } = match &mut closed {
+                Some(remains) => remains,
+                None => closed.insert(Remains::open(node, database, &request.keys)?),
             };
             let mut found = states.iter().filter_map(|it| unless_damaged(it.get(key)).transpose());
-            value = found.next().transpose()?;
+            value = found.next().transpose()?.or_else(|| logged.get(key).cloned());
         }
         bytes += value.as_ref().map_or(0, Bytes::len);
         response.values.push(value.unwrap_or_default());
@@ -191,30 +195,56 @@ fn unless_damaged<T>(read: Result<Option<T>, StateError>) -> Result<Option<T>, S
     }
 }
 
-/// Opens the states of this node's closed copies of a database, and its snapshots.
-fn closed_states(node: &Node, database: DatabaseId) -> Result<Vec<Arc<dyn StateRead>>, StateError> {
-    let unlisted = |error: &dyn ToString| StateError::Engine {
-        operation: "search",
-        detail: error.to_string(),
-    };
-    let (store, mut paths) = (&node.store, Vec::<PathBuf>::new());
-    let folders = store.folders().map_err(|error| unlisted(&error))?;
-    for (_, folder) in folders.into_iter().filter(|(id, _)| *id == database) {
-        for within in [folder.clone(), folder.join(TRASH)] {
-            let names = match store.disk.list(&within) {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-                names => names.map_err(|error| unlisted(&error))?,
-            };
-            let is_copy =
-                |name: &PathBuf| matches!(seeds::parse_folder(name), Some(Folder::Copy(..)));
-            let copies = names.into_iter().filter(is_copy).map(|name| within.join(name));
-            let closed = copies.filter(|path| store.path_of(database).as_ref() != Some(path));
-            paths.extend(closed.map(|path| path.join(storage::copy_directory::STATE)));
+/// What this node's closed copies of a database and its snapshots hold.
+#[derive(Default)]
+struct Remains {
+    states: Vec<Arc<dyn StateRead>>,
+    /// The wanted bodies of the log entries that those copies' states lack.
+    logged: BTreeMap<Bytes, Bytes>,
+}
+
+impl Remains {
+    fn open(node: &Node, database: DatabaseId, wanted: &[Bytes]) -> Result<Self, StateError> {
+        let (store, mut remains) = (&node.store, Self::default());
+        let open = |path: &Path| unless_damaged(store.engine().open_read_only(path).map(Some));
+        let folders = store.folders().map_err(unsearched)?;
+        for (_, folder) in folders.into_iter().filter(|(id, _)| *id == database) {
+            for copy in closed_copies(node, database, &folder).map_err(unsearched)? {
+                let state = open(&copy.join(STATE))?;
+                let flushed = state.as_ref().and_then(|state| applied(&**state).ok()?);
+                let from = flushed.map_or(0, |(at, _)| at.index + 1);
+                let machine = machine(database, &Arc::default());
+                let log = LogRemains::read(&*store.disk, &copy.join(LOG), from, &|_| true);
+                for logged in log.map_err(unsearched)?.into_entries(&*store.disk) {
+                    let bodies = readable_bodies(&*machine, &logged.map_err(unsearched)?.entry);
+                    remains.logged.extend(bodies.filter(|(key, _)| wanted.contains(key)));
+                }
+                remains.states.extend(state);
+            }
+            let shelf = Shelf::of(store.disk.clone(), &folder);
+            for kept in shelf.list().map_err(unsearched)? {
+                remains.states.extend(open(&shelf.files(kept.id))?);
+            }
         }
-        let shelf = Shelf::of(store.disk.clone(), &folder);
-        let snapshots = shelf.list().map_err(|error| unlisted(&error))?;
-        paths.extend(snapshots.iter().map(|kept| shelf.files(kept.id)));
+        Ok(remains)
     }
-    let open = |path: &PathBuf| unless_damaged(store.engine().open_read_only(path).map(Some));
-    paths.iter().filter_map(|path| open(path).transpose()).collect()
+}
+
+/// The directories of the copies in a database's folder and in its trash, except the open one.
+fn closed_copies(node: &Node, database: DatabaseId, folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for within in [folder.to_path_buf(), folder.join(TRASH)] {
+        let names = match node.store.disk.list(&within) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            names => names?,
+        };
+        let is_copy = |name: &PathBuf| matches!(seeds::parse_folder(name), Some(Folder::Copy(..)));
+        paths.extend(names.into_iter().filter(is_copy).map(|name| within.join(name)));
+    }
+    paths.retain(|path| node.store.path_of(database).as_ref() != Some(path));
+    Ok(paths)
+}
+
+fn unsearched(error: impl ToString) -> StateError {
+    StateError::Engine { operation: "search", detail: error.to_string() }
 }

@@ -11,7 +11,7 @@ use dag_format::body::BodyPointer;
 use dag_types::{DagVersion, Write};
 use storage::body_file::{BodyFile, BodyRules};
 use storage::disk::Disk;
-use storage::log::{BodyConsumer, LogEntry, LogExpectations, LogFault, LogOpenFault};
+use storage::log::{BodyConsumer, LogEntry, LogExpectations, LogFault};
 use storage::state::bodies::BodyEngine;
 use storage::state::gaps::GapView;
 use storage::state::map::MapEngine;
@@ -240,8 +240,12 @@ fn a_body_file_that_is_cut_flipped_or_missing_costs_the_state_only_its_bodies() 
         assert_eq!(reopened.take_damage().has_cut_file, damage != "flipped", "{damage}");
         assert_eq!(GapView(reopened).scan(&[0x80], &[0x81], 9).unwrap().len(), 2, "{damage}");
         store.rig.kill();
-        let opened = store.rig.open(LogExpectations::default());
-        assert!(matches!(opened, Err(LogOpenFault::BodyDamaged { .. })), "{damage}: {opened:?}");
+        store.rig.open(LogExpectations::default()).expect(damage);
+        let read = store.rig.log().read(0, 1, usize::MAX);
+        assert!(matches!(read, Err(LogFault::BodyDamaged { .. })), "{damage}: {read:?}");
+        let stored = store.rig.log().read_stored(0, 2, usize::MAX).expect(damage);
+        assert!(stored[0].bad_body.is_some(), "{damage}");
+        assert!(damage != "flipped" || stored[1].bad_body.is_none());
     }
 }
 
