@@ -76,7 +76,7 @@ const EXIT_SECOND_AGENT: u8 = 3;
 const THREADS: usize = 8;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments: Arguments = daemon::parse_arguments();
     let program = Program {
         name: "holdfast-backup",
         service_user: "holdfast-backup",

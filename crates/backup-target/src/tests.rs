@@ -195,6 +195,7 @@ fn incomplete_settings_are_rejected_with_the_missing_part() {
         (format!("{s3};endpoint='https://127.0.0.1';ca='key'"), "holds no certificate"),
         (format!("{s3};endpoint='http://127.0.0.1';ca='key'"), "does not start with https"),
         ("location='s3://mail';endpoint='http://127.0.0.1'".to_owned(), "needs `credentials`"),
+        (s3.replace("'key'", "'AKIA:hush';endpoint='http://127.0.0.1'"), "not shown"),
     ] {
         let error = open(&text).unwrap_err().to_string();
         assert!(error.contains(expected) && !error.contains("hush"), "{text}: {error}");

@@ -2,6 +2,7 @@
 //!
 //! | module | job |
 //! | --- | --- |
+//! | `arguments` | the command line, on which a private key is rejected |
 //! | `program`, `user` | start-up, `--check` and exit codes; the user as whom files are checked |
 //! | `keys` | the warning about private keys that all users can read |
 //! | `signals`, `notify` | stopping and reloading; notifications to systemd |
@@ -10,6 +11,7 @@
 //! | [`inventory`] | what nodes and gateways report about their machines |
 #![forbid(unsafe_code)]
 
+mod arguments;
 pub mod http;
 pub mod inventory;
 mod journal;
@@ -20,6 +22,7 @@ mod program;
 mod signals;
 mod user;
 
+pub use arguments::{parse_arguments, reject_keys};
 pub use keys::warn_about_exposed_keys;
 pub use program::{
     AlreadyRunning, Misconfigured, PanicPolicy, Program, block_on, raise_file_limit,

@@ -134,14 +134,10 @@ fn gateway(text: &str) -> Result<Gateway, String> {
 }
 
 fn main() -> ExitCode {
-    if std::env::args_os().any(|word| files::has_private_key(&word.to_string_lossy())) {
-        eprintln!("holdfast-console: an argument is {}", files::MISPLACED_KEY);
-        return ExitCode::from(2);
-    }
     // Memory matters more than speed here, so the console uses the system's allocator, and no huge pages, which
     // would stay mostly unused. An old kernel may not know the request.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    let arguments = Arguments::parse();
+    let arguments: Arguments = daemon::parse_arguments();
     if arguments.routes {
         routes::table().iter().for_each(|route| println!("{route}"));
         return ExitCode::SUCCESS;

@@ -84,7 +84,7 @@ fn main() -> ExitCode {
     memory::tune();
     #[cfg(debug_assertions)]
     plant_fault();
-    let arguments = Arguments::parse();
+    let arguments: Arguments = daemon::parse_arguments();
     if arguments.offline.read_data_dir.is_some() {
         PanicPolicy::Abort.install();
         return offline::run(&arguments.offline);

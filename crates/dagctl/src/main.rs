@@ -60,8 +60,9 @@ use dag_admin::{admin, exit, failure, names, time, wording};
 const SHUTDOWN: Duration = Duration::from_millis(50);
 
 fn parse() -> Result<cli::Cli, clap::Error> {
-    let matches = help::grouped().try_get_matches()?;
-    usage::reject_keys_as_paths(&matches)?;
+    let command = help::grouped();
+    daemon::reject_keys(&command);
+    let matches = command.try_get_matches()?;
     invocation::Invocation::of(&matches).install();
     cli::Cli::from_arg_matches(&matches)
 }

@@ -124,22 +124,8 @@ fn write_out(bytes: &[u8]) -> Result<bool> {
     }
 }
 
-/// Hides the private keys among the arguments and variables, which errors would repeat as names of files.
-fn without_keys(text: &str, values: impl Iterator<Item = String>) -> String {
-    let mut text = text.to_owned();
-    for key in values.filter(|value| files::has_private_key(value)) {
-        let lines = key.split([' ', '=', '\r', '\n']);
-        for line in lines.filter(|line| line.len() > 16 && !line.starts_with("--")) {
-            text = text.replace(line, "[private key]");
-        }
-    }
-    text
-}
-
 /// There is nowhere to report that this failed.
 fn write_error(text: &str) {
-    let values = std::env::args_os().chain(std::env::vars_os().map(|(_, value)| value));
-    let text = without_keys(text, values.filter_map(|value| value.into_string().ok()));
     let _ = std::io::stderr().write_all(text.as_bytes());
 }
 
@@ -175,13 +161,5 @@ mod tests {
     #[test]
     fn a_cell_cannot_forge_a_row() {
         assert_eq!(table(["A"], [["x\ny\x1b[1A".to_owned()]]), "A\nx\\ny\\x1b[1A");
-    }
-
-    #[test]
-    fn an_error_repeats_no_private_key() {
-        let key = "-----BEGIN PRIVATE KEY-----\nhushhushhushhushhush\n-----END PRIVATE KEY-----";
-        let values = ["a-long-name-of-a-database".to_owned(), format!("--tls-key={key}")];
-        let text = super::without_keys(&format!("{values:?}"), values.into_iter());
-        assert!(!text.contains("hush") && text.contains("a-long-name"), "{text}");
     }
 }

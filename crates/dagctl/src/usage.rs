@@ -4,11 +4,10 @@
 //! Words come in another order, or from the tools that people know: Exchange's cmdlets and `kubectl`. A form is
 //! proposed only where this program takes it.
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser as _;
-use clap::error::{ContextKind, ErrorKind};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::cli::Cli;
 use crate::exit::Exit;
@@ -89,23 +88,6 @@ const DESTRUCTIVE: &str = "activate block cancel delete disable down drain erase
     purge recover reform remove remove-address replace reseed reset restore revoke salvage suspend \
     --wipe";
 
-/// Fails if an option that names a file was given a private key.
-pub fn reject_keys_as_paths(matches: &clap::ArgMatches) -> Result<(), clap::Error> {
-    for id in matches.ids() {
-        let mut paths =
-            matches.try_get_many::<PathBuf>(id.as_str()).into_iter().flatten().flatten();
-        if paths.any(|path| files::has_private_key(&path.to_string_lossy())) {
-            let text = format!(
-                "the value of {} is {}",
-                id.as_str().replace('_', "-"),
-                files::MISPLACED_KEY
-            );
-            return Err(clap::Error::raw(ErrorKind::ValueValidation, text));
-        }
-    }
-    matches.subcommand().map_or(Ok(()), |(_, inner)| reject_keys_as_paths(inner))
-}
-
 /// Prints what is wrong, and gives the exit code.
 pub fn explain(error: clap::Error) -> ExitCode {
     if !error.use_stderr() {
@@ -118,6 +100,7 @@ pub fn explain(error: clap::Error) -> ExitCode {
 }
 
 fn explanation(mut error: clap::Error, words: &[String]) -> String {
+    hide_surplus_value(&mut error, words);
     let unknown = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
     let table = unknown.filter(|word| help::is_about_recovery(word));
     let table = table.map(|_| format!("\n\n{}", help::recovery()));
@@ -129,6 +112,21 @@ fn explanation(mut error: clap::Error, words: &[String]) -> String {
     }
     let cause = error.to_string().lines().next().map(str::to_owned);
     [cause, table, next].into_iter().flatten().collect()
+}
+
+/// A value that no command takes may be a password, so the error gives its position instead.
+fn hide_surplus_value(error: &mut clap::Error, words: &[String]) {
+    let kind = match error.kind() {
+        ErrorKind::UnknownArgument => ContextKind::InvalidArg,
+        ErrorKind::TooManyValues => ContextKind::InvalidValue,
+        _ => return,
+    };
+    let value = error.get(kind).map(ToString::to_string).unwrap_or_default();
+    if let Some(index) = words.iter().rposition(|word| word.ends_with(&value))
+        && !value.starts_with('-')
+    {
+        error.insert(kind, ContextValue::String(format!("<word {} after dagctl>", index + 1)));
+    }
 }
 
 fn is_destructive(word: &str) -> bool {
@@ -320,13 +318,16 @@ mod tests {
     }
 
     #[test]
-    fn a_private_key_is_rejected_only_as_a_path() {
-        let is_rejected = |line: &str| {
-            let matches = help::grouped().try_get_matches_from(split(line)).unwrap();
-            reject_keys_as_paths(&matches).is_err()
-        };
-        assert!(is_rejected("dagctl db list --tls-key AGE-SECRET-KEY-1X"));
-        assert!(!is_rejected("dagctl mailbox show AGE-SECRET-KEY-1X@example.org --tls-key k"));
+    fn a_password_on_the_command_line_is_not_repeated() {
+        for (rest, expected) in [
+            ("hush", "<word 4 after dagctl>"),
+            ("--password-stdin hush", "<word 5 after dagctl>"),
+            ("--password-stdin=hush", "<word 4 after dagctl>"),
+            ("--password=hush", "'--password'"),
+        ] {
+            let text = explained(&format!("user add ann@example.org {rest}"));
+            assert!(text.contains(expected) && !text.contains("hush"), "{text}");
+        }
     }
 
     #[test]

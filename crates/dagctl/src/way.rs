@@ -21,7 +21,6 @@ pub struct TlsArgs {
     pub tls_certificate: Option<PathBuf>,
     /// Private key (PEM) of the client certificate
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_TLS_KEY")]
-    #[arg(hide_env_values = true)]
     pub tls_key: Option<PathBuf>,
 }
 

@@ -55,18 +55,31 @@ pub fn parse_toml<T: DeserializeOwned>(text: &str) -> io::Result<T> {
 pub const MISPLACED_KEY: &str =
     "a private key; save it in a file of its own, and give that file's path";
 
+/// The path of a file with a password or a token, for an error. If no such file exists, the path may be the secret.
+pub fn secret_file_name(path: &Path) -> String {
+    match path.exists() {
+        true => path.display().to_string(),
+        false => "(the path is not shown, because it may be the secret itself)".into(),
+    }
+}
+
 fn without_comment(line: &str) -> &str {
     let is_unquoted = |at: &usize| line[..*at].matches(['"', '\'']).count().is_multiple_of(2);
     &line[..line.match_indices('#').map(|(at, _)| at).find(is_unquoted).unwrap_or(line.len())]
 }
 
-/// Whether a setting or an argument holds a private key. One that is pasted in place of its path would otherwise be printed as the
-/// name of a missing file.
+/// What PEM and age files say about a key, each followed by its three alignments in Base64, as in a Kubernetes secret.
+const KEY_MARKS: [[&str; 4]; 2] = [
+    ["PRIVATE KEY-----", "UFJJVkFURSBLRVkt", "BSSVZBVEUgS0VZL", "QUklWQVRFIEtFWS"],
+    ["AGE-SECRET-KEY-1", "QUdFLVNFQ1JFVC1L", "FHRS1TRUNSRVQtS", "BR0UtU0VDUkVULU"],
+];
+
+/// Whether a setting or an argument holds a private key. One that is pasted in place of its path would otherwise be
+/// printed as the name of a missing file.
 pub fn has_private_key(setting: &str) -> bool {
     let setting = setting.replace("\\n", " ");
     let mut words = setting.split(|it: char| !it.is_ascii_alphanumeric() && !"+/".contains(it));
-    ["PRIVATE KEY-----", "AGE-SECRET-KEY-1"].iter().any(|mark| setting.contains(mark))
-        || words.any(is_bare_key)
+    KEY_MARKS.as_flattened().iter().any(|mark| setting.contains(mark)) || words.any(is_bare_key)
 }
 
 /// PEM without its first line. PKCS #1, PKCS #8 and SEC 1 all begin with a SEQUENCE, whose length takes one to three
@@ -131,6 +144,18 @@ mod tests {
         let has_key = |start: &str| has_private_key(&format!("key = '{start:x<70}'"));
         assert!(["MC4CAQAw", "MHcCAQEE", "\\nMIGHAgEAxx", "MIIEvQIBADAN"].into_iter().all(has_key));
         assert!(!["MIIBszCCAVmg", "Mail/"].into_iter().any(has_key));
+        // The first lines of a PKCS #8, an RSA, an OpenSSH and an age key, and of a certificate, in Base64.
+        assert!(
+            [
+                "LS0tLS1CRUdJTiBQUklWQVRFIEtFWS0tLS0t",
+                "LS0tLS1CRUdJTiBSU0EgUFJJVkFURSBLRVktLS0tLQ==",
+                "LS0tLS1CRUdJTiBPUEVOU1NIIFBSSVZBVEUgS0VZLS0tLS0=",
+                "QUdFLVNFQ1JFVC1LRVktMVFQ"
+            ]
+            .into_iter()
+            .all(has_key)
+        );
+        assert!(!has_key("LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0t"));
     }
 
     #[test]

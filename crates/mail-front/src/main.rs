@@ -84,7 +84,7 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments: Arguments = daemon::parse_arguments();
     let program = Program {
         name: "holdfast-front",
         service_user: "holdfast-front",

@@ -88,7 +88,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("files", &[]),
     ("imap-state", &[]),
     ("service-health", &[]),
-    ("daemon", &["certificates", "dag-api"]),
+    ("daemon", &["certificates", "dag-api", "files"]),
     ("units", &[]),
     (
         "mail-front",

@@ -7,6 +7,7 @@ use crate::sources;
 /// Each call, what to use instead, and the files below `crates/` that may make it.
 const HOMES: &[(&str, &str, &[&str])] = &[
     ("toml::from_str", "files::read_toml", &["files/src/read.rs"]),
+    ("Arguments::parse()", "daemon::parse_arguments", &[]),
     ("toml::from_slice", "files::read_toml", &[]),
     (
         "fs::rename",

@@ -6,8 +6,9 @@ use rusty_s3::Credentials;
 
 /// Reads the file. The error never quotes its content.
 pub(super) fn read(path: &Path) -> Result<Credentials, String> {
-    let text = files::read_text(path)
-        .map_err(|error| format!("cannot read the credentials file {}: {error}", path.display()))?;
+    let text = files::read_text(path).map_err(|error| {
+        format!("cannot read the credentials file {}: {error}", files::secret_file_name(path))
+    })?;
     parse(&text).map_err(|why| format!("invalid credentials file {}: {why}", path.display()))
 }
 

@@ -75,7 +75,10 @@ fn password(key: &str, path: &Path) -> anyhow::Result<String> {
         }
         Ok(text.to_owned())
     };
-    pem::load(key, path, parse).map(|(_, password)| password).map_err(|why| anyhow!(why))
+    let hide = |why: String| {
+        anyhow!(why.replace(&*path.to_string_lossy(), &files::secret_file_name(path)))
+    };
+    pem::load(key, path, parse).map(|(_, password)| password).map_err(hide)
 }
 
 #[cfg(test)]

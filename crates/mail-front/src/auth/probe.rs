@@ -51,7 +51,7 @@ impl ProbePassword {
 
 fn read(file: &Path) -> anyhow::Result<String> {
     let password = files::read_text(file).map_err(Into::into).and_then(|text| parse(&text));
-    password.with_context(|| format!("auth.probe_password_file: {}", file.display()))
+    password.with_context(|| format!("auth.probe_password_file: {}", files::secret_file_name(file)))
 }
 
 fn parse(text: &str) -> anyhow::Result<String> {

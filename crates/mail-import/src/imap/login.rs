@@ -50,8 +50,9 @@ impl Login {
             (Secret::Password(password), Some(master)) => {
                 return Ok(sasl("PLAIN", &format!("{user}\0{master}\0{password}"), password));
             }
-            (Secret::TokenFile(file), _) => crate::files::read_list(file)
-                .map_err(|error| Error::Token(format!("{}: {error}", file.display())))?,
+            (Secret::TokenFile(file), _) => crate::files::read_list(file).map_err(|error| {
+                Error::Token(format!("{}: {error}", files::secret_file_name(file)))
+            })?,
             (Secret::TokenCommand(command), _) => run(command, user).await.map_err(Error::Token)?,
         };
         let token = token(&text).map_err(|why| Error::Token(why.to_owned()))?;

@@ -17,6 +17,18 @@ use cluster::secured::{CALM, Secured};
 use local_cluster::process::{Lifetime, start};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
+/// A private key as PEM, without its first line, in Base64 and as an age key.
+fn pasted_keys() -> [String; 4] {
+    let secret = "HUSH".repeat(16);
+    [
+        "-----BEGIN PRIVATE KEY-----\n",
+        "MIGHAgEA",
+        "LS0tLS1CRUdJTiBQUklWQVRFIEtFWS0t",
+        "AGE-SECRET-KEY-1",
+    ]
+    .map(|start| format!("{start}{secret}"))
+}
+
 struct Service {
     /// The program, with the option that selects the service.
     words: &'static str,
@@ -49,6 +61,11 @@ impl Service {
         self.expect("--version", 0, concat!(env!("CARGO_PKG_VERSION"), " ("))?;
         self.expect("--help", 0, "--config <FILE>")?;
         self.expect("--user=root", 2, "--check")?;
+        for key in pasted_keys() {
+            for option in ["", "--config ", "--config=", "--check --user "] {
+                self.expect(&format!("{option}{key}"), 2, "an argument is a private key")?;
+            }
+        }
         self.expect("--check --user=no-such-user", 2, "cannot check as the user")
     }
 
@@ -64,6 +81,7 @@ impl Service {
             (Some(after(b"password = 'HUSH'")), "line 1: unknown field `password`"),
             (Some(after(b"log_level = 'info,a=loud'")), "is not a valid filter"),
             (Some(b"# A key file.\nAGE-SECRET-KEY-1HUSH\n".to_vec()), "line 2: "),
+            (Some(after(format!("key = '{}'", pasted_keys()[2]).as_bytes())), "a private key"),
             (None, "add --config FILE"),
         ] {
             match content {
@@ -167,6 +185,24 @@ async fn all_services_treat_flags_files_and_signals_alike() -> anyhow::Result<()
         service.keys().context(words)?;
         for stop in [Signal::TERM, Signal::INT] {
             service.survives_hangup_and_stops_on(stop).context(words)?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn dagctl_prints_no_key_from_an_argument_or_a_variable() -> anyhow::Result<()> {
+    for key in pasted_keys() {
+        for place in ["an argument", "HOLDFAST_NODES", "HOLDFAST_BACKUP_SETTINGS"] {
+            let mut command = Command::new(testkit::scratch::bins()?.join("dagctl"));
+            command.args(["backup", "status", "--help"]);
+            match place {
+                "an argument" => command.arg(&key),
+                variable => command.env(variable, &key),
+            };
+            let ending = ask::within(command, CALM)?;
+            let is_named = ending.words.contains(&format!("{place} is a private key"));
+            ensure!(ending.code == 2 && is_named && !ending.words.contains("HUSH"), "{ending:?}");
         }
     }
     Ok(())

@@ -127,7 +127,7 @@ impl ServerArgs {
             return rpassword::prompt_password(format!("Password for {of}: ")).map_err(refused);
         };
         let text = mail_import::files::read_list(file)
-            .map_err(|error| refused(format!("{}: {error}", file.display())))?;
+            .map_err(|error| refused(format!("{}: {error}", files::secret_file_name(file))))?;
         match text.lines().next() {
             Some(line) if !line.is_empty() => Ok(line.to_owned()),
             _ => Err(refused(format!("the first line of {} is empty", file.display()))),
