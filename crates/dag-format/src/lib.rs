@@ -79,3 +79,10 @@ pub enum FormatError {
         why: &'static str,
     },
 }
+
+impl FormatError {
+    /// Whether the record is intact, and only unknown to this release.
+    pub fn is_from_newer_release(&self) -> bool {
+        matches!(self, Self::UnknownType { .. } | Self::UnknownVersion { .. })
+    }
+}

@@ -202,6 +202,20 @@ impl NodeMeta {
             dag_version: DagVersion::of(stored.dag_version),
         })
     }
+
+    /// Reads a file in which exactly one bit is wrong.
+    pub fn correct(bytes: &[u8]) -> Option<Self> {
+        // Up to this length, valid files differ in at least four bits under CRC-32. So one wrong bit has exactly one
+        // correction, and two have none.
+        const BYTES_MAX: usize = 11_000;
+        let mut bytes = (bytes.len() <= BYTES_MAX).then(|| bytes.to_vec())?;
+        (0..bytes.len() * 8).find_map(|bit| {
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            let meta = Self::decode(&bytes).ok();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            meta
+        })
+    }
 }
 
 fn file(kind: u8, version: u8, payload: &[u8]) -> Vec<u8> {

@@ -70,7 +70,7 @@ pub enum StoreError {
     #[error(
         "{folder} holds copies or a DAG formation but no node.meta: the data directory is \
          corrupt; restore node.meta, or move the directory aside and let this node rejoin as a new \
-         store"
+         store; docs/runbooks/files-lost.md shows how to rescue its mail first"
     )]
     Headless {
         /// The root.

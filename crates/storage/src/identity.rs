@@ -142,7 +142,20 @@ pub enum RootFault {
         /// What helps.
         next: &'static str,
     },
-    /// Its record is damaged, or from a newer Holdfast. Nothing was changed.
+    /// Its record cannot be corrected. Nothing else on the disk has the node's promises, so it is never rebuilt.
+    #[error(
+        "{folder}: {fault}, so this node cannot start; do not delete the directory. If other nodes \
+         serve all databases, move it aside and replace the node. If it may have the only copy of \
+         any mail, first run `dagctl mail export all DIR --from-data-dir {folder} --form maildir`. \
+         See docs/runbooks/files-lost.md"
+    )]
+    Damaged {
+        /// The root.
+        folder: String,
+        /// What is wrong with it.
+        fault: FormatError,
+    },
+    /// Its record is from a newer Holdfast. Nothing was changed.
     #[error("{folder}: {fault}")]
     Record {
         /// The root.
@@ -510,7 +523,17 @@ fn read_meta(disk: &dyn Disk, folder: &Path) -> Result<NodeMeta, RootFault> {
         }
         Err(fault) => return Err(disk_fault("read the identity record", folder, &fault)),
     };
-    NodeMeta::decode(&bytes).map_err(|fault| RootFault::Record { folder: shown(folder), fault })
+    let folder = shown(folder);
+    NodeMeta::decode(&bytes).or_else(|fault| {
+        if fault.is_from_newer_release() {
+            return Err(RootFault::Record { folder, fault });
+        }
+        let Some(meta) = NodeMeta::correct(&bytes) else {
+            return Err(RootFault::Damaged { folder, fault });
+        };
+        tracing::warn!(folder, "corrected a flipped bit in node.meta; check the disk");
+        Ok(meta)
+    })
 }
 
 fn shown(folder: &Path) -> String {

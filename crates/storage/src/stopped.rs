@@ -49,6 +49,8 @@ pub struct StoppedRoot {
     pub node: NodeId,
     /// Its store.
     pub store: StoreId,
+    /// Why `node.meta` is unreadable, if the identity is therefore that of a copy.
+    pub damage: Option<StoppedFault>,
     _lock: Option<File>,
 }
 
@@ -64,15 +66,31 @@ impl StoppedRoot {
     /// Reads the identity of a data directory and locks it against a start.
     pub fn open(folder: &Path) -> Result<Self, StoppedFault> {
         let path = folder.join("node.meta");
-        let meta = NodeMeta::decode(&fs::read(&path).map_err(about(&path))?);
-        let meta = meta.map_err(about(&path))?;
+        let meta = match fs::read(&path).map(|bytes| NodeMeta::decode(&bytes)) {
+            Ok(Ok(meta)) => meta,
+            Ok(Err(fault)) if fault.is_from_newer_release() => return Err(about(&path)(fault)),
+            Ok(Err(fault)) => return Self::of_copies(folder, about(&path)(fault)),
+            Err(error) => return Self::of_copies(folder, about(&path)(error)),
+        };
         let (found, reads) = (meta.dag_version, ReadableVersions::OURS);
         if !reads.includes(found) {
             let detail =
                 format!("the DAG is at version {found}, but this release supports {reads}");
             return Err(StoppedFault::File { path, detail });
         }
-        Ok(Self { node: meta.node, store: meta.store, _lock: share_lock(folder)? })
+        Ok(Self { node: meta.node, store: meta.store, damage: None, _lock: share_lock(folder)? })
+    }
+
+    /// Every copy records its node and store too. The first is the control group's.
+    fn of_copies(folder: &Path, damage: StoppedFault) -> Result<Self, StoppedFault> {
+        let entries =
+            |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.path());
+        let read = |copy: PathBuf| CopyMeta::decode(&fs::read(copy.join("META")).ok()?).ok();
+        let copies = entries(folder.join("copies")).flat_map(entries).filter_map(read);
+        let Some(CopyMeta { node, store, .. }) = copies.min_by_key(|it| it.database) else {
+            return Err(damage);
+        };
+        Ok(Self { node, store, damage: Some(damage), _lock: share_lock(folder)? })
     }
 
     /// The copy in a directory, which must be this store's.

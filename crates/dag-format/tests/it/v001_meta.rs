@@ -87,6 +87,9 @@ fn no_flipped_bit_and_no_missing_byte_passes() {
         let mut flipped = bytes.clone();
         flipped[at / 8] ^= 1 << (at % 8);
         assert!(NodeMeta::decode(&flipped).is_err(), "bit {at}");
+        assert_eq!(NodeMeta::correct(&flipped), Some(node()), "bit {at}");
+        flipped[(at / 8 + 1) % bytes.len()] ^= 1;
+        assert_eq!(NodeMeta::correct(&flipped), None, "bit {at} and another");
     }
     for length in 0..bytes.len() {
         assert!(NodeMeta::decode(&bytes[..length]).is_err(), "{length} bytes");

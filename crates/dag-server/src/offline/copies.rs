@@ -61,6 +61,9 @@ impl Copies {
         let mut copies = Self { folder, root, scratch, volume, engine, open: None };
 
         let mut inventory = OfflineInventory { node_id: copies.root.node.0, ..Default::default() };
+        inventory.notes.extend(copies.root.damage.iter().map(|damage| {
+            format!("{damage}; the node's identity was read from its copies instead")
+        }));
         let mut found = copies.find(named, &mut inventory)?;
         let control = copies.control(found.remove(&DatabaseId::CONTROL).unwrap_or_default());
         match &control {

@@ -127,6 +127,26 @@ async fn a_root_that_lost_its_record_is_not_formatted_again() {
 }
 
 #[tokio::test]
+async fn a_flipped_bit_in_the_record_is_corrected_and_worse_damage_names_the_way_out() {
+    let mut nodes = Nodes::formed("single-node", &[]).await;
+    let node = nodes.cluster.node("n1").unwrap().clone();
+    let record = node.folder.join("node.meta");
+    let damage = |bits: u8| {
+        let mut bytes = std::fs::read(&record).unwrap();
+        bytes[20] ^= bits;
+        std::fs::write(&record, bytes).unwrap();
+    };
+    nodes.cluster.kill("n1").unwrap();
+    damage(0b1);
+    nodes.start(&["n1".to_owned()]).await;
+    nodes.cluster.kill("n1").unwrap();
+    damage(0b110);
+    let (code, said) = run(&node.settings);
+    assert_eq!(code, Some(1));
+    assert!(said.contains("--from-data-dir") && said.contains("files-lost.md"), "{said}");
+}
+
+#[tokio::test]
 async fn a_store_beside_another_dags_formation_is_refused() {
     let mut nodes = Nodes::formed("single-node", &[]).await;
     nodes.cluster.kill("n1").unwrap();

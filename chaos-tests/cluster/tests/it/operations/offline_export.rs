@@ -112,6 +112,12 @@ async fn mail_exported_offline() -> anyhow::Result<()> {
     ask::refused(cluster, &export("all", "nodes/n1/inside"))?;
     ensure!(before == (fingerprint(&root)?, fingerprint(&disk)?), "the export changed a file");
 
+    // The copies also say whose they are.
+    fs::write(root.join("node.meta"), [0; 200])?;
+    let nameless = ask::json(cluster, &export("all", "nameless"))?;
+    ensure!(nameless["messages"] == 12 && nameless["node"] == "n1", "{nameless:#}");
+    ensure!(nameless["notes"].to_string().contains("node.meta"), "{nameless:#}");
+
     // The disk of DB2 is mounted elsewhere now: the export is incomplete until it is told where.
     fs::rename(&disk, out("mounted"))?;
     let partial = cluster.try_dagctl(export("all", "partial -o json").split_whitespace())?;
