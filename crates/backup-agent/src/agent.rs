@@ -83,9 +83,15 @@ pub async fn once(context: Arc<Context>, mirror: &Mirror, recorded: Saved) -> an
     if context.latest().is_some() {
         let mut housekeeping = Housekeeping::new(context.clone());
         housekeeping.step().await;
+        let recorded_gaps = context.health.gauges().missing_bodies;
         Schedule::new(context.clone()).drain().await?;
         rounds.describe().await;
         status::assess(&context, rounds.point(), &rounds.names());
+        // `backup status` learns only from a point that a base has found or filled a gap.
+        let gaps = context.health.gauges().missing_bodies;
+        if gaps.unwrap_or(0) != recorded_gaps.unwrap_or(0) {
+            take_round(&context, &mut rounds, None).await?;
+        }
     }
     report(&context, reported_dag(&context, &rounds)).await;
 

@@ -44,8 +44,12 @@ impl Gaps {
         gaps
     }
 
-    pub fn count(&self) -> u64 {
-        self.bodies.values().map(|hashes| hashes.len() as u64).sum()
+    pub fn count(&self, of: impl Fn(Slot) -> bool) -> u64 {
+        self.bodies
+            .iter()
+            .filter(|(slot, _)| of(**slot))
+            .map(|(_, hashes)| hashes.len() as u64)
+            .sum()
     }
 
     /// The gaps of a mailbox at a restore point.

@@ -49,7 +49,7 @@ pub fn assess(context: &Context, point: &Point, names: &BTreeMap<DatabaseId, Str
         gaps.retain(saved.number(), |slot| {
             saved.has_rows(slot) && !repository.is_erased(slot.mailbox)
         });
-        gaps.count()
+        gaps.count(|_| true)
     };
     let mut gauges = context.health.gauges();
     gauges.missing_bodies = Some(missing_bodies);

@@ -198,7 +198,14 @@ mod tests {
     fn header(dag: DagId, time: Timestamp) -> PointHeader {
         let (id, name, complete_until) = (DatabaseId(16), "DB1".to_owned(), Some(time));
         let databases = vec![DatabaseState { id, name, is_holding: false, complete_until }];
-        PointHeader { time, dag, dag_version: 3, directory_complete_until: time, databases }
+        PointHeader {
+            time,
+            dag,
+            dag_version: 3,
+            directory_complete_until: time,
+            databases,
+            missing_bodies: 0,
+        }
     }
 
     #[test]

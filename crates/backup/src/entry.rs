@@ -121,6 +121,9 @@ pub struct PointHeader {
     pub directory_complete_until: Timestamp,
     /// Every mailbox database, including those that this round did not reach.
     pub databases: Vec<DatabaseState>,
+    /// How many messages the agent knew to be saved without their content.
+    #[serde(default)]
+    pub missing_bodies: u64,
 }
 
 /// A mailbox database at a restore point.

@@ -154,10 +154,15 @@ impl<'a> Adviser<'a> {
                  messages, ",
                 "dagctl mail repair --plan".into(),
             ),
-            false => Advice::run(
-                "on a machine that has the backup's key, ",
-                "dagctl mail repair --from-backup".into(),
-            ),
+            false => {
+                let mut advice = Advice::run(
+                    "on a machine that has the backup's key, ",
+                    "dagctl mail repair --from-backup".into(),
+                );
+                advice.text += "; if the backup does not have a message, import it from elsewhere \
+                                or expunge it, as docs/runbooks/message-damaged.md describes";
+                advice
+            }
         }
     }
 

@@ -217,11 +217,13 @@ fn header(context: &Context, reading: &Reading, saved: &Saved) -> PointHeader {
         is_holding: *kind == Kind::Holding,
         complete_until: ledger.databases.get(id).map(|it| timestamp(it.complete_until_ms)),
     };
+    let is_saved = |slot| saved.has_rows(slot) && !context.repository.is_erased(slot.mailbox);
     PointHeader {
         time: timestamp(context.now_ms()),
         dag: overview.dag,
         dag_version: overview.version,
         directory_complete_until: timestamp(ledger.directory_until_ms),
         databases: overview.databases.iter().map(database).collect(),
+        missing_bodies: lock(&context.gaps).count(is_saved),
     }
 }

@@ -131,10 +131,15 @@ async fn a_lost_body_is_a_gap_until_the_dag_has_it_again() -> Result<()> {
         let world = World::new().await?;
         world.dag.state().lost = Some(lost);
         assert_eq!(world.once().await.is_ok(), lost == "third");
+        let recorded = async || {
+            anyhow::Ok(world.repository().await?.point_at(None).await?.header.missing_bodies)
+        };
+        assert_eq!(recorded().await?, u64::from(lost == "second"));
         world.dag.deliver("ann", "third");
         world.dag.deliver("ann", "fourth");
         for _ in 0..2 {
             world.fails("lacks the content of 1 message").await?;
+            assert_eq!(recorded().await?, 1);
         }
         let repository = world.repository().await?;
         let saved = repository.mailbox(&repository.point_at(None).await?, id("ann")).await?;
@@ -147,6 +152,7 @@ async fn a_lost_body_is_a_gap_until_the_dag_has_it_again() -> Result<()> {
 
         world.dag.state().lost = None;
         assert_eq!(world.once().await?.gauges().missing_bodies, Some(0));
+        assert_eq!(recorded().await?, 0);
         world.expect("ann", &["first", "second", "third", "fourth"]).await?;
     }
     Ok(())

@@ -44,6 +44,7 @@ pub fn header(number: u64) -> PointHeader {
     let complete = time_of(number) - Duration::from_secs(1);
     let (name, complete_until) = ("DB1".to_owned(), Some(complete));
     PointHeader {
+        missing_bodies: 0,
         time: time_of(number),
         dag: DAG,
         dag_version: 3,

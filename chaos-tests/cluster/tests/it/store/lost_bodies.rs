@@ -152,6 +152,8 @@ async fn the_backup_puts_a_lost_message_back_and_continues_without_one_it_never_
         ending.code == 1 && ending.words.contains("lacks the content of 1 message"),
         "{ending:?}"
     );
+    let status = ask::within(backup.command("backup status"), CALM)?;
+    ensure!(status.code == 3 && status.words.contains("content of 1 message"), "{status:?}");
     let export =
         ask::within(backup.command(&format!("mail export {ANN} out --from-backup")), CALM)?;
     ensure!(export.code == 1 && export.words.contains("UID 4"), "{export:?}");
@@ -161,6 +163,7 @@ async fn the_backup_puts_a_lost_message_back_and_continues_without_one_it_never_
     expect_damaged(&sent, 4).await?;
     let status = wait_lost(&cluster, "2 messages of DB1")?;
     ensure!(status.to_string().contains("dagctl mail repair --from-backup"), "{status:#}");
+    ensure!(status.to_string().contains("or expunge it"), "{status:#}");
     let backed = Some(&backup);
     ensure!(repair(&cluster, backed, "--plan")? == (10, json!([[2, "IN_BACKUP"], [4, "LOST"]])));
     expect_damaged(&sent, 2).await?;
@@ -187,6 +190,8 @@ async fn the_backup_puts_a_lost_message_back_and_continues_without_one_it_never_
     ensure!(repair(&cluster, None, "")? == (0, json!([])));
     ask::wait_healthy(&cluster, CALM)?;
     backup.once()?;
+    let status = ask::within(backup.command("backup status"), CALM)?;
+    ensure!(!status.words.contains("lacks the content"), "{status:?}");
     for node in cluster.names() {
         sent.expect_all_on(&cluster, &node).await?;
     }

@@ -177,6 +177,13 @@ impl Status {
                 "These mailboxes cannot be restored until the agent has written a base: {names}."
             ));
         }
+        if point.header.missing_bodies > 0 {
+            self.problems.push(format!(
+                "The backup lacks the content of {}, which the DAG has lost. See \
+                 docs/runbooks/message-damaged.md.",
+                dag_admin::words::messages(point.header.missing_bodies)
+            ));
+        }
 
         let complete = point.all_complete_until();
         let age = complete.map(|it| Duration::try_from(now.duration_since(it)).unwrap_or_default());

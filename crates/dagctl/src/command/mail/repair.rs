@@ -105,8 +105,13 @@ fn conclude(summary: &Summary, has_backup: bool, dag_version: u32) -> Result {
         failure = failure.why("a copy that has not answered may have the content; start its node");
     }
     Err(match has_backup {
-        true => failure
-            .why("the backup cannot supply the content; see docs/runbooks/message-damaged.md"),
+        true if awaited > 0 => {
+            failure.why("the backup cannot supply the content").next("dagctl status")
+        }
+        true => failure.why("the backup cannot supply the content").next(
+            "import the same message from elsewhere, or tell its user and expunge it; see \
+             docs/runbooks/message-damaged.md",
+        ),
         false => failure
             .why("no copy that responds has the content")
             .next(typed_command() + " --from-backup"),
