@@ -41,6 +41,8 @@ pub struct Way {
     pub reason: String,
     /// It limits every connection and every call.
     pub deadline: Deadline,
+    /// The nodes were just started, so one that is silent is taken to be busy and gets the deadline's whole time.
+    pub awaits_new_nodes: bool,
     resolver: Resolver,
     service: Option<Service>,
 }
@@ -99,6 +101,11 @@ impl Way {
         self.clone().within(self.deadline.step())
     }
 
+    /// How long a node may be silent, where `usual` suffices for one that has been running.
+    fn silence(&self, usual: Duration) -> Duration {
+        if self.awaits_new_nodes { usual.max(self.deadline.span()) } else { usual }
+    }
+
     /// The endpoint of a node. Fails if the TLS files are not valid.
     pub fn endpoint(&self, address: &HostPort) -> Result<Endpoint, Status> {
         let endpoint = Endpoint::from_shared(self.url(address))
@@ -107,7 +114,8 @@ impl Way {
             None => endpoint,
             Some(tls) => tls.secure(endpoint).map_err(Status::invalid_argument)?,
         };
-        let endpoint = endpoint.http2_keep_alive_interval(PING.0).keep_alive_timeout(PING.1);
+        let endpoint =
+            endpoint.http2_keep_alive_interval(PING.0).keep_alive_timeout(self.silence(PING.1));
         Ok(match self.service {
             Some(service) => (service.shape)(endpoint),
             None => endpoint,
@@ -134,8 +142,8 @@ impl Way {
             .await
             .map_err(|_| unresolved("its name did not resolve in time"))?
             .map_err(|why| unresolved(&format!("its name does not resolve ({why})")))?;
-        let end = Instant::now() + self.deadline.allows(limit);
-        let (socket, mut heard) = timeout_at(end, Socket::open(&sockets))
+        let end = Instant::now() + self.deadline.allows(self.silence(limit));
+        let (socket, mut heard) = timeout(self.deadline.allows(limit), Socket::open(&sockets))
             .await
             .map_err(|_| silent("the machine is down, or a firewall drops the connection"))?
             .map_err(|error| silent(&error.kind().to_string()))?;
@@ -176,7 +184,7 @@ impl Way {
         limit: Duration,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
-        match timeout(self.deadline.allows(limit), call).await {
+        match timeout(self.deadline.allows(self.silence(limit)), call).await {
             Ok(answer) => Ok(answer.map_err(|status| self.lost(status))?.into_inner()),
             Err(_) => Err(Status::cancelled("did not respond in time")),
         }
@@ -242,5 +250,20 @@ fn advice(trouble: Trouble) -> &'static str {
         }
         Trouble::NodeOfAnotherName => "use an address listed in the certificate, or reissue it",
         Trouble::NodeExpired => "reissue it (docs/tls.md)",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_new_node_gets_the_whole_time_to_show_that_it_runs() {
+        let mute = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (address, whole) = (mute.local_addr().unwrap().into(), Duration::from_secs(1));
+        let way = Way { awaits_new_nodes: true, ..Way::default() };
+        let (way, begun) = (way.within(Deadline::per_step(Some(whole))), Instant::now());
+        let status = way.connect(&address, whole / 2).await.unwrap_err();
+        assert!(begun.elapsed() >= whole, "{status}");
     }
 }

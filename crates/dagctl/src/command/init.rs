@@ -285,7 +285,9 @@ async fn create(
     let profile = Profile::read(place.clone())?;
     let profile =
         profile.ok_or_else(|| Failure::new(Exit::Failed, "The saved profile is missing."))?;
-    let admin = Admin::within(profile.target(&TlsArgs::default())?, deadline.clone());
+    let mut target = profile.target(&TlsArgs::default())?;
+    target.way.awaits_new_nodes = true;
+    let admin = Admin::within(target, deadline.clone());
     let admin = admin.because("dagctl init".into()).at_least(Duration::from_secs(60));
     dag::create(&file, admin.way(), false, admin.patience(), Form::Quiet).await?;
     let workstation = Some(own).filter(|own| !own.is_node());
