@@ -9,7 +9,6 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dag_format::FormatError;
 use dag_format::meta::{CopyMeta, NodeMeta};
 use dag_types::{DatabaseId, Generation, NodeId, ReadableVersions, ReplicaId, StoreId};
 use rustix::fs::FlockOperation;
@@ -50,8 +49,8 @@ pub struct StoppedRoot {
     pub node: NodeId,
     /// Its store.
     pub store: StoreId,
-    /// What is wrong with `node.meta`, if the identity was taken from a copy instead.
-    pub damage: Option<FormatError>,
+    /// Why `node.meta` is unreadable, if the identity is therefore that of a copy.
+    pub damage: Option<StoppedFault>,
     _lock: Option<File>,
 }
 
@@ -64,18 +63,15 @@ pub struct StoppedCopy {
 }
 
 impl StoppedRoot {
-    /// Reads the identity of a data directory and locks it against a start. If its record is corrupt, the first
-    /// readable one of the directories `copies` says whose it is.
-    pub fn open(folder: &Path, copies: &[PathBuf]) -> Result<Self, StoppedFault> {
+    /// Reads the identity of a data directory and locks it against a start.
+    pub fn open(folder: &Path) -> Result<Self, StoppedFault> {
         let path = folder.join("node.meta");
-        let meta = NodeMeta::decode(&fs::read(&path).map_err(about(&path))?);
-        if let Err(damage @ (FormatError::Short { .. } | FormatError::Checksum { .. })) = &meta
-            && let Some(CopyMeta { node, store, .. }) =
-                copies.iter().find_map(|it| copy_meta(it).ok())
-        {
-            return Ok(Self { node, store, damage: Some(*damage), _lock: share_lock(folder)? });
-        }
-        let meta = meta.map_err(about(&path))?;
+        let meta = match fs::read(&path).map(|bytes| NodeMeta::decode(&bytes)) {
+            Ok(Ok(meta)) => meta,
+            Ok(Err(fault)) if fault.is_from_newer_release() => return Err(about(&path)(fault)),
+            Ok(Err(fault)) => return Self::of_copies(folder, about(&path)(fault)),
+            Err(error) => return Self::of_copies(folder, about(&path)(error)),
+        };
         let (found, reads) = (meta.dag_version, ReadableVersions::OURS);
         if !reads.includes(found) {
             let detail =
@@ -85,10 +81,24 @@ impl StoppedRoot {
         Ok(Self { node: meta.node, store: meta.store, damage: None, _lock: share_lock(folder)? })
     }
 
+    /// Every copy records its node and store too. The first is the control group's.
+    fn of_copies(folder: &Path, damage: StoppedFault) -> Result<Self, StoppedFault> {
+        let entries =
+            |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.path());
+        let read = |copy: PathBuf| CopyMeta::decode(&fs::read(copy.join("META")).ok()?).ok();
+        let copies = entries(folder.join("copies")).flat_map(entries).filter_map(read);
+        let Some(CopyMeta { node, store, .. }) = copies.min_by_key(|it| it.database) else {
+            return Err(damage);
+        };
+        Ok(Self { node, store, damage: Some(damage), _lock: share_lock(folder)? })
+    }
+
     /// The copy in a directory, which must be this store's.
     pub fn copy(&self, folder: &Path) -> Result<StoppedCopy, StoppedFault> {
         let path = fs::canonicalize(folder).map_err(about(folder))?;
-        let meta = copy_meta(&path)?;
+        let file = path.join("META");
+        let meta = CopyMeta::decode(&fs::read(&file).map_err(about(&file))?);
+        let meta = meta.map_err(about(&file))?;
         if meta.store != self.store {
             let detail = format!("it belongs to another data directory, of node {}", meta.node);
             return Err(StoppedFault::File { path, detail });
@@ -150,11 +160,6 @@ impl LogObserver for ScratchObserver {
     }
 
     fn vote_saved(&self, _: VoteRecord) {}
-}
-
-fn copy_meta(folder: &Path) -> Result<CopyMeta, StoppedFault> {
-    let file = folder.join("META");
-    CopyMeta::decode(&fs::read(&file).map_err(about(&file))?).map_err(about(&file))
 }
 
 /// Takes a shared lock, which conflicts with a node's exclusive one. A backup may have left the lock file out.

@@ -154,10 +154,15 @@ impl<'a> Adviser<'a> {
                  messages, ",
                 "dagctl mail repair --plan".into(),
             ),
-            false => Advice::run(
-                "on a machine that has the backup's key, ",
-                "dagctl mail repair --from-backup".into(),
-            ),
+            false => {
+                let mut advice = Advice::run(
+                    "on a machine that has the backup's key, ",
+                    "dagctl mail repair --from-backup".into(),
+                );
+                advice.text += "; if the backup does not have a message, import it from elsewhere \
+                                or expunge it, as docs/runbooks/message-damaged.md describes";
+                advice
+            }
         }
     }
 
@@ -180,7 +185,7 @@ fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) 
     Some(match command {
         Some(command) => {
             // A site's mail is merged when it returns, so a failover need not wait for a loss to be permanent.
-            let condition = match command.starts_with("dagctl site activate") {
+            let condition = match site_to_activate.is_some() {
                 true => format!(
                     "{wait}; if they will not be back soon, weigh the wait against the recent mail \
                      that would be missing until they return: "

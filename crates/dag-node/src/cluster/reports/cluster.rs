@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use active_manager::report::{
     ControlReport, CopyReport, DamageReport, GateReport, GroupReport, NodeReport, Reports,
-    SeedProgress, SeedReport,
+    SalvageSummary, SeedProgress, SeedReport,
 };
 use dag_api::admin::v1 as api;
 use dag_types::{
@@ -127,6 +127,7 @@ impl Node {
             },
             lineage: lineage.unwrap_or_default(),
             apart,
+            answers_apart: answers && apart.is_some(),
             control_copy_runs: reachable,
             disk_low: facts.as_ref().is_some_and(|facts| facts.disk_low),
             clock_skew: self.clock_skew(node),
@@ -204,6 +205,13 @@ fn copy_report(copy: &api::DatabaseCopy, newest: &BTreeMap<u64, (u32, u64)>) -> 
             lost_messages: it.lost_messages.unwrap_or(it.lost_bodies),
             lost_names: it.lost_names.clone(),
             is_disk_failing: it.disk_failing,
+        }),
+        failed_before_seed: copy.failed_before_seed,
+        salvage: copy.salvage.map(|it| SalvageSummary {
+            generation: Generation(it.generation),
+            tail_lost: it.tail_lost,
+            lost_mailboxes: it.lost_mailboxes,
+            current_at: (it.current_at_ms > 0).then_some(Millis(it.current_at_ms)),
         }),
     }
 }
