@@ -13,8 +13,11 @@ use dag_node::store::closed::copy_named;
 use dag_node::store::machine::{View, machine};
 use dag_node::store::paths::KnownPaths;
 use dag_types::{DatabaseId, Millis};
-use replication::reform::level;
+use replication::MachineFault;
+use replication::reform::{Loss, level, level_salvaged};
+use storage::copy_directory::LOG;
 use storage::disk::RealDisk;
+use storage::log::remains::LogRemains;
 use storage::state::bodies::BodyEngine;
 use storage::state::rocks::{SharedResources, StateBudget};
 use storage::state::{self, StateEngine, StateError, StateRead, StateStore};
@@ -195,8 +198,8 @@ impl Copies {
             }
             Ok((database, Some(fault))) => {
                 inventory.problems.push(format!(
-                    "{name}: its most recent changes are missing, because its log cannot be \
-                     applied: {fault}"
+                    "{name}: recent changes may be missing, because its log cannot be applied in \
+                     full: {fault}"
                 ));
                 inventory.databases.push(OfflineDatabase { name, ..database });
             }
@@ -219,9 +222,29 @@ impl Copies {
             self.scratch.join(format!("log-{}-{}", copy.database(), copy.incarnation().1));
         let applied = self.apply_log(&copy, &*state, &log_folder, &mut database);
         drop(fs::remove_dir_all(&log_folder));
+        if applied.is_err() && copy.database() >= DatabaseId::FIRST_MAILBOX_DATABASE {
+            // The log's fault is reported however far this gets.
+            drop(self.apply_remains(&copy, &*state));
+        }
         state.flush().map_err(|fault| fault.to_string())?;
         state.end_work();
         Ok((database, applied.err()))
+    }
+
+    /// Applies the readable entries of a damaged log, as a salvage does.
+    fn apply_remains(
+        &self,
+        copy: &StoppedCopy,
+        state: &dyn StateStore,
+    ) -> Result<u64, Box<dyn std::error::Error>> {
+        let disk = &**self.volume.disk();
+        let from = state::applied(state)?.map_or(0, |(at, _)| at.index + 1);
+        let log = LogRemains::read(disk, &copy.path.join(LOG), from, &|_| true)?;
+        let loss = Loss { committed: log.committed, random: 0, marks_replayed: false };
+        let entries = log.into_entries(disk);
+        let entries = entries.map(|it| it.map_err(|error| MachineFault::new(error.to_string())));
+        let machine = machine(copy.database(), &Arc::default());
+        Ok(level_salvaged(&*machine, entries, state, loss, true)?)
     }
 
     fn apply_log(
