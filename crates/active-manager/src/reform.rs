@@ -119,7 +119,7 @@ pub(crate) fn is_left(copy: &ReplicaRecord, left: &[Survivor]) -> bool {
 /// Whether a copy surely does not run. By the word of its own node, which answers: then it is not started again
 /// before the node itself is, with a closed gate. Or because it was on a store that was given up for another, or
 /// was left behind and has not been built yet.
-pub(crate) fn has_failed(
+pub fn has_failed(
     state: &ControlState,
     reports: &Reports,
     database: DatabaseId,

@@ -67,7 +67,7 @@ pub struct CopyReport {
     pub damage: Option<DamageReport>,
     /// It has failed, and is shown as Seeding because another is to be built in its place.
     pub failed_before_seed: bool,
-    /// What the plan of a salvage found in it.
+    /// What the plan of a salvage found in it, or its node did after the database was fenced.
     pub salvage: Option<SalvageSummary>,
 }
 
@@ -82,6 +82,10 @@ pub struct SalvageSummary {
     pub lost_mailboxes: u64,
     /// When it was last known to be up to date; since 1970.
     pub current_at: Option<Millis>,
+    /// The last entry that it has.
+    pub last: LogId,
+    /// The time of its last readable change, unless rows are lost; since 1970.
+    pub changed_at: Option<Millis>,
 }
 
 impl CopyReport {

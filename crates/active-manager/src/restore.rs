@@ -8,12 +8,12 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::{Millis, NodeId};
+use dag_types::{Generation, Millis, NodeId};
 
 use crate::check::Check;
 use crate::control::{ControlState, DatabaseRecord, ReplicaRecord};
 use crate::reform::{self, Reform, Verdict};
-use crate::report::Reports;
+use crate::report::{Reports, SalvageSummary};
 use crate::seed;
 
 /// A snapshot, and where it lies.
@@ -87,9 +87,65 @@ pub fn plan_fence(
 pub fn fenced(state: &ControlState, database: &DatabaseRecord) -> Option<Check> {
     state.is_fenced(database.id()).then(|| {
         let value = "its mailboxes are being restored into another database".into();
-        Check::new("not-fenced", false, value, "a database that is not fenced")
-            .advice("finish that restore by repeating `dagctl db restore` with `--to`")
+        Check::new("not-fenced", false, value, "a database that is not fenced").advice(
+            "finish that restore by repeating `dagctl db restore` with `--to`; the readable mail \
+                 of its copies is saved in snapshots, which `dagctl status` reports",
+        )
     })
+}
+
+/// The name of [`copies_readable`], which can be skipped.
+pub const COPIES_READABLE: &str = "copies-readable";
+
+/// The reachable nodes that have a copy, each with what was found in it.
+fn findings<'a>(
+    state: &'a ControlState,
+    reports: &'a Reports,
+    database: &'a DatabaseRecord,
+) -> impl Iterator<Item = (NodeId, Option<SalvageSummary>)> {
+    let has_store = |copy: &&ReplicaRecord| {
+        state.node(copy.node()).is_some_and(|it| it.store() == copy.store())
+    };
+    let nodes = database.replicas.iter().filter(has_store).map(ReplicaRecord::node);
+    let found = |node| (node, reports.copy(database.id(), node).and_then(|it| it.salvage));
+    nodes.filter(|node| reports.reaches(*node)).map(found)
+}
+
+/// The reachable nodes that can read nothing of their copy.
+pub(crate) fn unreadable(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+) -> Vec<NodeId> {
+    let all = findings(state, reports, database);
+    let all = all.filter(|(_, found)| found.is_some_and(|it| it.generation == Generation(0)));
+    all.map(|(node, _)| node).collect()
+}
+
+/// The check before a fenced database is removed. Its nodes save every readable copy, and discard the others.
+pub fn copies_readable(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+) -> Check {
+    let unread = findings(state, reports, database).filter(|(_, found)| found.is_none());
+    let unread: Vec<NodeId> = unread.map(|(node, _)| node).collect();
+    let unreadable = unreadable(state, reports, database);
+    let (value, first) = match (reform::names(state, &unreadable), unreadable.is_empty()) {
+        (names, false) => (
+            format!("the copy on {names} cannot be read, and may have newer mail"),
+            "copy its files elsewhere if you need them",
+        ),
+        _ if unread.is_empty() => ("no unreadable copy".into(), ""),
+        _ => (
+            format!("the copy on {} has not been saved yet", reform::names(state, &unread)),
+            "retry in a moment",
+        ),
+    };
+    let passed = unread.is_empty() && unreadable.is_empty();
+    Check::new(COPIES_READABLE, passed, value, "copies whose mail can be saved").advice(format!(
+        "{first}; with `--skip {COPIES_READABLE}`, unreadable copies are moved to the trash"
+    ))
 }
 
 pub(crate) fn no_copy_left(

@@ -1,6 +1,7 @@
-//! Whether a database whose copies have all failed may go on from what is readable of one, and from which.
+//! Whether a database may go on from what is readable of a failed copy, and from which.
 //!
-//! A copy that runs has every row, so it is what [`crate::reform`] goes on from. Otherwise the rules are those of
+//! A copy that runs has every row, so [`crate::reform`] goes on from it unless a failed copy has later entries. The
+//! running copies are then stopped and left behind, as in a reform. Otherwise the rules are those of
 //! [`crate::restore`]. A damaged log cannot prove where it ended, so no plan says that nothing is lost.
 
 use alloc::format;
@@ -11,9 +12,9 @@ use core::cmp::Reverse;
 use dag_types::{DagVersion, Generation, LogId, Millis, NodeId, ReplicaId};
 
 use crate::check::Check;
-use crate::control::{ControlState, DatabaseRecord};
+use crate::control::{ControlState, DatabaseRecord, ReplicaRecord};
 use crate::reform::{self, Reform, Survivor, Verdict};
-use crate::report::Reports;
+use crate::report::{CopyReport, Reports};
 use crate::{restore, seed, site};
 
 /// What is readable of one failed copy.
@@ -57,23 +58,78 @@ pub fn best(all: &[Remains]) -> Option<&Remains> {
     })
 }
 
-/// The checks that need no copy to be read. `wait` is what is left of the takeover wait for [`restore::missing`].
+/// The failed copies whose files a reachable node may still have.
+pub fn failed_copies<'a>(
+    state: &'a ControlState,
+    reports: &'a Reports,
+    database: &'a DatabaseRecord,
+) -> impl Iterator<Item = &'a CopyReport> {
+    let has_files = |copy: &&ReplicaRecord| {
+        state.node(copy.node()).is_some_and(|it| it.store() == copy.store())
+            && !copy.left_behind
+            && reports.reaches(copy.node())
+    };
+    let copies = database.replicas.iter().filter(has_files);
+    copies.filter_map(|it| reports.copy(database.id(), it.node())).filter(|it| it.has_failed())
+}
+
+/// Whether every copy has failed, so that none can be seeded before a salvage or a restore.
+pub fn is_awaited(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> bool {
+    database.replicas.iter().all(|it| reform::has_failed(state, reports, database.id(), it))
+        && failed_copies(state, reports, database).next().is_some()
+}
+
+/// Passes if every reachable copy has failed, or if those in `left` have no majority and may lack what a failed one has.
+pub(crate) fn no_complete_copy(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    left: &[Survivor],
+) -> Check {
+    let is_known = |copy: &ReplicaRecord| {
+        !reports.reaches(copy.node())
+            || reform::is_left(copy, left)
+            || reform::has_failed(state, reports, database.id(), copy)
+    };
+    let may_lack = !left.is_empty()
+        && database.replicas.iter().all(is_known)
+        && failed_copies(state, reports, database).next().is_some()
+        && !reform::has_majority(reports, database, left)
+        && reform::plan_reform(state, reports, database, left, None).verdict == Verdict::Unknown;
+    if may_lack {
+        let value = format!("the copy on {} may lack recent changes", names_of(state, left));
+        return Check::new("no-copy-left", true, value, "no copy that has every change");
+    }
+    restore::no_copy_left(state, reports, database).advice(format!(
+        "a copy that has not failed needs no salvage; run `dagctl db reform {} --plan`, or resume \
+         the suspended copies",
+        database.name
+    ))
+}
+
+fn names_of(state: &ControlState, left: &[Survivor]) -> String {
+    reform::names(state, &left.iter().map(|it| it.node).collect::<Vec<_>>())
+}
+
+/// Whether a log that ends with `last` has entries that none of these copies has.
+pub(crate) fn is_ahead(last: LogId, left: &[Survivor]) -> bool {
+    left.iter().all(|it| it.last < last)
+}
+
+/// The checks that need no copy to be read. `left` are the copies that have not failed; before the next generation is
+/// ordered, they must be those that are held. `wait` is what is left of the takeover wait for [`restore::missing`].
 pub fn preconditions(
     state: &ControlState,
     reports: &Reports,
     database: &DatabaseRecord,
+    left: &[Survivor],
     wait: Option<Millis>,
 ) -> Vec<Check> {
     let missing = restore::missing(reports, database);
-    let instead = format!(
-        "a copy that has not failed needs no salvage; run `dagctl db reform {} --plan`, or resume \
-         the suspended copies",
-        database.name
-    );
     alloc::vec![
         seed::control_majority(reports),
         reform::not_mounted(state, reports, database),
-        restore::no_copy_left(state, reports, database).advice(instead),
+        no_complete_copy(state, reports, database, left),
         site::reads_version(state, reports, DagVersion::SALVAGE),
         reform::gates_closed(state, reports, &missing),
         reform::takeover_wait(state, &missing, wait),
@@ -86,10 +142,12 @@ pub fn plan_salvage(
     state: &ControlState,
     reports: &Reports,
     database: &DatabaseRecord,
+    left: &[Survivor],
     mut checks: Vec<Check>,
     all: &[Remains],
 ) -> Reform {
-    let (missing, chosen) = (restore::missing(reports, database), best(all));
+    let ahead: Vec<Remains> = all.iter().filter(|it| is_ahead(it.last, left)).copied().collect();
+    let (missing, chosen) = (restore::missing(reports, database), best(&ahead).or(best(all)));
     let mut reason = String::from("no copy has been read");
     let mut accepted = String::new();
     if let Some(it) = chosen {
@@ -97,6 +155,17 @@ pub fn plan_salvage(
         checks.push(reform::survivor_gate(state, reports, it.node));
         reason = describe(state, database, it, it.missing_entries(all));
         accepted = format!("{it:?} {}", it.missing_entries(all));
+        if !left.is_empty() {
+            checks.push(ahead_of_survivors(state, database, it, left));
+            reason.push_str(&format!("; the copy on {} is rebuilt", names_of(state, left)));
+        }
+        if it.lost_mailboxes + it.lost_messages + it.lost_entries > 0 && all.len() + left.len() > 1
+        {
+            reason.push_str(
+                "; another copy may have what this one lacks, and `dagctl mail export \
+                 --from-data-dir` can read it afterwards",
+            );
+        }
     }
     if !missing.is_empty() {
         let silent = reform::names(state, &missing);
@@ -120,6 +189,18 @@ pub fn plan_salvage(
     });
     let estimated_loss = chosen.map(|it| it.missing_entries(all));
     Reform { checks, best, verdict, reason, estimated_loss, missing_after: None, missing, token }
+}
+
+fn ahead_of_survivors(
+    state: &ControlState,
+    database: &DatabaseRecord,
+    it: &Remains,
+    left: &[Survivor],
+) -> Check {
+    let value = format!("the log on {} ends at {}", state.name_of(it.node), it.last);
+    let limit = format!("a later entry than on {}", names_of(state, left));
+    Check::new("newer-than-survivor", is_ahead(it.last, left), value, limit)
+        .advice(format!("run `dagctl db reform {} --plan`", database.name))
 }
 
 fn describe(state: &ControlState, database: &DatabaseRecord, it: &Remains, entries: u64) -> String {

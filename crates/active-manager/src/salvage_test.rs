@@ -25,12 +25,12 @@ fn the_failed_copy_that_loses_least_is_salvaged() {
 }
 
 #[test]
-fn a_salvage_needs_every_copy_to_have_failed_and_its_token_names_the_loss() {
+fn a_salvage_needs_every_copy_to_be_accounted_for_and_its_token_names_the_loss() {
     let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
     let plan = |scene: &Scene, remains| {
         let (state, reports, database) = (&scene.control, &scene.reports, scene.database("DB1"));
-        let checks = preconditions(state, reports, &database, Some(Millis(0)));
-        plan_salvage(state, reports, &database, checks, &[remains])
+        let checks = preconditions(state, reports, &database, &[], Some(Millis(0)));
+        plan_salvage(state, reports, &database, &[], checks, &[remains])
     };
     let is_left = |it: &Check| it.name == "no-copy-left" && !it.passed;
     for node in 1..=3 {
@@ -77,4 +77,40 @@ fn a_salvage_and_a_new_control_copy_need_version_4_and_get_new_ids() {
         assert_eq!((new.replica, new.rebuilt, new.voter), (next, true, control.voter));
         assert_eq!((salvaged.from_replica, salvaged.salvaged), (mail.replica, true));
     }
+}
+
+#[test]
+fn a_running_copy_gives_way_only_to_a_failed_one_that_is_ahead() {
+    let mut scene = Scene::of_version(4, "A1 A2 A3", &["DB1"]);
+    let database = scene.database("DB1");
+    for own in &database.replicas {
+        let copy = scene.copy("DB1", own.node);
+        (copy.status, copy.replica) = (CopyStatus::DisconnectedAndHealthy, own.id());
+        copy.last = LogId { term: 1, index: 48 };
+    }
+    let plan = |scene: &Scene, left: &[Survivor], all: &[Remains]| {
+        let (state, reports) = (&scene.control, &scene.reports);
+        let checks = preconditions(state, reports, &database, left, Some(Millis(0)));
+        let plan = plan_salvage(state, reports, &database, left, checks, all);
+        let failing = plan.checks.iter().filter(|it| !it.passed).map(|it| it.name);
+        (plan.best.map(|it| it.node.0), failing.collect::<Vec<_>>())
+    };
+    scene.copy("DB1", 1).status = CopyStatus::Failed;
+    let majority = reform::survivors(&scene.reports, &database);
+    assert_eq!(plan(&scene, &majority, &[whole(1)]).1, ["no-copy-left"]);
+
+    scene.copy("DB1", 2).status = CopyStatus::Failed;
+    let left = reform::survivors(&scene.reports, &database);
+    let level = Remains { last: left[0].last, ..whole(1) };
+    let lossy = Remains { lost_messages: 5, ..whole(2) };
+    assert_eq!(plan(&scene, &left, &[level, lossy]), (Some(2), Vec::new()));
+    assert_eq!(plan(&scene, &left, &[level]).1, ["newer-than-survivor"]);
+    assert_eq!(plan(&scene, &[], &[lossy]).1, ["no-copy-left"], "the running copy is not held");
+    let mut since = reform::LostSince::from([(database.id(), 0)]);
+    let due = reform::due_by_itself(&scene.control, &scene.reports, &mut since, u64::MAX);
+    assert!(due.is_empty(), "the stale copy is not taken automatically");
+
+    assert!(!is_awaited(&scene.control, &scene.reports, &database));
+    scene.copy("DB1", 3).status = CopyStatus::Failed;
+    assert!(is_awaited(&scene.control, &scene.reports, &database));
 }

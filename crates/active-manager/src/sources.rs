@@ -3,14 +3,15 @@
 //! The status, the console and the plans of all recoveries take their order from [`ranked`]:
 //!
 //! 1. The unreachable nodes that have a copy or a vote.
-//! 2. A current copy that runs. While there is one, nothing replaces the database, and a backup only adds to it.
+//! 2. A current copy that runs. While there is one, a backup only adds to the database. Only a salvage precedes it: if
+//!    the copy may lack changes, until the plan has read the failed copies, and afterwards if one of them is ahead.
 //! 3. The plan of a salvage, until it has read the failed copies: it changes nothing, and only it can tell the loss.
 //! 4. Old copies, the backup, snapshots and a salvage, the newest first.
 //!
 //! A salvage is as new as its copy if that has the end of its log and every mailbox. What it lacks of older mail can be
-//! added from the other sources, whereas nothing adds its newest mail to them. Any other salvage follows the sources
-//! that reach up to the time when the database stopped, and precedes those that are certain to lose more. The witness's
-//! log is no source by itself.
+//! added from the other sources, whereas nothing adds its newest mail to them. A salvage that has every row is also at least
+//! as new as its last readable change. Any other salvage follows the sources that reach up to the time when the
+//! database stopped, and precedes those that are certain to lose more. The witness's log is no source by itself.
 
 use alloc::format;
 use alloc::string::String;
@@ -22,9 +23,9 @@ use dag_types::{DagVersion, DatabaseId, Generation, Millis, NodeId};
 use crate::control::{ControlState, DatabaseRecord, ReplicaRecord, backup};
 use crate::health::backups::backup_age_limit_ms;
 use crate::health::clocks::span;
-use crate::reform::{self, Verdict, names};
+use crate::reform::{self, Survivor, Verdict, names};
 use crate::report::{Reports, SalvageSummary};
-use crate::{old_copy, restore, site};
+use crate::{old_copy, restore, salvage, site};
 
 /// A copy notes only every few seconds that it is up to date, and the copies of a database do not fail at one moment.
 const MARK_SLACK: Millis = Millis(60_000);
@@ -111,6 +112,10 @@ pub fn ranked(state: &ControlState, reports: &Reports, database: &DatabaseRecord
             (copy, _) => copy != Loss::Nothing,
         };
         let newer: Vec<Recovery> = case.backups(true).filter(is_newer).collect();
+        let left = reform::survivors(reports, database);
+        if salvage::no_complete_copy(state, reports, database, &left).passed {
+            all.extend(case.salvage(&left).map(|(_, salvage)| salvage));
+        }
         all.push(copy);
         all.extend(newer);
         return all;
@@ -120,7 +125,7 @@ pub fn ranked(state: &ControlState, reports: &Reports, database: &DatabaseRecord
         _ => (Rank::Unknown, it),
     };
     let dated = case.backups(false).chain(case.old_copy()).chain(case.snapshot());
-    let mut others: Vec<(Rank, Recovery)> = dated.map(with_rank).chain(case.salvage()).collect();
+    let mut others: Vec<(Rank, Recovery)> = dated.map(with_rank).chain(case.salvage(&[])).collect();
     others.sort_by_key(|(rank, _)| *rank);
     all.extend(others.into_iter().map(|(_, recovery)| recovery));
     all
@@ -274,18 +279,16 @@ impl Case<'_> {
         self.recovery(source, &what, loss, Some(format!("dagctl db create {new}{copies}")))
     }
 
-    fn salvage(&self) -> Option<(Rank, Recovery)> {
+    /// `left` are the copies that run.
+    fn salvage(&self, left: &[Survivor]) -> Option<(Rank, Recovery)> {
         let Self { state, reports, database } = *self;
         let is_possible = database.id() != DatabaseId::CONTROL
             && site::reads_version(state, reports, DagVersion::SALVAGE).passed;
-        let has_files = |copy: &&ReplicaRecord| {
-            state.node(copy.node()).is_some_and(|it| it.store() == copy.store())
-                && !copy.left_behind
-                && reports.reaches(copy.node())
+        let is_of_use = |it: SalvageSummary| {
+            left.is_empty() || (salvage::is_ahead(it.last, left) && it.lost_mailboxes == 0)
         };
-        let copies = database.replicas.iter().filter(has_files);
-        let failed = copies.filter_map(|it| reports.copy(database.id(), it.node()));
-        let ranks = failed.filter(|it| it.has_failed()).map(|it| self.salvage_rank(it.salvage));
+        let found = salvage::failed_copies(state, reports, database).map(|it| it.salvage);
+        let ranks = found.filter(|it| it.is_none_or(is_of_use)).map(|it| self.salvage_rank(it));
         let rank = ranks.min().filter(|_| is_possible)?;
         let (what, loss) = match rank {
             Rank::Unmeasured => {
@@ -305,10 +308,11 @@ impl Case<'_> {
         let is_only =
             self.database.replicas.len() == 1 && found.generation == self.database.generation();
         let now = is_only.then_some(Millis(self.reports.at_ms));
+        let changed_at = found.changed_at.unwrap_or(Millis(0));
         match now.or(found.current_at) {
             _ if found.generation == Generation(0) => Rank::Unreadable,
-            Some(time) if is_whole => self.rank_at(time + MARK_SLACK),
-            _ => Rank::Partial,
+            Some(time) if is_whole => self.rank_at(changed_at.max(time + MARK_SLACK)),
+            _ => self.rank_at(changed_at).min(Rank::Partial),
         }
     }
 }

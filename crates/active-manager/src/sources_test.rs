@@ -52,6 +52,11 @@ fn a_salvage_is_measured_first_and_stays_first_only_if_it_has_the_newest_mail() 
     for (found, place) in [
         (intact(), 0),
         (SalvageSummary { tail_lost: true, ..intact() }, 1),
+        (
+            SalvageSummary { tail_lost: true, changed_at: Some(Millis(TODAY - 9_000)), ..intact() },
+            0,
+        ),
+        (SalvageSummary { tail_lost: true, changed_at: Some(Millis(NOW)), ..intact() }, 1),
         (SalvageSummary { lost_mailboxes: 1, ..intact() }, 1),
         (SalvageSummary { current_at: None, ..intact() }, 1),
         (SalvageSummary { current_at: Some(Millis(TODAY - HOUR)), ..intact() }, 1),
@@ -138,7 +143,7 @@ fn a_node_that_may_return_is_first_and_its_snapshots_are_out_of_reach() {
 }
 
 #[test]
-fn a_surviving_copy_is_never_replaced_and_a_newer_backup_adds_to_it() {
+fn a_surviving_copy_follows_only_a_salvage_that_is_ahead_and_a_newer_backup_adds_to_it() {
     let mut scene = failed(&["DB1", "DB2"]);
     scene.node(1).snapshots.insert(DB1, (7, Millis(TODAY)));
     let replica = scene.database("DB1").replica_on(NodeId(3)).unwrap().id();
@@ -147,7 +152,16 @@ fn a_surviving_copy_is_never_replaced_and_a_newer_backup_adds_to_it() {
     copy.last = LogId { term: 1, index: 9 };
     copy.whole = Some((Millis(TODAY - HOUR), copy.last));
     back_up(&mut scene, 2 * HOUR);
-    assert_eq!(order(&scene), ["copy"]);
+    assert_eq!(order(&scene), ["salvage", "copy"]);
+    let ending = |index| SalvageSummary { last: LogId { term: 1, index }, ..intact() };
+    measure(&mut scene, ending(10));
+    assert_eq!(order(&scene), ["salvage", "copy"]);
+    for found in
+        [ending(9), SalvageSummary { lost_mailboxes: 1, ..ending(10) }, SalvageSummary::default()]
+    {
+        measure(&mut scene, found);
+        assert_eq!(order(&scene), ["copy"], "{found:?}");
+    }
     back_up(&mut scene, 1_000);
     assert_eq!(order(&scene), ["copy", "backup"]);
     assert_eq!(recoveries(&scene)[1].command, None);

@@ -154,11 +154,12 @@ fn is_reachable(status: &GetStatusResponse, id: u64) -> bool {
 fn no_copy_left(status: &GetStatusResponse, lost: &Database) -> CheckLine {
     let has_failed = |node: u64| {
         let mut own = status.copies.iter().filter(|copy| copy.database_id == lost.database_id);
-        own.any(|copy| {
-            let failed =
-                matches!(copy.status(), CopyStatus::Failed | CopyStatus::FailedAndSuspended);
-            copy.node_id == node && (failed || copy.failed_before_seed)
-        })
+        // A node of an older release does not list the failed copies.
+        lost.failed_copy_nodes.contains(&node)
+            || own.any(|copy| {
+                copy.node_id == node
+                    && matches!(copy.status(), CopyStatus::Failed | CopyStatus::FailedAndSuspended)
+            })
     };
     let nodes = lost.copy_nodes.iter().copied();
     let left: Vec<u64> =

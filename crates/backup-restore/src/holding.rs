@@ -95,8 +95,11 @@ pub async fn remove(service: &Service, scope: &Scope) -> Result {
     let what = format!("remove the holding database {name}");
     let request = EmptyHoldingDatabaseRequest { database_id: *database_id };
     while service.call(&what, *database_id, &request, Client::empty_holding_database).await?.more {}
-    let request =
-        RemoveDatabaseRequest { database_name: name.clone(), reason: admin.way().reason.clone() };
+    let request = RemoveDatabaseRequest {
+        database_name: name.clone(),
+        reason: admin.way().reason.clone(),
+        skip: Vec::new(),
+    };
     let what = format!("Cannot {what}.");
     admin.change(&what, REMOVE, &request, admin::Client::remove_database).await.map(drop)
 }

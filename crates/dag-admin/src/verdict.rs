@@ -13,6 +13,7 @@
 
 pub mod causes;
 pub mod outlook;
+mod superseded;
 
 use dag_api::admin::v1::{
     CopyAilment, CopyStatus, DatabaseCopy, GateState, GetStatusResponse, NodeState, SiteStatus,
@@ -144,6 +145,7 @@ impl Verdict {
         let Some(best) = responses.first().filter(|best| status::knows_databases(best)) else {
             return Self::unknown(responses, asker);
         };
+        let best = &*superseded::set_aside(best, responses);
         let causes = causes::of(best, responses);
         let (state, summary, action) = match judge(best, responses, &causes) {
             (State::Well, ..) if !unanswered.is_empty() => unconfirmed(unanswered, asker),

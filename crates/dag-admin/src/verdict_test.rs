@@ -420,3 +420,31 @@ fn a_silent_console_is_a_risk_only_if_no_other_one_probes() {
     assert_eq!(verdict_of(world.find("CONSOLE_SILENT", (0, 0), "")).state, State::Well);
     assert_eq!(verdict_of(world.find("PROBES_UNKNOWN", (0, 0), "")).state, State::AtRisk);
 }
+
+#[test]
+fn a_database_that_was_restored_elsewhere_is_no_outage() {
+    const REMOVE: &str = "dagctl db remove DB1";
+    let mut world = World(vec![healthy(5, 2)]);
+    world.stop(LONG_MS).find("COPY_FAILED", (1, DB1), "");
+    world.find("DATABASE_MAJORITY_LOST", (0, DB1), REMOVE);
+    assert_eq!(verdict_of(&world).state, State::Outage);
+    let mut server = healthy(1, 2);
+    server.databases[0].superseded = true;
+    let found = verdict_of(world.also(server));
+    assert_eq!(found.headline(), "AT RISK: DB2 is served, but DB1 is empty and left to remove");
+    assert_eq!((found.action.command.as_deref(), found.action.wait), (Some(REMOVE), false));
+}
+
+#[test]
+fn a_node_with_an_empty_disk_is_not_to_be_brought_back() {
+    const SALVAGE: &str = "dagctl db salvage DB1 --plan";
+    let mut world = World::new();
+    world.lose(&[2], "").also(empty(2)).stop(9_200);
+    let lost =
+        world.find("DATABASE_MAJORITY_LOST", (0, DB1), SALVAGE).best().warnings.last_mut().unwrap();
+    lost.advice = format!("bring back a2{}salvage", active_manager::health::advice::WITHOUT_NODES);
+    lost.message = format!("no majority; {}", lost.advice);
+    let Action { advice, command, .. } = verdict_of(&world).action;
+    assert!(advice.starts_with("if its disk") && advice.ends_with("otherwise salvage"), "{advice}");
+    assert_eq!(command.unwrap(), SALVAGE);
+}

@@ -10,10 +10,11 @@ use alloc::vec::Vec;
 use dag_types::{Millis, NodeId};
 
 use super::{Code, Finding, restrictions};
-use crate::control::ControlState;
+use crate::control::{ControlState, DatabaseRecord};
 use crate::recovery;
 use crate::reform::names;
 use crate::report::{GateReport, Reports};
+use crate::restore::{COPIES_READABLE, unreadable};
 use crate::site;
 use crate::sources::{self, Source};
 use crate::takeover::lost_argument;
@@ -22,6 +23,9 @@ use crate::takeover::lost_argument;
 const UNREACHABLE: Millis = Millis(4_000);
 /// An automatic site failover that is this late has been withheld.
 const OVERDUE: Millis = Millis(30_000);
+
+/// What separates the advice to bring nodes back from the recoveries that do without them.
+pub const WITHOUT_NODES: &str = "; if that is not possible soon, ";
 
 /// What to do about a finding.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,17 +58,26 @@ pub struct Adviser<'a> {
     reports: &'a Reports,
     /// Set if the reachable nodes cannot serve by themselves.
     outage: Option<Advice>,
-    lost_majorities: usize,
+    /// Several databases have lost their majority, and one reform of all would pass over no salvage.
+    reforms_all: bool,
 }
 
 impl<'a> Adviser<'a> {
     /// `findings` are all findings for this state and these reports.
     pub fn new(state: &'a ControlState, reports: &'a Reports, findings: &[Finding]) -> Self {
         let lost = findings.iter().filter(|it| it.code == Code::DatabaseMajorityLost);
-        let lost_majorities =
-            lost.filter(|it| !it.database.is_some_and(|id| state.is_fenced(id))).count();
-        let outage = outage_advice(state, reports, lost_majorities > 0);
-        Self { state, reports, outage, lost_majorities }
+        let lost = lost.filter_map(|it| state.database(it.database?));
+        let lost: Vec<_> = lost.filter(|it| !state.is_fenced(it.id())).collect();
+        let outage = outage_advice(state, reports, !lost.is_empty());
+        let is_salvaged_first = |database: &&DatabaseRecord| {
+            let ranked = sources::ranked(state, reports, database);
+            ranked
+                .iter()
+                .find(|it| it.command.is_some())
+                .is_some_and(|it| it.source == Source::Salvage)
+        };
+        let reforms_all = outage.is_none() && lost.len() > 1 && !lost.iter().any(is_salvaged_first);
+        Self { state, reports, outage, reforms_all }
     }
 
     /// What helps with one of the findings.
@@ -98,23 +111,13 @@ impl<'a> Adviser<'a> {
 
     fn for_lost_majority(&self, finding: &Finding) -> Option<Advice> {
         let database = self.state.database(finding.database?)?;
-        let name = &database.name;
         if self.state.is_fenced(database.id()) {
-            let why = "it is fenced, because its mailboxes are restored into another database; ";
-            return Some(match self.state.databases.iter().any(|it| it.holding) {
-                true => Advice::words(format!(
-                    "{why}if `dagctl db restore` was interrupted, repeat it, and then remove {name}"
-                )),
-                false => Advice::run(
-                    &format!("{why}once that is done, "),
-                    format!("dagctl db remove {name}"),
-                ),
-            });
+            return Some(self.for_fenced(database));
         }
         let mut ranked = sources::ranked(self.state, self.reports, database);
         if let Some(copy) = ranked.iter_mut().find(|it| it.command.is_some())
             && copy.source == Source::Copy
-            && self.lost_majorities > 1
+            && self.reforms_all
         {
             copy.command = Some("dagctl db reform --all --plan".into());
         }
@@ -123,7 +126,7 @@ impl<'a> Adviser<'a> {
         for (at, recovery) in ranked.iter().enumerate() {
             text.push_str(match at.checked_sub(1).map(|before| ranked[before].source) {
                 None => "",
-                Some(Source::Nodes) => "; if that is not possible soon, ",
+                Some(Source::Nodes) => WITHOUT_NODES,
                 Some(_) if recovery.command.is_none() => "; ",
                 Some(_) => "; otherwise, ",
             });
@@ -135,6 +138,28 @@ impl<'a> Adviser<'a> {
             text.push_str(&format!("{joint} source is known; see docs/runbooks/database-down.md"));
         }
         Some(Advice { text, command, site_to_activate: None })
+    }
+
+    fn for_fenced(&self, database: &DatabaseRecord) -> Advice {
+        let name = &database.name;
+        let why = "it is fenced, because its mailboxes are restored into another database";
+        if self.state.databases.iter().any(|it| it.holding) {
+            return Advice::words(format!(
+                "{why}; if `dagctl db restore` was interrupted, repeat it, and then remove {name}"
+            ));
+        }
+        let (once, remove) =
+            (format!("{why}; once that is done, "), format!("dagctl db remove {name}"));
+        match &unreadable(self.state, self.reports, database)[..] {
+            [] => Advice::run(&once, remove),
+            nodes => Advice::run(
+                &format!(
+                    "{once}keep the files of the unreadable copy on {} if you need them, and ",
+                    names(self.state, nodes)
+                ),
+                format!("{remove} --skip {COPIES_READABLE} --plan"),
+            ),
+        }
     }
 
     fn for_restriction(&self, finding: &Finding) -> Option<Advice> {
@@ -186,6 +211,10 @@ fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) 
         Some(command) => {
             // A site's mail is merged when it returns, so a failover need not wait for a loss to be permanent.
             let condition = match site_to_activate.is_some() {
+                _ if state.nodes.iter().all(|node| reports.reaches(node.id())) => String::from(
+                    "every node responds, but too many copies of the control group have failed; if \
+                     the cause that `dagctl copies` shows cannot be repaired, ",
+                ),
                 true => format!(
                     "{wait}; if they will not be back soon, weigh the wait against the recent mail \
                      that would be missing until they return: "

@@ -113,3 +113,37 @@ fn the_countdown_of_a_site_failover_ends_when_it_is_overdue() {
         assert_eq!(left(&scene), wanted.map(Millis));
     }
 }
+
+#[test]
+fn no_node_is_to_be_started_when_all_respond() {
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
+    (1..=2).for_each(|node| scene.node(node).control_copy_runs = false);
+    let advice = outage_advice(&scene.control, &scene.reports, false).unwrap();
+    assert!(advice.text.starts_with("every node responds"), "{advice:?}");
+    assert_eq!(advice.command.unwrap(), "dagctl dag recover --plan");
+}
+
+#[test]
+fn a_fenced_database_with_an_unreadable_copy_is_removed_only_with_a_skip() {
+    use crate::report::SalvageSummary;
+
+    let mut scene = Scene::of_version(4, "A1 A2 A3", &["DB1"]);
+    let database = scene.database("DB1");
+    let fence = crate::control::fence::Fence { database: database.database, name: "DB1".into() };
+    scene.control.fences.push(fence);
+    (1..=2).for_each(|node| scene.copy("DB1", node).status = CopyStatus::Failed);
+    scene.lose(3);
+    let saved = Some(SalvageSummary { generation: database.generation(), ..Default::default() });
+    scene.copy("DB1", 1).salvage = saved;
+    for (found, passes, skip) in [
+        (None, false, ""),
+        (Some(SalvageSummary::default()), false, " --skip copies-readable --plan"),
+        (saved, true, ""),
+    ] {
+        scene.copy("DB1", 2).salvage = found;
+        let check = crate::restore::copies_readable(&scene.control, &scene.reports, &database);
+        assert_eq!(check.passed, passes, "{check:?}");
+        let advised = commands(&scene, Code::DatabaseMajorityLost).unwrap();
+        assert_eq!(advised, [format!("dagctl db remove DB1{skip}")]);
+    }
+}

@@ -109,6 +109,11 @@ impl Examinations {
         self.salvages.lock().expect(UNPOISONED).get(&replica).copied()
     }
 
+    /// Records what is readable in the place of a copy.
+    pub fn note(&self, replica: ReplicaId, summary: api::SalvageSummary) {
+        self.salvages.lock().expect(UNPOISONED).insert(replica, summary);
+    }
+
     fn jobs(&self) -> MutexGuard<'_, Vec<Arc<Job>>> {
         let mut jobs = self.jobs.lock().expect(UNPOISONED);
         jobs.retain(|job| !job.has_expired());
@@ -241,6 +246,8 @@ impl Source<'_> {
                 generation: report.generation,
                 tail_lost: report.tail_lost,
                 lost_mailboxes: report.lost_mailboxes,
+                last: report.last,
+                changed_at_ms: report.changed_at_ms,
                 current_at_ms: self
                     .node
                     .last_whole_at(self.database, Generation(report.generation))
@@ -250,7 +257,7 @@ impl Source<'_> {
             Err(_) if !(self.pace)(0) => return,
             Err(_) => api::SalvageSummary::default(),
         };
-        self.node.examinations.salvages.lock().expect(UNPOISONED).insert(replica, summary);
+        self.node.examinations.note(replica, summary);
     }
 
     fn snapshot(&self) -> Outcome {
@@ -298,8 +305,7 @@ impl Source<'_> {
             opened = node.store.read_closed(&copy, &scratch).await;
         }
         let read = opened.and_then(|view| {
-            let rows = node.store.row_engine.open_read_only(&scratch)?;
-            read_rows(&|| Ok(rows.clone()), (&[0], END_KEY), self.pace)?;
+            verify_rows(node, &scratch, self.pace)?;
             Ok(self.count_bodies(&|| Ok(view.clone()))?)
         });
         read.map_err(|fault| {
@@ -347,6 +353,12 @@ impl Source<'_> {
 }
 
 type Viewer<'a> = &'a dyn Fn() -> Result<Arc<dyn StateRead>, StateError>;
+
+/// Reads every row of the closed state in a folder, without its bodies.
+pub(super) fn verify_rows(node: &Node, folder: &Path, pace: Pace<'_>) -> Result<(), StateError> {
+    let rows = node.store.row_engine.open_read_only(folder)?;
+    read_rows(&|| Ok(rows.clone()), (&[0], END_KEY), pace)
+}
 
 fn read_rows(
     view: Viewer<'_>,

@@ -4,8 +4,9 @@
 //! forgotten by the control group. A stop in between leaves a closed database, which a repetition removes.
 
 use active_manager::control::command::RemoveDatabase;
-use active_manager::control::{CreateDatabase, Order, Outcome, Rejection, Response};
+use active_manager::control::{ControlState, CreateDatabase, Order, Outcome, Rejection, Response};
 use active_manager::report::CopyReport;
+use active_manager::restore::{COPIES_READABLE, copies_readable};
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
 use dag_types::{CopyStatus, DagVersion, DatabaseId};
@@ -13,11 +14,12 @@ use mailbox::command::CloseDatabase;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::orders::unreadable;
+use super::orders::{refuse, unreadable};
 use super::witness::check_choice;
 use super::{Caller, Leader};
 use crate::cluster::reports::STALE;
 use crate::mailboxes::directory::mailboxes_in;
+use crate::node::Node;
 use crate::request::named::named;
 use crate::request::status;
 use crate::store::machine::View;
@@ -73,16 +75,16 @@ impl Leader {
         anywhere.check_versions().await?;
         if lead.state.is_fenced(database) {
             anywhere.level_directory(deadline).await?;
-            // A restore from the backup takes the deleted mailboxes last.
-            let rows = self.node.group(DatabaseId::DIRECTORY)?.view();
-            let is_listed =
-                !directory::query::count(&View(&*rows), database).is_ok_and(|it| it == 0);
-            let is_pending = is_listed && lead.state.databases.iter().any(|it| it.holding);
-            if is_pending || !mailboxes_in(&self.node, database)?.0.is_empty() {
+            if !self.node.is_emptied(&lead.state, database)? {
                 let text = "some of its mailboxes have not been restored yet; repeat the `dagctl \
                             db restore` command first";
                 let problem = Problem::new(dag_api::Reason::CheckFailed, text);
                 return Err(problem.check("restore-finished").database(database));
+            }
+            if !request.skip.iter().any(|check| check == COPIES_READABLE) {
+                let record = named(&lead.state, &request.database_name)?;
+                let reports = self.node.ask_all(STALE).await;
+                refuse(&[copies_readable(&lead.state, &reports, record)], &record.name)?;
             }
         } else if !self.is_lost(database)?
             && !self.is_abandoned(named(&lead.state, &request.database_name)?)
@@ -136,6 +138,21 @@ impl Leader {
         let all_failed = copies.all(|copy| copy.status == CopyStatus::Failed);
         // A witness leads the control group now and then, and has no directory to look into.
         Ok(is_there && all_failed && mailboxes_in(&self.node, database)?.0.is_empty())
+    }
+}
+
+impl Node {
+    /// Whether every mailbox of a fenced database has been restored elsewhere, by this node's copy of the directory.
+    pub(crate) fn is_emptied(
+        &self,
+        state: &ControlState,
+        database: DatabaseId,
+    ) -> Result<bool, Problem> {
+        let rows = self.group(DatabaseId::DIRECTORY)?.view();
+        let is_listed = !directory::query::count(&View(&*rows), database).is_ok_and(|it| it == 0);
+        // A restore from the backup takes the deleted mailboxes last.
+        let is_pending = is_listed && state.databases.iter().any(|it| it.holding);
+        Ok(!is_pending && mailboxes_in(self, database)?.0.is_empty())
     }
 }
 

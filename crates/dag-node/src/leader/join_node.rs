@@ -28,6 +28,7 @@ use active_manager::control::{
 use active_manager::course::{Next, Row, UNDO};
 use active_manager::joining::{Joining, Kind, plan_joining};
 use active_manager::report::Reports;
+use active_manager::salvage;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, NodeId, StoreId};
@@ -462,6 +463,15 @@ impl Leader {
             if known.state() == OperationState::Cancelling {
                 let text = "cancelled; any seed in progress continues in the background";
                 return Err(StepError::failed(text));
+            }
+            if self.node.current_active(database).is_none()
+                && salvage::is_awaited(state, &self.node.cluster_reports(STALE), record)
+            {
+                return Err(StepError::failed(format!(
+                    "{} is a member again, but every copy of {} has failed; recover it as `dagctl \
+                     status` advises, and the missing copies are then built automatically",
+                    planned.name, record.name
+                )));
             }
             if !builds {
                 let order = SeedCopy {

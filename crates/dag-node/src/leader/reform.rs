@@ -74,7 +74,7 @@ pub struct Reform {
     /// No current copy is left, and an operator has accepted a copy of an earlier generation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub from_old_copy: bool,
-    /// Every copy has failed, and an operator has accepted the loss of the plan with this token. Empty: no salvage.
+    /// An operator has accepted the loss of the salvage plan with this token. Empty: no salvage.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub salvage: String,
     /// The source is read before the generation is formed. A site activation does not wait for that: it is urgent, and
@@ -284,8 +284,9 @@ impl Leader {
                 return Err(Problem::new(Reason::InvalidRequest, text));
             }
             (None, _) if request.salvage => {
+                let left = survivors(&reports, &database);
                 let found;
-                (found, examined) = self.plan_salvage(&lead, &reports, &database).await;
+                (found, examined) = self.plan_salvage(&lead, &reports, &database, &left).await;
                 let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
                 let salvage = found.token.clone();
                 (found, Reform { salvage, ..plan })
@@ -465,7 +466,7 @@ impl Leader {
     }
 
     /// Has every copy stopped whose node answers; gives how they stand.
-    async fn hold_all(
+    pub(super) async fn hold_all(
         &self,
         at: &Execution,
         database: &DatabaseRecord,

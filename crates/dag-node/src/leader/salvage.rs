@@ -1,4 +1,4 @@
-//! A database whose copies have all failed goes on from what is readable of one.
+//! A database goes on from what is readable of a failed copy.
 //!
 //! Every node that has files of it builds a salvaged state, and `active_manager::salvage` chooses among them. The rest
 //! is an ordinary [`super::reform`].
@@ -6,7 +6,7 @@
 use active_manager::control::command::ReformFromOldCopy;
 use active_manager::control::{DatabaseRecord, Order};
 use active_manager::old_copy::{OldCopy, missed_generations};
-use active_manager::reform;
+use active_manager::reform::{self, Survivor};
 use active_manager::report::Reports;
 use active_manager::restore::missing;
 use active_manager::salvage::{self, Remains};
@@ -30,11 +30,12 @@ impl Leader {
         lead: &Leadership,
         reports: &Reports,
         database: &DatabaseRecord,
+        left: &[Survivor],
     ) -> (reform::Reform, Option<Examined>) {
         let (state, wait) = (&lead.state, self.takeover_wait(lead, &missing(reports, database)));
-        let checks = salvage::preconditions(state, reports, database, wait);
+        let checks = salvage::preconditions(state, reports, database, left, wait);
         if !source::is_needed(&checks) {
-            return (salvage::plan_salvage(state, reports, database, checks, &[]), None);
+            return (salvage::plan_salvage(state, reports, database, left, checks, &[]), None);
         }
         let request = api::ExamineSourceRequest {
             database_id: database.database,
@@ -44,6 +45,7 @@ impl Leader {
             ..api::ExamineSourceRequest::default()
         };
         let nodes = database.replicas.iter().map(|copy| copy.node());
+        let nodes = nodes.filter(|node| left.iter().all(|it| it.node != *node));
         let asking = nodes.filter(|node| reports.reaches(*node)).map(|node| {
             let request = request.clone();
             async move { (node, self.examine(node, request).await) }
@@ -63,7 +65,7 @@ impl Leader {
         let unfinished = pending.map(Examined::Pending).or(silence.map(Examined::Unanswered));
         read.retain(|_| unfinished.is_none());
         let all: Vec<Remains> = read.iter().map(|(node, report)| remains(*node, report)).collect();
-        let mut found = salvage::plan_salvage(state, reports, database, checks, &all);
+        let mut found = salvage::plan_salvage(state, reports, database, left, checks, &all);
         let chosen =
             read.into_iter().find(|it| found.best.as_ref().is_some_and(|best| best.node == it.0));
         if chosen.is_some() && !failures.is_empty() {
@@ -85,7 +87,9 @@ impl Leader {
         database: &DatabaseRecord,
     ) -> Result<Ready, StepError> {
         let (state, reports) = (&lead.state, self.node.ask_all(STALE).await);
-        let (found, examined) = self.plan_salvage(lead, &reports, database).await;
+        // A copy that runs and is not held fails a check, so the old generation cannot commit again.
+        let left = self.hold_all(at, database, &reports).await;
+        let (found, examined) = self.plan_salvage(lead, &reports, database, &left).await;
         examined.as_ref().map_or(Ok(()), |examined| examined.require(ADVICE))?;
         check_all(&found)?;
         let (Some(best), Some(Examined::Usable(report)), true) =

@@ -128,8 +128,13 @@ impl Node {
         let lost_entries =
             level_salvaged(&*machine, entries, &*state, loss, is_exact && is_position_sure)?;
         let (last, _) = state::applied(&*state)?.ok_or("nothing of the copy is readable")?;
+        let mut changed_at_ms = 0;
         if has_mail {
             salvage::finish(&bench, &mut losses)?;
+            // A repair may have made the stamp up.
+            if is_exact {
+                changed_at_ms = mailbox::query::get_database(&bench).map_or(0, |it| it.stamp.0);
+            }
         }
         state.flush()?;
         Ok(api::SourceReport {
@@ -139,6 +144,7 @@ impl Node {
             lost_entries,
             tail_lost,
             rows_lost: !is_exact,
+            changed_at_ms,
             ..report(&bench, losses)?
         })
     }

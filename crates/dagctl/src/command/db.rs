@@ -71,6 +71,10 @@ pub enum Db {
         /// Databases to remove
         #[arg(required = true)]
         names: Vec<String>,
+        /// Skip this check. With copies-readable, a database that was restored elsewhere is removed
+        /// even though an unreadable copy may have newer mail
+        #[arg(long, value_name = "CHECK", value_parser = [active_manager::restore::COPIES_READABLE])]
+        skip: Vec<String>,
         #[command(flatten)]
         how: ChangeArgs,
     },
@@ -87,8 +91,7 @@ pub enum Db {
     ///
     /// Run the command with --plan to see what may be lost, then with --apply and the plan's token.
     Reform(ReformArgs),
-    /// Recover a database whose copies have all failed from what is readable of them. May lose
-    /// messages
+    /// Recover a database from what is readable of its failed copies. May lose messages
     ///
     /// Run the command with --plan to see what each mailbox loses, then with --apply and the plan's
     /// token. The plan reads every failed copy in full. The damaged files are not changed.
@@ -146,10 +149,17 @@ pub enum Db {
 /// How long one attempt to create a database may take: it makes files on several nodes.
 const CREATE: Duration = Duration::from_secs(10);
 
-async fn remove(wanted: &[String], how: ChangeArgs, admin: &Admin, form: Form) -> Result {
+async fn remove(
+    wanted: &[String],
+    skip: &[String],
+    how: ChangeArgs,
+    admin: &Admin,
+    form: Form,
+) -> Result {
     let request = |name: &String| RemoveDatabaseRequest {
         database_name: name.clone(),
         reason: how.reason.clone(),
+        skip: skip.to_vec(),
     };
     if how.plan {
         let status = admin.get_status().await?;
@@ -179,7 +189,7 @@ pub async fn run(db: Db, admin: &Admin, form: Form) -> Result {
         }
         Db::Set(args) => survive::run(args, admin, form).await,
         Db::List => list(admin, form).await,
-        Db::Remove { names, how } => remove(&names, how, admin, form).await,
+        Db::Remove { names, skip, how } => remove(&names, &skip, how, admin, form).await,
         Db::Move(args) => moves::run(args, admin, form).await,
         Db::MovePath(args) => paths::run(args, admin, form).await,
         Db::Reform(args) => reform::run(args, admin, form).await,

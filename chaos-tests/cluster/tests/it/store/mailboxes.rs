@@ -222,7 +222,7 @@ async fn database_lost() -> anyhow::Result<()> {
     ensure!(code == 10 && words.contains("2 mailboxes"), "{code}: {words}");
     ask::json(&cluster, &format!("{restore} --apply"))?;
     restored("last").await?;
-    cluster.dagctl(["db", "remove", "DB1", "--timeout", "60"])?;
+    cluster.dagctl(["db", "remove", "DB1", "--skip", "copies-readable", "--timeout", "60"])?;
     ask::wait_healthy(&cluster, CALM)?;
     Ok(())
 }

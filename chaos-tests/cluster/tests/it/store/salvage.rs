@@ -83,6 +83,26 @@ async fn a_flipped_bit_in_the_tables_of_every_copy_costs_no_mail() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_failed_copy_with_newer_mail_is_preferred_to_a_stale_one() -> anyhow::Result<()> {
+    let mut cluster = with_mail("three-node").await?;
+    let folders =
+        [node::copies_of(&cluster, "n1", "DB1")?, node::copies_of(&cluster, "n2", "DB1")?];
+    cluster.kill("n3")?;
+    deliver(&cluster, MAILS..MAILS + 2).await?;
+    ["n1", "n2"].into_iter().try_for_each(|name| cluster.stop(name).map(drop))?;
+    folders.iter().try_for_each(|folder| flip_each(folder, ".sst"))?;
+    cluster.restart(&cluster.names()).await?;
+    let plan = wait::for_success(CALM, || ask::plan(&cluster, "db salvage DB1"))?;
+    let is_advised = |it: &Value| it["verdict"]["command"] == "dagctl db salvage DB1 --plan";
+    ask::wait_for(&cluster, "the advice to salvage", CALM, is_advised)?;
+    let token = plan["token"].as_str().context("a token")?;
+    ask::json(&cluster, &format!("db salvage DB1 --apply {token}"))?;
+    expect_mails(&cluster, MAILS + 2).await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    ask::expect_equal(&cluster, "DB1", 3)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn damage_to_the_flushed_part_of_the_last_log_costs_nothing() -> anyhow::Result<()> {
     let mut cluster = with_mail("single-node").await?;
     damage_entry(&cluster, "n1", 5)?;

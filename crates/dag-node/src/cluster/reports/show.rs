@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use active_manager::control::{ActivationPolicy, ControlState, DatabaseRecord};
 use active_manager::health::advice::{Adviser, site_failover_in};
 use active_manager::health::{self, Code};
+use active_manager::reform::has_failed;
 use active_manager::sources::{self, Loss};
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
@@ -187,6 +188,8 @@ impl Node {
             voters: record.voters().map(|voter| voter.node).collect(),
             mailboxes: self.mailboxes_in(record.id()),
             recoveries: Vec::new(),
+            failed_copy_nodes: Vec::new(),
+            superseded: false,
         }
     }
 
@@ -352,6 +355,12 @@ impl Node {
             let reports = reports.get_or_insert_with(|| self.cluster_reports(STALE));
             database.recoveries =
                 sources::ranked(state, reports, record).into_iter().map(shown).collect();
+            let (id, copies) = (record.id(), record.replicas.iter());
+            let failed = copies.filter(|copy| has_failed(state, reports, id, copy));
+            database.failed_copy_nodes = failed.map(|copy| copy.node).collect();
+            database.superseded = state.is_fenced(id)
+                && state.databases.iter().all(|it| !it.holding)
+                && self.is_emptied(state, id).unwrap_or(false);
         }
     }
 

@@ -1,18 +1,23 @@
 //! Saves the copies of fenced databases as protected snapshots.
 //!
 //! Such a copy may have mail that the restored mailboxes lack. `MAIL_TO_RESTORE` reports the snapshot until an
-//! operator deletes it. A copy that cannot be read stays where it is until its database is removed.
+//! operator deletes it. A damaged copy is salvaged first. One of which nothing can be read stays where it is until its
+//! database is removed, which [`active_manager::restore::copies_readable`] guards.
 
 use std::collections::BTreeSet;
+use std::error::Error;
+use std::path::Path;
 use std::sync::Arc;
 
 use active_manager::control::ControlState;
 use active_manager::control::command::SnapshotNote;
+use dag_api::admin::v1::SalvageSummary;
 use seeding::snapshot::{SnapshotId, SnapshotOrder};
 use seeding::{SeedFault, install};
 
 use super::{FENCE, breathe};
 use crate::access::Caller;
+use crate::copies::examination::verify_rows;
 use crate::node::Node;
 use crate::store::closed::{CopyFolder, passes};
 
@@ -29,10 +34,17 @@ pub(super) async fn save_all(
     if state.fences.is_empty() || node.is_witness() {
         return;
     }
-    for (database, folder) in node.store.folders().unwrap_or_default() {
-        let fence = state.fence(database).filter(|_| node.store.copy(database).is_none());
-        let Some(fence) = fence else { continue };
-        for copy in node.store.copies_in(database, &folder).unwrap_or_default() {
+    let Ok(folders) = node.store.folders() else { return };
+    let mut unfinished = BTreeSet::new();
+    for (database, folder) in folders {
+        let Some(fence) = state.fence(database) else { continue };
+        let (None, Ok(copies)) =
+            (node.store.copy(database), node.store.copies_in(database, &folder))
+        else {
+            unfinished.insert(database);
+            continue;
+        };
+        for copy in copies {
             if state.keeps_copy(node.id(), database, copy.generation) {
                 continue;
             }
@@ -50,9 +62,32 @@ pub(super) async fn save_all(
             };
             if let Err(fault) = done {
                 tracing::warn!(db = %database, %fault, "failed to save a fenced copy; retrying");
+                unfinished.insert(database);
             }
         }
     }
+    let fenced = state.databases.iter().filter(|it| state.is_fenced(it.id()));
+    for record in fenced.filter(|it| !unfinished.contains(&it.id())) {
+        let Some(own) = record.replica_on(node.id()) else { continue };
+        let is_unreadable = unreadable.iter().any(|copy| copy.database == record.id());
+        let generation = if is_unreadable { 0 } else { record.generation };
+        node.examinations.note(own.id(), SalvageSummary { generation, ..Default::default() });
+    }
+}
+
+/// Replaces the state in `into` with what is readable of the copy, unless it is whole.
+fn salvage_unless_whole(
+    node: &Node,
+    copy: &CopyFolder,
+    into: &Path,
+    is_level: bool,
+) -> Result<(), Box<dyn Error>> {
+    let pace = |_| !node.stopping.is_cancelled();
+    if !is_level || verify_rows(node, into, &pace).is_err() {
+        node.store.disk.remove_dir_all(into)?;
+        node.salvage_copy(copy, into, &pace)?;
+    }
+    Ok(())
 }
 
 /// Returns false if the copy cannot be read.
@@ -65,14 +100,19 @@ async fn save(node: &Arc<Node>, copy: &CopyFolder, name: &str) -> Result<bool, S
     if shelf.find(id)?.is_some() {
         return Ok(true);
     }
-    let rows = match node.store.level_closed(copy, &copy.within.join(FOLDER)).await {
-        Ok(rows) => rows,
+    let into = copy.within.join(FOLDER);
+    let is_level = match node.store.level_closed(copy, &into).await.map(drop) {
         Err(fault) if passes(&fault) || node.admission.disk_is_low() => return Err(fault),
-        Err(fault) => {
-            tracing::warn!(db = %copy.database, %fault, "a fenced copy cannot be read");
-            return Ok(false);
-        }
+        leveled => leveled.is_ok(),
     };
+    if let Err(fault) = salvage_unless_whole(node, copy, &into, is_level) {
+        if node.admission.disk_is_low() || node.stopping.is_cancelled() {
+            return Err(SeedFault::Level { detail: fault.to_string() });
+        }
+        tracing::warn!(db = %copy.database, %fault, "a fenced copy cannot be read");
+        return Ok(false);
+    }
+    let rows = node.store.engine().open(&into)?;
     let order = SnapshotOrder {
         id,
         copy: identity,

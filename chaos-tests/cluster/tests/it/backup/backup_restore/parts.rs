@@ -205,9 +205,13 @@ async fn the_status_and_the_plans_prefer_a_current_backup_to_an_older_snapshot()
     }
     restore(&backup, &cluster, command)?;
     ensure!(client(&cluster, CALM)?.inbox(ANN).await?.exists == 2);
-    let is_left = |it: &Value| it["verdict"]["command"] == "dagctl db remove DB1";
+    let is_left = |it: &Value| {
+        let command = it["verdict"]["command"].as_str().unwrap_or_default();
+        it["verdict"]["state"] == "at_risk" && command.starts_with("dagctl db remove DB1")
+    };
     ask::wait_for(&cluster, "the advice to remove DB1", CALM, is_left)?;
-    ask::json(&cluster, "db remove DB1").map(drop)
+    // A copy that had flushed nothing is unreadable without its log.
+    ask::json(&cluster, "db remove DB1 --skip copies-readable").map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -232,6 +236,34 @@ async fn a_salvage_that_has_the_newest_mail_is_preferred_to_a_current_backup() -
     ensure!(status["verdict"]["advice"].to_string().contains("restore the backup"), "{status:#}");
     let token = plan["token"].as_str().context("a token")?;
     ask::json(&cluster, &format!("db salvage DB1 --apply {token}"))?;
+    ensure!(client(&cluster, CALM)?.inbox(ANN).await?.exists == 2);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_newer_mail_of_a_damaged_copy_outlives_a_restore_elsewhere() -> anyhow::Result<()> {
+    let mut cluster = Scratch::shape("single-node").formed().await?;
+    ask::json(&cluster, "db create DB1 DB2")?;
+    ask::json(&cluster, &format!("mailbox create {ANN} --db DB1"))?;
+    deliver(&client(&cluster, CALM)?, "saved", ANN).await?;
+    let backup = Backup::init(&cluster)?;
+    backup.once()?;
+    deliver(&client(&cluster, CALM)?, "not saved", ANN).await?;
+    let folder = cluster::node::copies_of(&cluster, "n1", "DB1")?;
+    cluster.stop("n1")?;
+    cluster::damage::flip_each(&folder, ".sst")?;
+    cluster.restart(&cluster.names()).await?;
+    let command = "db restore DB1 --from-backup --to DB2";
+    let is_possible = || Ok(run(&backup, &cluster, command)?.code == Some(10));
+    ask::eventually("the copy has failed", CALM, is_possible)?;
+    restore(&backup, &cluster, command)?;
+
+    let is_saved = |it: &Value| ask::has_warning(it, "MAIL_TO_RESTORE");
+    ask::wait_for(&cluster, "the copy is saved", CALM, is_saved)?;
+    ask::json(&cluster, "db remove DB1")?;
+    let listed = ask::json(&cluster, "snapshot list DB1")?;
+    let snapshot = listed["snapshots"][0]["snapshot_id"].as_str().context("a snapshot")?;
+    ask::json(&cluster, &format!("mail restore {ANN} --from-snapshot {snapshot}"))?;
     ensure!(client(&cluster, CALM)?.inbox(ANN).await?.exists == 2);
     Ok(())
 }
