@@ -6,8 +6,9 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::{Command, Parser};
 
-/// Every key has a word of this length. A search or a reason that only mentions a key's first line has none.
-const KEY_WORD_MIN: usize = 48;
+/// However a key is wrapped, it has this many characters in long words. A text that only mentions one has not.
+const KEY_CHARS_MIN: usize = 48;
+const LONG_WORD_CHARS: usize = 16;
 
 /// Parses the command line, or exits with code 2.
 pub fn parse_arguments<T: Parser>() -> T {
@@ -35,8 +36,9 @@ fn variable_with_key(command: &Command) -> Option<String> {
 fn has_key(values: impl IntoIterator<Item = OsString>) -> bool {
     let values: Vec<String> = values.into_iter().map(|it| it.to_string_lossy().into()).collect();
     let text = values.join(" ");
-    let mut words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"+/".contains(it));
-    files::has_private_key(&text) && words.any(|word| word.len() >= KEY_WORD_MIN)
+    let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"+/".contains(it));
+    let long = words.map(str::len).filter(|chars| *chars >= LONG_WORD_CHARS);
+    files::has_private_key(&text) && long.sum::<usize>() >= KEY_CHARS_MIN
 }
 
 #[cfg(test)]
@@ -49,6 +51,7 @@ mod tests {
         let secret = "X".repeat(58);
         assert!(is_found(&format!("--tls-key=AGE-SECRET-KEY-1{secret}")));
         assert!(is_found(&format!("--user -----BEGIN PRIVATE KEY----- {secret}")));
+        assert!(is_found(&format!("--user -----BEGIN PRIVATE KEY----- {0} {0}", &secret[..30])));
         assert!(!is_found(&format!("--config {secret}")));
         assert!(!is_found("mailbox show AGE-SECRET-KEY-1X@example.org --tls-key k"));
     }

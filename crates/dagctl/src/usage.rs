@@ -122,8 +122,13 @@ fn hide_surplus_value(error: &mut clap::Error, words: &[String]) {
         _ => return,
     };
     let value = error.get(kind).map(ToString::to_string).unwrap_or_default();
-    if let Some(index) = words.iter().rposition(|word| word.ends_with(&value))
-        && !value.starts_with('-')
+    let is_rejected = |last: &usize| {
+        let line = std::iter::once("dagctl").chain(words[..=*last].iter().map(String::as_str));
+        Cli::try_parse_from(line).is_err_and(|found| found.kind() == error.kind())
+    };
+    if let Some(index) =
+        (0..words.len()).filter(|at| words[*at].ends_with(&value)).find(is_rejected)
+        && (!value.starts_with('-') || words[..index].iter().any(|word| word == "--"))
     {
         error.insert(kind, ContextValue::String(format!("<word {} after dagctl>", index + 1)));
     }
@@ -323,6 +328,8 @@ mod tests {
             ("hush", "<word 4 after dagctl>"),
             ("--password-stdin hush", "<word 5 after dagctl>"),
             ("--password-stdin=hush", "<word 4 after dagctl>"),
+            ("hush --timeout 1hush", "<word 4 after dagctl>"),
+            ("-- -hush", "<word 5 after dagctl>"),
             ("--password=hush", "'--password'"),
         ] {
             let text = explained(&format!("user add ann@example.org {rest}"));
