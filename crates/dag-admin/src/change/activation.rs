@@ -195,8 +195,8 @@ impl Activated {
                  nodes stop serving, and the mail they accepted is merged.\n{databases}"
             ),
             Some(_) => format!(
-                "The reachable nodes are not a majority of the control group. {site} continues \
-                 with them: {databases}\nIf the unreachable nodes are still running, they serve \
+                "The control group has no majority. {site} continues with the reachable \
+                 nodes: {databases}\nIf any unreachable nodes are still running, they serve \
                  any client that can reach them: power them off.\nIf they keep running, the mail \
                  they accept is merged when they are reachable again."
             ),

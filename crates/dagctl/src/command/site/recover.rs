@@ -57,7 +57,7 @@ impl Object for Recovery {
         let Activated { was_so, active, .. } = self.activation;
         match (was_so, active) {
             (true, _) => "The DAG has quorum and needs no recovery; nothing was changed.".into(),
-            (false, true) => "The DAG has resumed service. Replace the lost nodes soon to restore \
+            (false, true) => "The DAG has resumed service. Replace any lost nodes soon to restore \
                               redundancy; `dagctl status` shows how."
                 .into(),
             (false, false) => self.activation.headline(),

@@ -222,7 +222,7 @@ async fn a_salvage_that_has_the_newest_mail_is_preferred_to_a_current_backup() -
     ask::json(&cluster, &format!("mailbox create {ANN} --db DB1"))?;
     deliver(&client(&cluster, CALM)?, "saved", ANN).await?;
     Backup::init(&cluster)?.once()?;
-    deliver(&client(&cluster, CALM)?, "not saved", ANN).await?;
+    deliver(&client(&cluster, CALM)?, "unsaved", ANN).await?;
     let folder = cluster::node::copies_of(&cluster, "n1", "DB1")?;
     cluster.stop("n1")?;
     cluster::damage::flip_each(&folder, ".sst")?;
@@ -248,7 +248,7 @@ async fn the_newer_mail_of_a_damaged_copy_outlives_a_restore_elsewhere() -> anyh
     deliver(&client(&cluster, CALM)?, "saved", ANN).await?;
     let backup = Backup::init(&cluster)?;
     backup.once()?;
-    deliver(&client(&cluster, CALM)?, "not saved", ANN).await?;
+    deliver(&client(&cluster, CALM)?, "unsaved", ANN).await?;
     let folder = cluster::node::copies_of(&cluster, "n1", "DB1")?;
     cluster.stop("n1")?;
     cluster::damage::flip_each(&folder, ".sst")?;
