@@ -46,9 +46,11 @@ pub fn files_of(cluster: &ScratchCluster, node: &str, part: &str) -> anyhow::Res
     Ok(files.iter().filter(inside).cloned().collect())
 }
 
-/// The file of a node's log or state that holds mail, and where the first one lies in it.
+/// The file of a node's log or state that holds mail, and where the first one lies in it. A log's body files are left
+/// out, because their damage fails no copy.
 fn mail_in(cluster: &ScratchCluster, node: &str, part: &str) -> anyhow::Result<(PathBuf, u64)> {
-    for file in files_of(cluster, node, part)? {
+    let is_meant = |file: &PathBuf| part != "log" || name(file).ends_with(".seg");
+    for file in files_of(cluster, node, part)?.into_iter().filter(is_meant) {
         if let Some(at) = find_mail(&file)? {
             return Ok((file, at));
         }
@@ -97,13 +99,24 @@ async fn a_truncated_log_segment_of_a_passive_copy_fails_it_and_nothing_else() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_body_file_of_a_passive_copy_fails_it_and_nothing_else() -> anyhow::Result<()> {
-    expect_failed_copy(|cluster, victim| {
-        let files = files_of(cluster, victim, "log")?;
-        let file = files.iter().find(|path| name(path).ends_with(".body"));
-        Ok(std::fs::remove_file(file.context("large mails lie in a body file")?)?)
-    })
-    .await
+async fn the_bodies_of_a_missing_log_file_are_repaired_and_the_copy_stays() -> anyhow::Result<()> {
+    let mut cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
+    deliver(&cluster, 0..200).await?;
+    ask::expect_equal(&cluster, "DB1", 3)?;
+    let victim = ask::passive(&cluster, "DB1")?;
+    let replica = |cluster: &ScratchCluster| {
+        anyhow::Ok(ask::copy(&ask::status(cluster)?, "DB1", &victim)["replica_id"].clone())
+    };
+    let (before, files) = (replica(&cluster)?, files_of(&cluster, &victim, "log")?);
+    cluster.kill(&victim)?;
+    let file = files.iter().find(|path| name(path).ends_with(".body"));
+    std::fs::remove_file(file.context("large mails lie in a body file")?)?;
+    cluster.restart(std::slice::from_ref(&victim)).await?;
+    deliver(&cluster, 200..300).await?;
+    super::sent::activate(&cluster, &victim)?;
+    expect_mails(&cluster, 300).await?;
+    ensure!(cluster::damage::repairs(&cluster, &victim)? > 0 && replica(&cluster)? == before);
+    ask::expect_equal(&cluster, "DB1", 3)
 }
 
 #[tokio::test(flavor = "multi_thread")]
