@@ -47,6 +47,7 @@ const OWNERS: &[(&str, &[&str])] = &[
         "clap",
         &[
             "backup-agent",
+            "daemon",
             "dag-console",
             "dag-server",
             "dagctl",
