@@ -79,7 +79,10 @@ const KEY_MARKS: [[&str; 4]; 2] = [
 pub fn has_private_key(setting: &str) -> bool {
     let setting = setting.replace("\\n", " ");
     let mut words = setting.split(|it: char| !it.is_ascii_alphanumeric() && !"+/".contains(it));
-    KEY_MARKS.as_flattened().iter().any(|mark| setting.contains(mark)) || words.any(is_bare_key)
+    // Base64 may be wrapped anywhere, also within a mark.
+    let unwrapped: String = setting.split_whitespace().collect();
+    let has_mark = |mark: &&str| setting.contains(mark) || unwrapped.contains(mark);
+    KEY_MARKS.as_flattened().iter().any(has_mark) || words.any(is_bare_key)
 }
 
 /// PEM without its first line. PKCS #1, PKCS #8 and SEC 1 all begin with a SEQUENCE, whose length takes one to three
@@ -179,5 +182,13 @@ mod tests {
         let elsewhere = read("# \u{a0}\na = yes".as_bytes()).unwrap_err();
         assert!(!elsewhere.to_string().contains("U+00A0"));
         assert!(read_text(Path::new("/dev/zero")).unwrap_err().to_string().contains("larger"));
+    }
+
+    #[test]
+    fn an_encoded_key_is_found_wherever_it_is_wrapped() {
+        let encoded = "LS0tLS1CRUdJTiBQUklWQVRFIEtFWS0tLS0tCg==";
+        for at in 0..encoded.len() {
+            assert!(has_private_key(&format!("{}\n{}", &encoded[..at], &encoded[at..])), "{at}");
+        }
     }
 }
