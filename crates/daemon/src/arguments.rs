@@ -6,9 +6,11 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::{Command, Parser};
 
-/// However a key is wrapped, it has this many characters in long words. A text that only mentions one has not.
+/// However a key is wrapped, it has this many characters in long words, or in many lines of one length. A text that
+/// only mentions one has not.
 const KEY_CHARS_MIN: usize = 48;
 const LONG_WORD_CHARS: usize = 16;
+const EQUAL_LINES_MIN: usize = 4;
 
 /// Parses the command line, or exits with code 2.
 pub fn parse_arguments<T: Parser>() -> T {
@@ -37,8 +39,10 @@ fn has_key(values: impl IntoIterator<Item = OsString>) -> bool {
     let values: Vec<String> = values.into_iter().map(|it| it.to_string_lossy().into()).collect();
     let text = values.join(" ");
     let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"+/".contains(it));
-    let long = words.map(str::len).filter(|chars| *chars >= LONG_WORD_CHARS);
-    files::has_private_key(&text) && long.sum::<usize>() >= KEY_CHARS_MIN
+    let lengths: Vec<usize> = words.map(str::len).filter(|chars| *chars > 0).collect();
+    let is_of_key = |run: &&[usize]| run[0] >= LONG_WORD_CHARS || run.len() >= EQUAL_LINES_MIN;
+    let chars: usize = lengths.chunk_by(usize::eq).filter(is_of_key).flatten().sum();
+    files::has_private_key(&text) && chars >= KEY_CHARS_MIN
 }
 
 #[cfg(test)]
@@ -52,6 +56,10 @@ mod tests {
         assert!(is_found(&format!("--tls-key=AGE-SECRET-KEY-1{secret}")));
         assert!(is_found(&format!("--user -----BEGIN PRIVATE KEY----- {secret}")));
         assert!(is_found(&format!("--user -----BEGIN PRIVATE KEY----- {0} {0}", &secret[..30])));
+        for columns in 1..=64 {
+            let lines = format!("{} ", "X".repeat(columns)).repeat(64 / columns + 1);
+            assert!(is_found(&format!("--user -----BEGIN PRIVATE KEY----- {lines}")), "{columns}");
+        }
         assert!(!is_found(&format!("--config {secret}")));
         assert!(!is_found("mailbox show AGE-SECRET-KEY-1X@example.org --tls-key k"));
     }
