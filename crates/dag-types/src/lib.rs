@@ -15,6 +15,7 @@
 //! | [`fitness`] | when a leader that cannot serve gives way |
 //! | [`LogId`], [`Chain`] | a position in a database's log, and the hash of all that stands before it |
 //! | [`Role`], [`Roles`] | what a caller may do |
+//! | [`Stamp`] | which of two changes at parted sites is later |
 //! | [`Millis`] | an instant or a span, handed in by the caller |
 //!
 //! The control group and the directory also share [`change`], which collects the writes of a command, and
@@ -35,6 +36,7 @@ pub mod fitness;
 pub mod gap;
 pub mod heartbeat;
 mod ids;
+pub mod kinds;
 mod lineage;
 mod log_id;
 mod mutant;
@@ -43,6 +45,7 @@ mod registry;
 pub mod request;
 mod role;
 mod series;
+mod stamp;
 mod time;
 mod view;
 pub mod witness;
@@ -62,6 +65,7 @@ pub use mutant::Mutant;
 pub use registry::{GrantId, RegisteredNode, RegisteredSite, Registry};
 pub use role::{Role, Roles};
 pub use series::Series;
+pub use stamp::Stamp;
 pub use time::Millis;
 pub use view::StateView;
 pub use write::Write;

@@ -13,18 +13,8 @@
 //! send a caller to the wrong place, which refuses; a message is never delivered by the directory's
 //! word alone.
 //!
-//! | table | key | record |
-//! | --- | --- | --- |
-//! | 0x10 | folded address | [`MailboxKey`] |
-//! | 0x11 | mailbox | [`MailboxRecord`] |
-//! | 0x12 | database | [`MailboxCount`] |
-//! | 0x13 | mailbox | [`MoveRecord`] |
-//! | 0x14 | mailbox | [`accounts::AccountRecord`] |
-//! | 0x15 | hash of the name | [`accounts::DomainRecord`] |
-//! | 0x16 | hash of the source | [`accounts::ForwardRecord`] |
-//! | 0x17 | (one), and a slot | [`accounts::feed`] |
-//! | 0x1f | (one) | the content digest |
-//! | 0xc0, 0xc1 | request id; time and request id | remembered requests |
+//! [`table`] declares the rows. The content digest (0x1f) and the remembered requests (0xc0 and 0xc1) are those of
+//! `dag_types`.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -46,6 +36,7 @@ pub mod placing;
 pub mod query;
 pub mod record;
 pub mod response;
+pub mod table;
 
 pub use apply::{RESERVED_MS, apply, digest};
 pub use command::{

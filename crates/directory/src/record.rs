@@ -6,16 +6,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::{DatabaseId, MailboxId};
 
-use super::accounts::{ACCOUNTS, DOMAINS, FORWARDS};
 use crate::address::Address;
-
-pub(crate) const ADDRESSES: u8 = 0x10;
-pub(crate) const MAILBOXES: u8 = 0x11;
-const COUNTS: u8 = 0x12;
-pub(crate) const MOVES: u8 = 0x13;
+pub(crate) use crate::table::{ADDRESSES, MAILBOXES, MOVES};
+use crate::table::{COUNTS, Table};
 
 /// The tables that a backup saves, in ascending order. The addresses and counts follow from them.
-pub const BACKED_UP: [u8; 5] = [MAILBOXES, MOVES, ACCOUNTS, DOMAINS, FORWARDS];
+pub const BACKED_UP: [u8; Table::SAVED.len()] = Table::SAVED;
 
 pub(crate) fn address_key(address: &Address) -> Vec<u8> {
     [&[ADDRESSES], address.as_str().as_bytes()].concat()

@@ -1,32 +1,6 @@
 //! Where everything stands: ordered byte keys, the first byte names the table.
 //!
-//! | byte | table | key after the byte | record |
-//! | --- | --- | --- | --- |
-//! | 10 | database | - | [`DatabaseRecord`](crate::records::DatabaseRecord) |
-//! | 11 | mailbox | mailbox | [`MailboxRecord`](crate::records::MailboxRecord) |
-//! | 12 | address | mailbox, address | [`Marker`](crate::records::Marker) |
-//! | 13 | folder | mailbox, folder | [`FolderRecord`](crate::records::FolderRecord) |
-//! | 14 | folder profile | mailbox, folder | [`FolderProfile`](crate::records::FolderProfile) |
-//! | 15 | folder name | mailbox, parent, name | [`FolderName`](crate::records::FolderName) |
-//! | 16 | keywords | mailbox, folder | [`KeywordTable`](crate::records::KeywordTable) |
-//! | 17 | message | mailbox, folder, uid | [`MessageRecord`](crate::records::MessageRecord) |
-//! | 18 | email | mailbox, email | [`EmailRecord`](crate::records::EmailRecord) |
-//! | 19 | change | mailbox, folder, modseq, uid | [`ChangeRecord`](crate::records::ChangeRecord) |
-//! | 1a | body record | digest | [`BodyRecord`](crate::records::BodyRecord) |
-//! | 1b | recoverable item | mailbox, item | [`ItemRecord`](crate::records::ItemRecord) |
-//! | 1c | gone folder | mailbox, modseq, folder | [`GoneFolder`](crate::records::GoneFolder) |
-//! | 1d | dead folder | mailbox, folder | [`FolderRecord`](crate::records::FolderRecord) |
-//! | 1e | special use | mailbox, use | [`FolderName`](crate::records::FolderName) |
-//! | 1f | rights | mailbox, folder | [`RightsTable`](crate::records::RightsTable) |
-//! | 20 | subscribed name | mailbox, hash of the path | [`SubscribedName`](crate::records::SubscribedName) |
-//! | 21 | thread key | mailbox, key | [`ThreadKey`](crate::records::ThreadKey) |
-//! | 22 | thread | mailbox, thread, email | [`Marker`](crate::records::Marker) |
-//! | 23 | lost numbers | mailbox, the first mod-sequence behind them | [`LostNumbers`](crate::records::LostNumbers) |
-//! | 24 | merged | mailbox, hash of what an old copy had | [`MergedRecord`](crate::records::MergedRecord) |
-//! | 80 | body | digest, chunk (top bit: compressed) | the bytes themselves, or their compressed form |
-//! | c0 | request | mailbox, hash of the request id | [`RequestRecord`](crate::records::RequestRecord) |
-//! | c1 | delivery | mailbox, hash of the delivery id | [`DeliveryRecord`](crate::records::DeliveryRecord) |
-//! | c2 | due | due time, kind, what is due | [`Marker`](crate::records::Marker) |
+//! [`table`] declares the tables with their keys and records.
 //!
 //! Numbers are big-endian, so rows lie in the order of their numbers. A folder's counters and its
 //! name are two rows, because the counters change with every message and the name hardly ever. A
@@ -41,116 +15,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::MailboxId;
 
-/// The first byte of each key.
-pub mod table {
-    /// Counters and digest of the database.
-    pub const DATABASE: u8 = 0x10;
-    /// Counters of a mailbox.
-    pub const MAILBOX: u8 = 0x11;
-    /// Addresses of a mailbox.
-    pub const ADDRESS: u8 = 0x12;
-    /// Counters of a folder.
-    pub const FOLDER: u8 = 0x13;
-    /// Name and parent of a folder.
-    pub const FOLDER_PROFILE: u8 = 0x14;
-    /// Folder by parent and name.
-    pub const FOLDER_NAME: u8 = 0x15;
-    /// Keywords of a folder, by bit.
-    pub const KEYWORDS: u8 = 0x16;
-    /// Placements: UID and flags.
-    pub const MESSAGE: u8 = 0x17;
-    /// Contents.
-    pub const EMAIL: u8 = 0x18;
-    /// Change feed.
-    pub const CHANGE: u8 = 0x19;
-    /// Size and references of a body.
-    pub const BODY_RECORD: u8 = 0x1a;
-    /// Expunged messages that can be restored, by the order in which they went.
-    pub const ITEM: u8 = 0x1b;
-    /// Folders that were deleted, for the feed of folders.
-    pub const GONE_FOLDER: u8 = 0x1c;
-    /// Folders that were deleted and still have rows.
-    pub const DEAD_FOLDER: u8 = 0x1d;
-    /// Folder by special use.
-    pub const SPECIAL_USE: u8 = 0x1e;
-    /// Who may do what with a folder.
-    pub const RIGHTS: u8 = 0x1f;
-    /// Subscribed names that are no folders.
-    pub const SUBSCRIBED_NAME: u8 = 0x20;
-    /// What belongs to which thread.
-    pub const THREAD_KEY: u8 = 0x21;
-    /// Emails of a thread.
-    pub const THREAD: u8 = 0x22;
-    /// Mod-sequences that a loss took back.
-    pub const LOST_NUMBERS: u8 = 0x23;
-    /// What came back from old copies.
-    pub const MERGED: u8 = 0x24;
-    /// Bodies.
-    pub const BODY: u8 = 0x80;
-    /// Request ids.
-    pub const REQUEST: u8 = 0xc0;
-    /// Delivery ids.
-    pub const DELIVERY: u8 = 0xc1;
-    /// What expires when.
-    pub const DUE: u8 = 0xc2;
-    /// What became of messages, by time.
-    pub const TRACE: u8 = 0xc3;
+pub mod table;
 
-    /// All tables of this crate, in order.
-    pub const ALL: [u8; 26] = [
-        DATABASE,
-        MAILBOX,
-        ADDRESS,
-        FOLDER,
-        FOLDER_PROFILE,
-        FOLDER_NAME,
-        KEYWORDS,
-        MESSAGE,
-        EMAIL,
-        CHANGE,
-        BODY_RECORD,
-        ITEM,
-        GONE_FOLDER,
-        DEAD_FOLDER,
-        SPECIAL_USE,
-        RIGHTS,
-        SUBSCRIBED_NAME,
-        THREAD_KEY,
-        THREAD,
-        LOST_NUMBERS,
-        MERGED,
-        BODY,
-        REQUEST,
-        DELIVERY,
-        DUE,
-        TRACE,
-    ];
-}
+pub use table::Table;
 
 /// Tables whose keys begin with a mailbox: all that is its own.
-pub const OF_MAILBOXES: [u8; 21] = [
-    table::MAILBOX,
-    table::ADDRESS,
-    table::FOLDER,
-    table::FOLDER_PROFILE,
-    table::FOLDER_NAME,
-    table::KEYWORDS,
-    table::MESSAGE,
-    table::EMAIL,
-    table::CHANGE,
-    table::ITEM,
-    table::GONE_FOLDER,
-    table::DEAD_FOLDER,
-    table::SPECIAL_USE,
-    table::RIGHTS,
-    table::SUBSCRIBED_NAME,
-    table::THREAD_KEY,
-    table::THREAD,
-    table::LOST_NUMBERS,
-    table::MERGED,
-    table::REQUEST,
-    table::DELIVERY,
-];
+pub const OF_MAILBOXES: [u8; Table::OF_MAILBOXES.len()] = Table::OF_MAILBOXES;
 
 /// BLAKE3 of a body.
 pub type BodyDigest = [u8; 32];
@@ -166,8 +36,13 @@ pub(crate) fn first_half(hash: &[u8; 32]) -> [u8; 16] {
     core::array::from_fn(|at| hash[at])
 }
 
+/// The key of a row. Only a declared table can have one.
+fn key<const N: usize>(table: Table, parts: [&[u8]; N]) -> Bytes {
+    prefix(table as u8, parts)
+}
+
 /// The parts of a key in one allocation of exactly its size, which `Bytes` then takes over as is.
-fn key<const N: usize>(table: u8, parts: [&[u8]; N]) -> Bytes {
+fn prefix<const N: usize>(table: u8, parts: [&[u8]; N]) -> Bytes {
     let length = 1 + parts.iter().map(|part| part.len()).sum::<usize>();
     let mut key = Vec::with_capacity(length);
     key.push(table);
@@ -177,6 +52,11 @@ fn key<const N: usize>(table: u8, parts: [&[u8]; N]) -> Bytes {
     Bytes::from(key)
 }
 
+/// The table of a key, unless only a later version has it.
+pub fn table_of(key: &[u8]) -> Option<Table> {
+    Table::of(*key.first()?)
+}
+
 /// The database's counters and digest.
 pub fn database() -> Bytes {
     Bytes::from_static(&[table::DATABASE])
@@ -184,103 +64,103 @@ pub fn database() -> Bytes {
 
 /// A mailbox's counters.
 pub fn mailbox(mailbox: MailboxId) -> Bytes {
-    key(table::MAILBOX, [&mailbox.0])
+    key(Table::Mailbox, [&mailbox.0])
 }
 
 /// One address of a mailbox; `address` in lower case.
 pub fn address(mailbox: MailboxId, address: &str) -> Bytes {
-    key(table::ADDRESS, [&mailbox.0, address.as_bytes()])
+    key(Table::Address, [&mailbox.0, address.as_bytes()])
 }
 
 /// A folder's counters.
 pub fn folder(mailbox: MailboxId, folder: u32) -> Bytes {
-    key(table::FOLDER, [&mailbox.0, &folder.to_be_bytes()])
+    key(Table::Folder, [&mailbox.0, &folder.to_be_bytes()])
 }
 
 /// A folder's name and parent.
 pub fn folder_profile(mailbox: MailboxId, folder: u32) -> Bytes {
-    key(table::FOLDER_PROFILE, [&mailbox.0, &folder.to_be_bytes()])
+    key(Table::FolderProfile, [&mailbox.0, &folder.to_be_bytes()])
 }
 
 /// The folder that has this name below this parent.
 pub fn folder_name(mailbox: MailboxId, parent: u32, name: &str) -> Bytes {
-    key(table::FOLDER_NAME, [&mailbox.0, &parent.to_be_bytes(), name.as_bytes()])
+    key(Table::FolderName, [&mailbox.0, &parent.to_be_bytes(), name.as_bytes()])
 }
 
 /// A folder's keywords.
 pub fn keywords(mailbox: MailboxId, folder: u32) -> Bytes {
-    key(table::KEYWORDS, [&mailbox.0, &folder.to_be_bytes()])
+    key(Table::Keywords, [&mailbox.0, &folder.to_be_bytes()])
 }
 
 /// A message in its folder.
 pub fn message(mailbox: MailboxId, folder: u32, uid: u32) -> Bytes {
-    key(table::MESSAGE, [&mailbox.0, &folder.to_be_bytes(), &uid.to_be_bytes()])
+    key(Table::Message, [&mailbox.0, &folder.to_be_bytes(), &uid.to_be_bytes()])
 }
 
 /// A message's content record.
 pub fn email(mailbox: MailboxId, email: u64) -> Bytes {
-    key(table::EMAIL, [&mailbox.0, &email.to_be_bytes()])
+    key(Table::Email, [&mailbox.0, &email.to_be_bytes()])
 }
 
 /// A message's place in the change feed.
 pub fn change(mailbox: MailboxId, folder: u32, modseq: u64, uid: u32) -> Bytes {
     let (folder, modseq, uid) = (folder.to_be_bytes(), modseq.to_be_bytes(), uid.to_be_bytes());
-    key(table::CHANGE, [&mailbox.0, &folder, &modseq, &uid])
+    key(Table::Change, [&mailbox.0, &folder, &modseq, &uid])
 }
 
 /// Size and references of a body.
 pub fn body_record(digest: &BodyDigest) -> Bytes {
-    key(table::BODY_RECORD, [digest])
+    key(Table::BodyRecord, [digest])
 }
 
 /// An expunged message that can be restored.
 pub fn item(mailbox: MailboxId, item: u64) -> Bytes {
-    key(table::ITEM, [&mailbox.0, &item.to_be_bytes()])
+    key(Table::Item, [&mailbox.0, &item.to_be_bytes()])
 }
 
 /// That a folder was deleted.
 pub fn gone_folder(mailbox: MailboxId, modseq: u64, folder: u32) -> Bytes {
-    key(table::GONE_FOLDER, [&mailbox.0, &modseq.to_be_bytes(), &folder.to_be_bytes()])
+    key(Table::GoneFolder, [&mailbox.0, &modseq.to_be_bytes(), &folder.to_be_bytes()])
 }
 
 /// The counters of a deleted folder.
 pub fn dead_folder(mailbox: MailboxId, folder: u32) -> Bytes {
-    key(table::DEAD_FOLDER, [&mailbox.0, &folder.to_be_bytes()])
+    key(Table::DeadFolder, [&mailbox.0, &folder.to_be_bytes()])
 }
 
 /// The folder that has a special use.
 pub fn special_use(mailbox: MailboxId, special_use: u32) -> Bytes {
-    key(table::SPECIAL_USE, [&mailbox.0, &special_use.to_be_bytes()])
+    key(Table::SpecialUse, [&mailbox.0, &special_use.to_be_bytes()])
 }
 
 /// Rights on a folder.
 pub fn rights(mailbox: MailboxId, folder: u32) -> Bytes {
-    key(table::RIGHTS, [&mailbox.0, &folder.to_be_bytes()])
+    key(Table::Rights, [&mailbox.0, &folder.to_be_bytes()])
 }
 
 /// A subscribed name that is no folder.
 pub fn subscribed_name(mailbox: MailboxId, path: &str) -> Bytes {
-    key(table::SUBSCRIBED_NAME, [&mailbox.0, &hash_id(path)])
+    key(Table::SubscribedName, [&mailbox.0, &hash_id(path)])
 }
 
 /// Which thread a thread key belongs to.
 pub fn thread_key(mailbox: MailboxId, thread_key: &IdHash) -> Bytes {
-    key(table::THREAD_KEY, [&mailbox.0, thread_key])
+    key(Table::ThreadKey, [&mailbox.0, thread_key])
 }
 
 /// An email of a thread.
 pub fn thread(mailbox: MailboxId, thread: u64, email: u64) -> Bytes {
-    key(table::THREAD, [&mailbox.0, &thread.to_be_bytes(), &email.to_be_bytes()])
+    key(Table::Thread, [&mailbox.0, &thread.to_be_bytes(), &email.to_be_bytes()])
 }
 
 /// Mod-sequences below `end` that a loss took back.
 pub fn lost_numbers(mailbox: MailboxId, end: u64) -> Bytes {
-    key(table::LOST_NUMBERS, [&mailbox.0, &end.to_be_bytes()])
+    key(Table::LostNumbers, [&mailbox.0, &end.to_be_bytes()])
 }
 
 /// What became of a folder or an email of an old copy, which these parts name.
 pub(crate) fn merged(mailbox: MailboxId, parts: &[&[u8]]) -> Bytes {
-    key(table::MERGED, [&mailbox.0, &first_half(blake3::hash(&parts.concat()).as_bytes())])
+    key(Table::Merged, [&mailbox.0, &first_half(blake3::hash(&parts.concat()).as_bytes())])
 }
 
 /// When an appended email that a merge stored was first received, as the `id` of a `MergedRecord`.
@@ -291,7 +171,7 @@ pub fn first_received(mailbox: MailboxId, email: u64) -> Bytes {
 /// A chunk of a body. A body that came with its message is one chunk, number 0; a staged one is as
 /// many as [`body_chunks`](crate::records::body_chunks) says.
 pub fn body(digest: &BodyDigest, chunk: u32) -> Bytes {
-    key(table::BODY, [digest, &chunk.to_be_bytes()])
+    key(Table::Body, [digest, &chunk.to_be_bytes()])
 }
 
 /// The same chunk in either form. The compressed one has a key of its own, so that no row changes its form.
@@ -306,18 +186,18 @@ pub fn body_of(key: &[u8]) -> Option<BodyDigest> {
 
 /// What a request id was answered.
 pub fn request(mailbox: MailboxId, id: &IdHash) -> Bytes {
-    key(table::REQUEST, [&mailbox.0, id])
+    key(Table::Request, [&mailbox.0, id])
 }
 
 /// Where a delivery id was stored.
 pub fn delivery(mailbox: MailboxId, id: &IdHash) -> Bytes {
-    key(table::DELIVERY, [&mailbox.0, id])
+    key(Table::Delivery, [&mailbox.0, id])
 }
 
 /// What one command did to messages: its stamp, and its place in the log.
 pub fn trace(stamp_ms: u64, log_index: u64, log_part: u32) -> Bytes {
     let part: &[u8] = if log_part == 0 { &[] } else { &log_part.to_be_bytes() };
-    key(table::TRACE, [&stamp_ms.to_be_bytes(), &log_index.to_be_bytes(), part])
+    key(Table::Trace, [&stamp_ms.to_be_bytes(), &log_index.to_be_bytes(), part])
 }
 
 /// Stamp, log index and part of a key made by [`trace`].
@@ -368,30 +248,30 @@ const DUE_MAILBOX: u8 = 10;
 pub fn due(due_ms: u64, what: &Due) -> Bytes {
     let time = due_ms.to_be_bytes();
     match what {
-        Due::Request(mailbox, id) => key(table::DUE, [&time, &[DUE_REQUEST], &mailbox.0, id]),
-        Due::Delivery(mailbox, id) => key(table::DUE, [&time, &[DUE_DELIVERY], &mailbox.0, id]),
-        Due::Body(digest) => key(table::DUE, [&time, &[DUE_BODY], digest]),
+        Due::Request(mailbox, id) => key(Table::Due, [&time, &[DUE_REQUEST], &mailbox.0, id]),
+        Due::Delivery(mailbox, id) => key(Table::Due, [&time, &[DUE_DELIVERY], &mailbox.0, id]),
+        Due::Body(digest) => key(Table::Due, [&time, &[DUE_BODY], digest]),
         Due::Vanished(mailbox, folder, modseq) => {
             let numbers = [folder.to_be_bytes().as_slice(), &modseq.to_be_bytes()].concat();
-            key(table::DUE, [&time, &[DUE_VANISHED], &mailbox.0, &numbers])
+            key(Table::Due, [&time, &[DUE_VANISHED], &mailbox.0, &numbers])
         }
-        Due::Items(mailbox) => key(table::DUE, [&time, &[DUE_ITEMS], &mailbox.0]),
+        Due::Items(mailbox) => key(Table::Due, [&time, &[DUE_ITEMS], &mailbox.0]),
         Due::DeadFolder(mailbox, folder) => {
-            key(table::DUE, [&time, &[DUE_DEAD_FOLDER], &mailbox.0, &folder.to_be_bytes()])
+            key(Table::Due, [&time, &[DUE_DEAD_FOLDER], &mailbox.0, &folder.to_be_bytes()])
         }
         Due::GoneFolder(mailbox, modseq, folder) => {
             let numbers = [modseq.to_be_bytes().as_slice(), &folder.to_be_bytes()].concat();
-            key(table::DUE, [&time, &[DUE_GONE_FOLDER], &mailbox.0, &numbers])
+            key(Table::Due, [&time, &[DUE_GONE_FOLDER], &mailbox.0, &numbers])
         }
-        Due::InboxMove(mailbox) => key(table::DUE, [&time, &[DUE_INBOX_MOVE], &mailbox.0]),
-        Due::Trace(hour) => key(table::DUE, [&time, &[DUE_TRACE], &hour.to_be_bytes()]),
-        Due::Mailbox(mailbox) => key(table::DUE, [&time, &[DUE_MAILBOX], &mailbox.0]),
+        Due::InboxMove(mailbox) => key(Table::Due, [&time, &[DUE_INBOX_MOVE], &mailbox.0]),
+        Due::Trace(hour) => key(Table::Due, [&time, &[DUE_TRACE], &hour.to_be_bytes()]),
+        Due::Mailbox(mailbox) => key(Table::Due, [&time, &[DUE_MAILBOX], &mailbox.0]),
     }
 }
 
 /// The end of everything that is due up to this time, that time included.
 pub fn due_after(until_ms: u64) -> Bytes {
-    end_of(&key(table::DUE, [&until_ms.to_be_bytes()]))
+    end_of(&key(Table::Due, [&until_ms.to_be_bytes()]))
 }
 
 /// Reads back a key made by [`due`].
@@ -480,12 +360,12 @@ pub(crate) fn end_of(prefix: &[u8]) -> Bytes {
 
 /// All rows of a table that belong to a mailbox.
 pub(crate) fn of_mailbox(table: u8, mailbox: MailboxId) -> Bytes {
-    key(table, [&mailbox.0])
+    prefix(table, [&mailbox.0])
 }
 
 /// All rows of a table that belong to a folder.
 pub(crate) fn of_folder(table: u8, mailbox: MailboxId, folder: u32) -> Bytes {
-    key(table, [&mailbox.0, &folder.to_be_bytes()])
+    prefix(table, [&mailbox.0, &folder.to_be_bytes()])
 }
 
 #[cfg(test)]
@@ -528,11 +408,11 @@ mod tests {
 
     #[test]
     fn a_due_key_of_an_unknown_kind_is_not_read() {
-        assert_eq!(parse_due(&key(table::DUE, [&[0; 8], &[11], &[0; 32]])), None);
-        assert_eq!(parse_due(&key(table::DUE, [&[0; 8], &[DUE_BODY], &[0; 31]])), None);
+        assert_eq!(parse_due(&key(Table::Due, [&[0; 8], &[11], &[0; 32]])), None);
+        assert_eq!(parse_due(&key(Table::Due, [&[0; 8], &[DUE_BODY], &[0; 31]])), None);
         for kind in DUE_VANISHED..=DUE_MAILBOX {
-            assert_eq!(parse_due(&key(table::DUE, [&[0; 8], &[kind], &[0; 15]])), None);
-            assert_eq!(parse_due(&key(table::DUE, [&[0; 8], &[kind], &[0; 29]])), None);
+            assert_eq!(parse_due(&key(Table::Due, [&[0; 8], &[kind], &[0; 15]])), None);
+            assert_eq!(parse_due(&key(Table::Due, [&[0; 8], &[kind], &[0; 29]])), None);
         }
     }
 

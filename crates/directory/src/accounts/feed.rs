@@ -11,8 +11,8 @@ use dag_types::change::{Change, Fault, read};
 
 use super::record::{account, key};
 use crate::record::MailboxKey;
+use crate::table::FEED;
 
-const FEED: u8 = 0x17;
 /// How many changes the feed keeps.
 pub const KEPT: u64 = 4_096;
 

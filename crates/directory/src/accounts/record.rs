@@ -7,34 +7,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+pub use dag_types::Stamp;
 use dag_types::StateView;
 use dag_types::change::{Fault, decode, read};
 
-/// The table of [`AccountRecord`], by mailbox id.
-pub const ACCOUNTS: u8 = 0x14;
-/// The table of [`DomainRecord`], by the hash of the name.
-pub const DOMAINS: u8 = 0x15;
-/// The table of [`ForwardRecord`], by the hash of the source.
-pub const FORWARDS: u8 = 0x16;
-
-/// When a value was set. A merge keeps the value with the greater stamp.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
-pub struct Stamp {
-    /// The epoch of the last site activation before which the other site had provably stopped. A change in a later
-    /// era is later, whatever the clocks said.
-    #[prost(uint64, tag = "1")]
-    pub era: u64,
-    /// Milliseconds since 1970.
-    #[prost(uint64, tag = "2")]
-    pub ms: u64,
-}
-
-impl Stamp {
-    /// The stamp of a value that replaces one stamped `previous`. Its time is greater even if the clock went back.
-    pub(super) fn after(self, previous: Self) -> Self {
-        Self { era: self.era.max(previous.era), ms: self.ms.max(previous.ms.saturating_add(1)) }
-    }
-}
+pub use crate::table::{ACCOUNTS, DOMAINS, FORWARDS};
 
 /// The account of a mailbox, or the marker of a removed one. Each field has its own stamp, so that a later change of
 /// one does not undo the change of another.

@@ -1,0 +1,82 @@
+//! The tables of the directory, and how each takes each path. A comment gives the key after the table's byte.
+
+use crate::accounts::{AccountRecord, DomainRecord, ForwardRecord};
+use crate::record::{MailboxCount, MailboxKey, MailboxRecord, MoveRecord};
+
+dag_types::kinds! {
+    /// A table of the directory.
+    pub enum Table {
+        // folded address
+        Addresses as ADDRESSES = 0x10, "Index of addresses" {
+            key: Key::Shared, record: MailboxKey, since: 1,
+            expiry: Expiry::Never,
+            merge: Merge::Derived,
+            restore: Restore::Derived,
+            export: Export::Derived,
+            audit: Audit::Internal,
+        }
+        // mailbox
+        Mailboxes as MAILBOXES = 0x11, "Mailboxes and their addresses" {
+            key: Key::Mailbox(0), record: MailboxRecord, since: 1,
+            expiry: Expiry::Never,
+            merge: Merge::Own("A mailbox that only the lost site had is listed again."),
+            restore: Restore::AsSaved,
+            export: Export::Manifest,
+            audit: Audit::Staff,
+        }
+        // database
+        Counts as COUNTS = 0x12, "Mailboxes of each database" {
+            key: Key::Shared, record: MailboxCount, since: 1,
+            expiry: Expiry::Never,
+            merge: Merge::Derived,
+            restore: Restore::Derived,
+            export: Export::Derived,
+            audit: Audit::Internal,
+        }
+        // mailbox
+        Moves as MOVES = 0x13, "Mailbox moves in progress" {
+            key: Key::Mailbox(0), record: MoveRecord, since: 2,
+            expiry: Expiry::Never,
+            merge: Merge::Dropped("The mail of both ends is merged."),
+            restore: Restore::Own("It only tells which database had the mailbox."),
+            export: Export::Omitted("It belongs to this DAG."),
+            audit: Audit::Staff,
+        }
+        // mailbox
+        Accounts as ACCOUNTS = 0x14, "Accounts" {
+            key: Key::Mailbox(0), record: AccountRecord, since: 3,
+            expiry: Expiry::Never,
+            merge: Merge::LaterWins,
+            restore: Restore::AsSaved,
+            export: Export::Own("`dagctl user export`"),
+            audit: Audit::Staff,
+        }
+        // hash of the name
+        Domains as DOMAINS = 0x15, "Hosted domains" {
+            key: Key::Shared, record: DomainRecord, since: 3,
+            expiry: Expiry::Never,
+            merge: Merge::LaterWins,
+            restore: Restore::AsSaved,
+            export: Export::Omitted("They belong to no mailbox."),
+            audit: Audit::Staff,
+        }
+        // hash of the source
+        Forwards as FORWARDS = 0x16, "Forwards" {
+            key: Key::Shared, record: ForwardRecord, since: 3,
+            expiry: Expiry::Never,
+            merge: Merge::LaterWins,
+            restore: Restore::AsSaved,
+            export: Export::Own("`dagctl forward list`"),
+            audit: Audit::Staff,
+        }
+        // nothing for the head, or a slot
+        Feed as FEED = 0x17, "Feed of changed accounts" {
+            key: Key::Shared, record: (), since: 3,
+            expiry: Expiry::Never,
+            merge: Merge::Derived,
+            restore: Restore::Derived,
+            export: Export::Derived,
+            audit: Audit::Internal,
+        }
+    }
+}
