@@ -37,7 +37,7 @@ fn variable_with_key(command: &Command) -> Option<String> {
 /// The values are joined, because a shell splits a key that is not quoted.
 fn has_key(values: impl IntoIterator<Item = OsString>) -> bool {
     let values: Vec<String> = values.into_iter().map(|it| it.to_string_lossy().into()).collect();
-    let text = values.join(" ");
+    let text = values.join(" ").replace("\\r", " ").replace("\\n", " ");
     let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"+/".contains(it));
     let lengths: Vec<usize> = words.map(str::len).filter(|chars| *chars > 0).collect();
     let is_of_key = |run: &&[usize]| run[0] >= LONG_WORD_CHARS || run.len() >= EQUAL_LINES_MIN;

@@ -27,8 +27,12 @@ pub fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
 /// Parses TOML. An error has the number of the line, the key, and any unusual space that looks like a plain one.
 pub fn parse_toml<T: DeserializeOwned>(text: &str) -> io::Result<T> {
     let text = normalized(text);
-    if let Some(index) = text.lines().map(without_comment).position(has_private_key) {
-        return Err(invalid(format!("line {}: this is {MISPLACED_KEY}", index + 1)));
+    // A string can span lines, and so can the mark of a key in it.
+    let lines: Vec<&str> = text.lines().map(without_comment).collect();
+    let counts: Vec<usize> = (1..=lines.len()).collect();
+    let clean = counts.partition_point(|count| !has_private_key(&lines[..*count].join("\n")));
+    if clean < lines.len() {
+        return Err(invalid(format!("line {}: this is {MISPLACED_KEY}", clean + 1)));
     }
     toml::from_str(&text).map_err(|mut error: toml::de::Error| {
         // Without its input, the error prints the message and then the key, instead of the line.
@@ -79,8 +83,9 @@ const KEY_MARKS: [[&str; 4]; 2] = [
 pub fn has_private_key(setting: &str) -> bool {
     let setting = setting.replace("\\n", " ");
     let mut words = setting.split(|it: char| !it.is_ascii_alphanumeric() && !"+/".contains(it));
-    // Base64 may be wrapped anywhere, also within a mark.
-    let unwrapped: String = setting.split_whitespace().collect();
+    // Base64 may be wrapped anywhere, also within a mark. The line break may be an escape, or the letter that a shell
+    // leaves of one. No mark has these letters.
+    let unwrapped = setting.replace(|it: char| it.is_whitespace() || "\\rn".contains(it), "");
     let has_mark = |mark: &&str| setting.contains(mark) || unwrapped.contains(mark);
     KEY_MARKS.as_flattened().iter().any(has_mark) || words.any(is_bare_key)
 }
@@ -188,7 +193,13 @@ mod tests {
     fn an_encoded_key_is_found_wherever_it_is_wrapped() {
         let encoded = "LS0tLS1CRUdJTiBQUklWQVRFIEtFWS0tLS0tCg==";
         for at in 0..encoded.len() {
-            assert!(has_private_key(&format!("{}\n{}", &encoded[..at], &encoded[at..])), "{at}");
+            let (start, end) = encoded.split_at(at);
+            for line_break in ["\n", "\\r\\n", "n"] {
+                assert!(has_private_key(&[start, line_break, end].concat()), "{at} {line_break}");
+            }
+            let error =
+                parse_toml::<toml::Table>(&format!("key = '''{start}\n{end}'''")).unwrap_err();
+            assert!(error.to_string().ends_with(MISPLACED_KEY), "{at}");
         }
     }
 }
