@@ -77,7 +77,12 @@ struct Arguments {
 fn plant_fault() {
     use dag_types::Mutant;
     let named = std::env::var("HOLDFAST_PLANT").unwrap_or_default();
-    Mutant::plant(Mutant::ACCESS.into_iter().find(|mutant| format!("{mutant:?}") == named));
+    Mutant::plant(
+        Mutant::ACCESS
+            .into_iter()
+            .chain(Mutant::PATHS)
+            .find(|mutant| format!("{mutant:?}") == named),
+    );
 }
 
 fn main() -> ExitCode {

@@ -110,6 +110,10 @@ pub enum Mutant {
     TailNotScanned,
     /// A repair stores whatever another copy sends.
     RepairNotVerified,
+    /// A move leaves the subscribed names of a mailbox behind.
+    MoveSkipsTable,
+    /// A merge leaves out the subscriptions of folders.
+    MergeSkipsProperty,
 }
 
 impl Mutant {
@@ -166,6 +170,9 @@ impl Mutant {
         Self::LastOperatorRevoked,
         Self::PersonNotChecked,
     ];
+
+    /// Those of the paths that each kind of data takes: also for tests with real processes.
+    pub const PATHS: [Self; 2] = [Self::MoveSkipsTable, Self::MergeSkipsProperty];
 
     /// Those of copies that are built from others: what a simulation with seeds hunts.
     pub const SEEDS: [Self; 1] = [Self::SeedUnchecked];

@@ -257,7 +257,7 @@ impl MailboxServer {
                 Box::pin(self.put_back(database, &content.clone().stage_any_size())).await?;
             }
         }
-        let command = command.by_rules_of(|| self.node.mailbox_commands()).traced();
+        let command = self.node.by_current_rules(command).traced();
         let answer = match self.anywhere.dry_run() {
             // Boxed, so that the future of every delivery does not grow by it.
             Some(dry_run) => {

@@ -29,6 +29,7 @@ mod probe;
 mod relocation;
 mod removal;
 mod staging;
+mod stamps;
 mod subscription;
 mod sweep;
 mod thread;
@@ -38,6 +39,7 @@ mod transfer;
 
 pub(crate) use access::modseq_of;
 pub(crate) use deliver::stored_at;
+pub use folder::name_beside;
 pub(crate) use folder::{INBOX, INBOX_NAME, ROOT, normalise_name};
 
 use alloc::string::{String, ToString};
@@ -46,7 +48,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::{LogId, MailboxId, Millis, Write};
 
-use crate::command::{Command, Content, Operation, PROBES, Parsed};
+use crate::backup::{State, state_of};
+use crate::command::{Command, Content, Effect, Operation, PROBES, PROPERTIES_MERGE, Parsed};
 use crate::keys::{self, Due};
 use crate::records::{FolderRecord, MailboxRecord, Marker, RequestRecord};
 use crate::response::{Done, Outcome, Reason, Rejection, Response};
@@ -85,6 +88,9 @@ pub fn apply_part<V: MailboxView>(
     let mut transaction = Transaction::begin(view, Millis(command.proposed_at_ms))?;
     transaction.actor.clone_from(&command.actor);
     transaction.version = command.version;
+    transaction.era = command.era;
+    transaction.is_merge =
+        command.version >= PROPERTIES_MERGE && operation.effect() == Effect::Merges;
     let response = match answer(&mut transaction, at, &command.request_id, operation) {
         Ok(response) => response,
         Err(Stop::Rejected(rejection)) => {
@@ -138,7 +144,14 @@ fn answer<V: MailboxView>(
     relocation::refuse_sealed(transaction, mailbox)?;
     staging::demand_staged(transaction, operation)?;
     let outcome = match carry_out(transaction, operation) {
-        Ok(outcome) => outcome,
+        Ok(outcome) => {
+            if transaction.version >= PROPERTIES_MERGE
+                && operation.effect() == Effect::ChangesProperties
+            {
+                stamps::write(transaction, mailbox)?;
+            }
+            outcome
+        }
         Err(Stop::Rejected(rejection)) => {
             transaction.undo();
             Outcome::Rejected(rejection)
@@ -287,7 +300,12 @@ fn carry_out_on_mailbox<V: MailboxView>(
         Operation::ReadHistories(read) => {
             merge::histories(transaction, read).map(Outcome::Histories)
         }
-        Operation::MergeFolder(old) => merge::folder(transaction, old).map(Outcome::FolderMerged),
+        Operation::MergeFolder(old) => {
+            merge::folders::merge(transaction, old).map(Outcome::FolderMerged)
+        }
+        Operation::MergeProperties(old) => {
+            merge::properties::merge(transaction, old).map(Outcome::PropertiesMerged)
+        }
         Operation::MergeEmail(old) => merge::email(transaction, old).map(Outcome::EmailMerged),
         Operation::MergeExpunge(old) => merge::expunged(transaction, old).map(Outcome::EmailMerged),
         Operation::JumpDatabase(jump) => {
@@ -309,13 +327,15 @@ fn parse_mailbox_id(bytes: &[u8]) -> Result<MailboxId, Rejection> {
     }
 }
 
-/// A mailbox that exists and is not deleted.
+/// A mailbox that exists and is not deleted. For a merge, it is enough that it can be undeleted.
 fn live_mailbox<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
     id: MailboxId,
 ) -> Result<MailboxRecord, Stop<V::Error>> {
     let record = known_mailbox(transaction, id)?;
-    refuse_deleted(id, &record)?;
+    if !transaction.is_merge || state_of(&record) != State::Deleted {
+        refuse_deleted(id, &record)?;
+    }
     Ok(record)
 }
 

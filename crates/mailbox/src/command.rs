@@ -18,6 +18,7 @@ mod removal;
 mod scope;
 mod settings;
 mod time;
+mod version;
 
 use alloc::format;
 use alloc::string::String;
@@ -34,7 +35,10 @@ use crate::view::Fault;
 
 pub use folders::{DeleteFolder, RenameInbox, SetRights, SubscribeName, UpdateFolder};
 pub use jump::{JumpDatabase, JumpMailbox};
-pub use merge::{CommonPast, MergeEmail, MergeExpunge, MergeFolder, OldPlacement, ReadHistories};
+pub use merge::{
+    CommonPast, MergeEmail, MergeExpunge, MergeFolder, MergeProperties, OldPlacement, OldValue,
+    ReadHistories,
+};
 pub use messages::{
     AppendItem, AppendMany, CompressBodies, CopyMessages, MoveMessages, PurgeItems, RestoreItems,
     StageChunk, Transfer,
@@ -44,6 +48,7 @@ pub use relocation::{AdoptMailbox, AdoptRows, AdoptedRow, LeaveMailbox, SealMail
 pub use removal::{ChangeAddresses, CloseDatabase, PurgeMailbox, UndeleteMailbox};
 pub use settings::{SettingsChange, UpdateMailbox};
 pub use time::CorrectTime;
+pub(crate) use version::{Effect, is_since_properties};
 
 /// The newest version of the commands that this crate can read.
 pub const COMMAND_VERSION: u32 = 12;
@@ -78,6 +83,9 @@ pub const PROBES: u32 = 11;
 pub const QUOTA_WARNINGS: u32 = 11;
 /// From this version on a staged chunk can be a gap, or replace the row that the database has.
 pub const BODIES_ARE_REPLACED: u32 = 12;
+/// From this version on changes of [properties](crate::properties) are stamped and merged. A merge also keeps rights
+/// narrow, writes trace entries and changes deleted mailboxes, and a deleted mailbox can be on hold.
+pub const PROPERTIES_MERGE: u32 = 12;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -110,11 +118,14 @@ pub struct Command {
     /// What it does to messages is noted in the trace.
     #[prost(bool, tag = "5")]
     pub traced: bool,
+    /// The era of the stamps that it writes; see [`dag_types::Stamp`].
+    #[prost(uint64, tag = "6")]
+    pub era: u64,
     /// What to do. None: written by a newer version, which is a fault.
     #[prost(
         oneof = "Operation",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, \
-                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 45, 46, 47, 48, 49"
+                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 45, 46, 47, 48, 49, 50"
     )]
     pub operation: Option<Operation>,
 }
@@ -230,6 +241,9 @@ pub enum Operation {
     /// Replaces uncompressed bodies with their compressed form.
     #[prost(message, tag = "49")]
     CompressBodies(CompressBodies),
+    /// Settings, rights, folder names or subscriptions that an old copy has changed.
+    #[prost(message, tag = "50")]
+    MergeProperties(MergeProperties),
 }
 
 impl Operation {
@@ -253,110 +267,6 @@ impl Operation {
             Self::CompressBodies(compress) => &compress.rows,
             _ => &[],
         }
-    }
-
-    fn has_foreign_numbers(&self) -> bool {
-        match self {
-            Self::UpdateFolder(update) => update.uid_validity.is_some(),
-            Self::Append(append) => append.uid != 0,
-            Self::AppendMany(append) => append.messages.iter().any(|message| message.uid != 0),
-            _ => false,
-        }
-    }
-
-    /// The version that is needed to read it; 0 where version 1 will do.
-    fn version(&self) -> u32 {
-        if self.chunks().iter().any(|chunk| chunk.replaces || chunk.is_gap()) {
-            return BODIES_ARE_REPLACED;
-        }
-        if matches!(self, Self::CompressBodies(_))
-            || self.contents().any(|content| content.compressed)
-            || self.chunks().iter().any(|chunk| chunk.compressed)
-        {
-            return BODIES_ARE_COMPRESSED;
-        }
-        if matches!(self, Self::Deliver(it) if it.ignores_quota) {
-            return QUOTA_WARNINGS;
-        }
-        if matches!(self, Self::CorrectTime(_)) {
-            return TIME_IS_CORRECTED;
-        }
-        if matches!(self, Self::AppendMany(_) | Self::MergeEmail(_))
-            && self.contents().any(|it| it.staged && it.size <= limits::BODY_CHUNK_BYTES.max)
-        {
-            return SMALL_BODIES_ARE_STAGED;
-        }
-        if matches!(self, Self::MergeExpunge(_) | Self::JumpDatabase(_) | Self::JumpMailbox(_))
-            || matches!(self, Self::MergeEmail(old) if old.origin_ms != 0)
-        {
-            return BRANCHES_CONVERGE;
-        }
-        if matches!(self, Self::Deliver(it) if it.folder != 0 || it.system_flags != 0 || crate::delivery_id::is_bound(&it.delivery_id))
-        {
-            return DELIVERIES_ARE_FILED;
-        }
-        if self.merges() || matches!(self, Self::Sweep(sweep) if sweep.keeps_delivery_ids) {
-            return OLD_COPIES_MERGE;
-        }
-        let parsed_is_new = |content: &Content| {
-            !content.parsed.thread_keys.is_empty() || !content.parsed.header_tokens.is_empty()
-        };
-        let is_staged = match self {
-            Self::StageChunk(_) => true,
-            Self::Deliver(deliver) => deliver.content.staged,
-            Self::Append(append) => append.content.staged,
-            Self::AppendMany(append) => append.messages.iter().any(|item| item.content.staged),
-            _ => false,
-        };
-        if is_staged {
-            return 4;
-        }
-        if self.changes_mailboxes() {
-            return MAILBOXES_CHANGE;
-        }
-        let uses_version_2 = match self {
-            Self::CreateMailbox(create) => create.settings.is_some(),
-            Self::CreateFolder(create) => create.special_use != 0,
-            Self::Deliver(deliver) => parsed_is_new(&deliver.content),
-            Self::Append(append) => parsed_is_new(&append.content),
-            Self::Expunge(expunge) => expunge.beyond_recovery,
-            Self::DeleteMailbox(_) | Self::StoreFlags(_) | Self::Sweep(_) => false,
-            _ => true,
-        };
-        if uses_version_2 { 2 } else { 0 }
-    }
-}
-
-impl Operation {
-    fn may_add_keywords(&self) -> bool {
-        match self {
-            Self::Append(append) => !append.keywords.is_empty(),
-            Self::AppendMany(append) => append.messages.iter().any(|it| !it.keywords.is_empty()),
-            Self::StoreFlags(store) => !store.keywords.is_empty(),
-            Self::CopyMessages(_)
-            | Self::MoveMessages(_)
-            | Self::RestoreItems(_)
-            | Self::MergeEmail(_) => true,
-            _ => false,
-        }
-    }
-
-    fn merges(&self) -> bool {
-        matches!(self, Self::ReadHistories(_) | Self::MergeFolder(_) | Self::MergeEmail(_))
-    }
-
-    fn changes_mailboxes(&self) -> bool {
-        matches!(
-            self,
-            Self::UndeleteMailbox(_)
-                | Self::PurgeMailbox(_)
-                | Self::ChangeAddresses(_)
-                | Self::SealMailbox(_)
-                | Self::LeaveMailbox(_)
-                | Self::AdoptRows(_)
-                | Self::AdoptMailbox(_)
-                | Self::CloseDatabase(_)
-        ) || matches!(self, Self::CreateMailbox(create) if create.move_id != 0)
     }
 
     /// Whether the trace has something to say about it.
@@ -396,6 +306,9 @@ pub struct DeleteMailbox {
     /// Which one.
     #[prost(bytes = "bytes", tag = "1")]
     pub mailbox_id: Bytes,
+    /// A hold does not prevent the deletion, but keeps the rows without a time limit. Only a merge sets this.
+    #[prost(bool, tag = "2")]
+    pub despite_hold: bool,
 }
 
 /// A new folder.
@@ -641,6 +554,7 @@ impl Command {
             actor: Vec::new(),
             version: operation.version(),
             traced: false,
+            era: 0,
             operation: Some(operation),
         }
     }
@@ -660,50 +574,6 @@ impl Command {
             self.version = self.version.max(2);
         }
         self.actor = actor;
-        self
-    }
-
-    /// The same by newer rules, where there are any and all copies of the database know them: `known` gives
-    /// the greatest version that each can read.
-    pub fn by_rules_of(mut self, known: impl Fn() -> u32) -> Self {
-        let makes_folder = matches!(
-            self.operation,
-            Some(
-                Operation::CreateMailbox(_)
-                    | Operation::CreateFolder(_)
-                    | Operation::RenameInbox(_)
-            )
-        );
-        let deletes = matches!(self.operation, Some(Operation::DeleteMailbox(_)));
-        let copies = matches!(self.operation, Some(Operation::CopyMessages(_)));
-        let removes =
-            matches!(self.operation, Some(Operation::Expunge(_) | Operation::MoveMessages(_)));
-        let is_conditional = matches!(&self.operation, Some(Operation::StoreFlags(it)) if it.unchanged_since.is_some());
-        if is_conditional && known() >= BRANCHES_CONVERGE {
-            self.version = self.version.max(BRANCHES_CONVERGE);
-        }
-        if self.operation.as_ref().is_some_and(Operation::may_add_keywords)
-            && known() >= KEYWORDS_ARE_KEPT
-        {
-            self.version = self.version.max(KEYWORDS_ARE_KEPT);
-        }
-        if self.operation.as_ref().is_some_and(Operation::names_probe) && known() >= PROBES {
-            self.version = self.version.max(PROBES);
-        }
-        if self.operation.as_ref().is_some_and(Operation::has_foreign_numbers) {
-            // Whoever proposes it has asked whether all can read it.
-            self.version = self.version.max(NUMBERS_TAKEN_OVER);
-        } else if makes_folder && known() >= UID_VALIDITY_BY_TIME {
-            self.version = self.version.max(UID_VALIDITY_BY_TIME);
-        } else if deletes && known() >= MAILBOXES_CHANGE {
-            self.version = self.version.max(MAILBOXES_CHANGE);
-        } else if copies && known() >= TRASH_IS_FREE {
-            self.version = self.version.max(TRASH_IS_FREE);
-        } else if removes && known() >= OLD_COPIES_MERGE {
-            self.version = self.version.max(OLD_COPIES_MERGE);
-        } else if matches!(self.operation, Some(Operation::Deliver(_))) && known() >= FEWER_ROWS {
-            self.version = self.version.max(FEWER_ROWS);
-        }
         self
     }
 
@@ -805,7 +675,7 @@ impl CreateMailbox {
 impl DeleteMailbox {
     /// Of that mailbox.
     pub fn new(mailbox: MailboxId) -> Self {
-        Self { mailbox_id: id_bytes(mailbox) }
+        Self { mailbox_id: id_bytes(mailbox), despite_hold: false }
     }
 }
 
@@ -864,6 +734,7 @@ operation_from!(
     ReadHistories,
     MergeFolder,
     MergeExpunge,
+    MergeProperties,
     JumpDatabase,
     JumpMailbox,
     CompressBodies,

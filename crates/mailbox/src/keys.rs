@@ -15,6 +15,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::MailboxId;
 
+use crate::properties::Property;
+
 pub mod table;
 
 pub use table::Table;
@@ -140,7 +142,22 @@ pub fn rights(mailbox: MailboxId, folder: u32) -> Bytes {
 
 /// A subscribed name that is no folder.
 pub fn subscribed_name(mailbox: MailboxId, path: &str) -> Bytes {
-    key(Table::SubscribedName, [&mailbox.0, &hash_id(path)])
+    subscribed_name_by_hash(mailbox, &hash_id(path))
+}
+
+pub(crate) fn subscribed_name_by_hash(mailbox: MailboxId, hash: &IdHash) -> Bytes {
+    key(Table::SubscribedName, [&mailbox.0, hash])
+}
+
+/// A property of a folder, or of the mailbox if `folder` is 0.
+pub(crate) fn property(mailbox: MailboxId, folder: u32, kind: Property, name: &IdHash) -> Bytes {
+    key(Table::Property, [&mailbox.0, &folder.to_be_bytes(), &[kind as u8], name])
+}
+
+/// The kind of a property's key and the hash of its name, unless only a later version has that kind.
+pub fn parse_property(key: &[u8]) -> Option<(Property, IdHash)> {
+    let (rest, name) = key.strip_prefix(&[table::PROPERTY])?.split_last_chunk()?;
+    Some((Property::of(*rest.last()?)?, *name))
 }
 
 /// Which thread a thread key belongs to.

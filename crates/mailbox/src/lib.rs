@@ -66,6 +66,7 @@ pub mod keywords;
 pub mod limits;
 pub mod lost_numbers;
 pub mod map_view;
+pub mod properties;
 pub mod query;
 pub mod records;
 pub mod response;
@@ -76,7 +77,7 @@ mod transaction;
 pub mod uid_set;
 pub mod view;
 
-pub use apply::{Applied, apply, apply_part};
+pub use apply::{Applied, apply, apply_part, name_beside};
 pub use command::{COMMAND_VERSION, Command, Operation};
 pub use digest::Digest;
 pub use response::{Outcome, Reason, Rejection, Response};

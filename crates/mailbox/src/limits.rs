@@ -123,6 +123,8 @@ pub const ALL: [Limit; 26] = [
 /// How long a deleted mailbox can be brought back at least: 30 days. Where its expunged messages are kept
 /// longer, it is as well.
 pub const MAILBOX_KEPT_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
+/// Until when a deleted mailbox on hold is kept: the start of the year 9999.
+pub const HELD_UNTIL_MS: u64 = 253_370_764_800_000;
 /// How long rows of a mailbox that is to move here wait for the rest: a day.
 pub const ARRIVAL_KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
 /// How long chunks of a body wait for its message, from the last one on.

@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use dag_types::Stamp;
 use prost::Message;
 
 use crate::keys::{self, BodyDigest};
@@ -522,6 +523,26 @@ pub struct MergedRecord {
     /// With fewer placements it was, too.
     #[prost(uint32, tag = "4")]
     pub placements: u32,
+    /// The folder was here before the merge, and has taken the old one's messages.
+    #[prost(bool, tag = "5")]
+    pub existed: bool,
+}
+
+/// The last change of a [property](crate::properties).
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct PropertyRecord {
+    /// When it was made, on any site.
+    #[prost(message, required, tag = "1")]
+    pub stamp: Stamp,
+    /// When it was applied here.
+    #[prost(uint64, tag = "2")]
+    pub modseq: u64,
+    /// If a merge took it over: the mod-sequence at which that branch had parted.
+    #[prost(uint64, optional, tag = "3")]
+    pub merged_from: Option<u64>,
+    /// In the coverage of a group: the mod-sequence of its last change that has no stamp.
+    #[prost(uint64, tag = "4")]
+    pub unstamped_modseq: u64,
 }
 
 /// The latest change of a message, or that it vanished. A message has one such row: its next

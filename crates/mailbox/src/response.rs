@@ -15,7 +15,10 @@ use crate::command::UidRange;
 use crate::records::MailboxSettings;
 use crate::view::Fault;
 
-pub use merge::{EmailMerged, FolderMerged, Histories, History, Loss, Merged, Presence};
+pub use merge::{
+    EmailMerged, FolderMerged, Histories, History, Loss, Merged, Presence, PropertiesMerged,
+    Unmerged, UnmergedKind,
+};
 pub use reason::Reason;
 
 /// The answer to a command.
@@ -34,7 +37,7 @@ pub struct Response {
     #[prost(
         oneof = "Outcome",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, \
-                32, 33, 34"
+                32, 33, 34, 35"
     )]
     pub outcome: Option<Outcome>,
 }
@@ -117,6 +120,9 @@ pub enum Outcome {
     /// To `MergeEmail`.
     #[prost(message, tag = "34")]
     EmailMerged(EmailMerged),
+    /// To `MergeProperties`.
+    #[prost(message, tag = "35")]
+    PropertiesMerged(PropertiesMerged),
 }
 
 /// Nothing more to say.

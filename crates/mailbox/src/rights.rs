@@ -72,6 +72,18 @@ pub fn effective(table: &RightsTable, identifiers: &[String]) -> u32 {
     given & !taken
 }
 
+/// Whether `inner` allows nobody more than `outer` does, whichever groups they are in.
+pub fn is_within(inner: &RightsTable, outer: &RightsTable) -> bool {
+    let of = |table: &RightsTable, identifier: &str| {
+        table.entries.iter().find(|it| it.identifier == identifier).map_or(0, |it| it.rights)
+    };
+    let grants = || inner.entries.iter().filter(|it| !it.identifier.starts_with('-'));
+    let given = grants().fold(0, |all, it| all | it.rights);
+    let mut denials = outer.entries.iter().filter(|it| it.identifier.starts_with('-'));
+    grants().all(|it| it.rights & !(of(outer, &it.identifier) | of(outer, ANYONE)) == 0)
+        && denials.all(|it| it.rights & given & !of(inner, &it.identifier) == 0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -90,6 +102,15 @@ mod tests {
     fn of(entries: &[(&str, &str)], identifiers: &[&str]) -> String {
         let identifiers: Vec<String> = identifiers.iter().map(|name| name.to_string()).collect();
         letters(effective(&table(entries), &identifiers))
+    }
+
+    #[test]
+    fn a_table_is_within_another_only_if_nobody_gains_a_right() {
+        let outer = table(&[("anyone", "l"), ("-ben", "r"), ("staff", "rs")]);
+        let within = |entries: &[(&str, &str)]| is_within(&table(entries), &outer);
+        assert!(within(&[]) && within(&[("carl", "l")]) && within(&[("staff", "s")]));
+        assert!(within(&[("-ben", "r"), ("staff", "lr")]));
+        assert!(!within(&[("staff", "lr")]) && !within(&[("carl", "ls")]));
     }
 
     /// RFC 4314 2.1.

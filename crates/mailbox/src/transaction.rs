@@ -10,11 +10,11 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use bytes::Bytes;
-use dag_types::{Millis, Mutant, Write};
+use dag_types::{MailboxId, Millis, Mutant, Write};
 use prost::Message;
 
 use crate::digest::{RowHasher, Sum};
-use crate::keys::{self, BodyDigest};
+use crate::keys::{self, BodyDigest, Table};
 use crate::records::{BodyRecord, DatabaseRecord, Marker};
 use crate::response::Rejection;
 use crate::view::{Fault, MailboxView, Row};
@@ -85,6 +85,10 @@ pub(crate) struct Transaction<'v, V: MailboxView> {
     pub(crate) version: u32,
     /// The command's own stamp, which may be before the database's time.
     pub(crate) proposed_ms: u64,
+    /// The era of the stamps that it writes.
+    pub(crate) era: u64,
+    /// It belongs to a merge, which also changes deleted mailboxes and exceeds the quota of recoverable items.
+    pub(crate) is_merge: bool,
 }
 
 impl<'v, V: MailboxView> Transaction<'v, V> {
@@ -108,6 +112,8 @@ impl<'v, V: MailboxView> Transaction<'v, V> {
             actor: Vec::new(),
             version: 0,
             proposed_ms: proposed_at.0,
+            era: 0,
+            is_merge: false,
         })
     }
 
@@ -145,6 +151,28 @@ impl<'v, V: MailboxView> Transaction<'v, V> {
     pub(crate) fn put_bytes(&mut self, key: &Bytes, value: Option<Bytes>) {
         let seen = self.rows.get_mut(key).expect("a row that is written as it is was read before");
         seen.after = value.map_or(After::Gone, After::Put);
+    }
+
+    /// Writes a row that was read, whether or not it exists.
+    pub(crate) fn put(&mut self, key: &Bytes, record: &impl Message) {
+        self.put_bytes(key, Some(record.encode_to_vec().into()));
+    }
+
+    /// Reads a row as it was before this command, and as this command has left it.
+    pub(crate) fn versions<R: Message + Default>(
+        &mut self,
+        key: &Bytes,
+    ) -> Result<(Option<R>, Option<R>), Stop<V::Error>> {
+        let now = self.get(key)?;
+        Ok((decode_optional(key, self.rows[key].before.as_ref())?, now))
+    }
+
+    /// The keys of a mailbox's rows in a table that this command has changed so far.
+    pub(crate) fn changed(&self, table: Table, mailbox: MailboxId) -> Vec<Bytes> {
+        let from = keys::of_mailbox(table as u8, mailbox);
+        let rows = self.rows.range(from.clone()..keys::end_of(&from));
+        let changed = rows.filter(|(_, seen)| seen.before.as_ref() != seen.now());
+        changed.map(|(key, _)| key.clone()).collect()
     }
 
     /// Reads a row that another row promises.

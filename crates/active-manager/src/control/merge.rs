@@ -129,6 +129,11 @@ impl ControlState {
         fenced.map(|link| link.lineage().epoch).max().unwrap_or(0)
     }
 
+    /// Whether two sites have served at the same time, so that only their clocks can order their changes.
+    pub fn ignores_eras(&self) -> bool {
+        self.lineage.iter().any(|link| link.kind() == LinkKind::Accept)
+    }
+
     /// What is still missing of a database.
     pub fn open_losses(&self, database: DatabaseId) -> Vec<LossRecord> {
         let is_open = |loss: &&LossRecord| loss.database == database.0 && self.awaits_merge();

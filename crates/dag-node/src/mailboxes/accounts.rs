@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_manager::control::{ControlState, LinkKind};
+use active_manager::control::ControlState;
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::accounts::merge::Reader;
@@ -71,7 +71,7 @@ async fn list_again(
         return Ok(false);
     }
     let by = Instant::now() + STEP;
-    let read = ReadHistories { mailbox_ids: vec![record.mailbox.clone()] };
+    let read = ReadHistories { mailbox_ids: vec![record.mailbox.clone()], emails: Vec::new() };
     let mailbox::Outcome::Histories(found) = anywhere.mailbox(database, read.into(), by).await?.0
     else {
         return Ok(false);
@@ -92,7 +92,7 @@ async fn send_rows(
     let losses = state.open_losses(DatabaseId::DIRECTORY);
     // An unknown time is 0, so every value that gives way is then reported.
     let parted_ms = losses.iter().map(|loss| loss.after_ms).min().unwrap_or(u64::MAX);
-    let ignores_eras = state.lineage.iter().any(|link| link.kind() == LinkKind::Accept);
+    let ignores_eras = state.ignores_eras();
     let mut total = Merged::default();
     let mut reader = Reader::default();
     loop {

@@ -65,7 +65,7 @@ impl Anywhere {
         // All attempts are one request.
         let request_id = self.node.new_id();
         let command = self.node.mailbox_command(database, &request_id, operation).await;
-        let command = command.by_rules_of(|| self.node.mailbox_commands());
+        let command = self.node.by_current_rules(command);
         let answer = self.propose(database, command.encode_to_bytes(), deadline).await?;
         let response = Response::decode_from(answer.reply).ok();
         let outcome = response.and_then(|response| response.outcome);

@@ -93,7 +93,7 @@ async fn expunge(node: &Node, group: &Group, expunge: Expunge) -> Option<bool> {
     let first_uid = expunge.uids.first()?.first;
     let request_id = format!("autoexpunge/{}/{first_uid}/{}", expunge.folder, stamp.0);
     let command = Command::new(request_id, stamp, expunge.into());
-    let command = command.by_rules_of(|| node.mailbox_commands()).traced().encode_to_bytes();
+    let command = node.by_current_rules(command).traced().encode_to_bytes();
     let committed = group.propose(command, Instant::now() + STEP).await.ok()?;
     let response = Response::decode_from(committed.reply).ok()?;
     Some(matches!(response.outcome, Some(Outcome::Expunged(it)) if !it.vanished.is_empty()))

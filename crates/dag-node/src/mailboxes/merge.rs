@@ -21,7 +21,9 @@ use active_manager::control::{Conflicts, ControlState, MergeResult, OperationKin
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, MailboxId};
 use futures::{StreamExt as _, stream};
-use mailbox::command::{BRANCHES_CONVERGE, CreateMailbox, JumpMailbox, ReadHistories, id_bytes};
+use mailbox::command::{
+    BRANCHES_CONVERGE, CreateMailbox, JumpMailbox, PROPERTIES_MERGE, ReadHistories, id_bytes,
+};
 use mailbox::query::{self, MergeCount, OldMailbox};
 use mailbox::response::{History, Presence};
 use mailbox::{Operation, Outcome};
@@ -348,7 +350,10 @@ impl OldCopy<'_> {
             return Ok(vec![History::default(); ids.len()]);
         }
         let mailbox_ids = ids.iter().copied().map(id_bytes).collect();
-        match self.propose(database, ReadHistories { mailbox_ids }.into()).await? {
+        match self
+            .propose(database, ReadHistories { mailbox_ids, emails: Vec::new() }.into())
+            .await?
+        {
             Outcome::Histories(found) if found.mailboxes.len() == ids.len() => Ok(found.mailboxes),
             _ => Err(Problem::new(
                 Reason::Internal,
@@ -397,6 +402,9 @@ impl OldCopy<'_> {
         let mut mailbox = OldMailbox::read(&self.view, (id, into), common)?;
         if self.converges() {
             mailbox = mailbox.with_expunges(&self.view)?;
+        }
+        if self.node.mailbox_commands() >= PROPERTIES_MERGE {
+            mailbox = mailbox.with_properties(&self.view, self.state.ignores_eras())?;
         }
         let deleted_there = (old.presence(), now.presence()) == (Presence::Deleted, Presence::Live);
         mailbox.count.conflicts += u64::from(deleted_there);

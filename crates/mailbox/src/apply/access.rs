@@ -1,4 +1,5 @@
 //! Who may do it: rights on folders (RFC 4314), checked against the state that the command meets.
+#![deny(clippy::wildcard_enum_match_arm)]
 
 use alloc::string::{String, ToString};
 
@@ -47,8 +48,22 @@ pub(super) fn check_actor(actor: &[String], operation: &Operation) -> Result<(),
         | Operation::MergeExpunge(_)
         | Operation::JumpDatabase(_)
         | Operation::JumpMailbox(_)
+        | Operation::MergeProperties(_)
         | Operation::MergeEmail(_) => Err(Rejection::new(Reason::FieldInvalid).about("actor")),
-        _ => Ok(()),
+        Operation::CreateFolder(_)
+        | Operation::Append(_)
+        | Operation::StoreFlags(_)
+        | Operation::Expunge(_)
+        | Operation::UpdateFolder(_)
+        | Operation::DeleteFolder(_)
+        | Operation::RenameInbox(_)
+        | Operation::SubscribeName(_)
+        | Operation::SetRights(_)
+        | Operation::CopyMessages(_)
+        | Operation::MoveMessages(_)
+        | Operation::AppendMany(_)
+        | Operation::RestoreItems(_)
+        | Operation::PurgeItems(_) => Ok(()),
     }
 }
 
@@ -125,6 +140,27 @@ pub(super) fn inherit<V: MailboxView>(
 ) -> Result<(), Stop<V::Error>> {
     if let Some(table) = transaction.get::<RightsTable>(&keys::rights(mailbox_id, parent))? {
         transaction.insert(keys::rights(mailbox_id, folder), &table);
+    }
+    Ok(())
+}
+
+/// Gives a new folder exactly these rights.
+pub(super) fn replace_table<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    mailbox_id: MailboxId,
+    folder: u32,
+    wanted: &RightsTable,
+) -> Result<(), Stop<V::Error>> {
+    limits::RIGHTS_PER_FOLDER.check(wanted.entries.len())?;
+    let (key, mut table) = (keys::rights(mailbox_id, folder), RightsTable::default());
+    for entry in &wanted.entries {
+        check_entry(&entry.identifier, entry.rights)?;
+        change(&mut table, &entry.identifier, FlagAction::Replace, entry.rights);
+    }
+    transaction.get_bytes(&key)?;
+    match table.entries.is_empty() {
+        true => transaction.put_bytes(&key, None),
+        false => transaction.put(&key, &table),
     }
     Ok(())
 }

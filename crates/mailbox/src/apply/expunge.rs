@@ -31,7 +31,7 @@ pub(super) fn expunge<V: MailboxView>(
     let mut target = Target { mailbox_id, mailbox, folder_id, folder, wished_uid: None };
     let mut expunged = Expunged::default();
     if !messages.is_empty() {
-        if keep {
+        if keep && !transaction.is_merge {
             let bytes = messages.iter().map(|(_, message)| message.size).sum();
             items::check_room(&target.mailbox, bytes)?;
         }

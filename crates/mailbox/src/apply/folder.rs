@@ -182,6 +182,17 @@ pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
+/// The names to try, by `attempt`, for a folder whose own name belongs to one with wider rights. The first is its own.
+pub fn name_beside(name: &str, attempt: u32) -> String {
+    let suffix = match attempt {
+        0 => return name.to_string(),
+        1 => " (recovered)".to_string(),
+        _ => alloc::format!(" (recovered {attempt})"),
+    };
+    let room = limits::FOLDER_NAME_BYTES.max as usize - suffix.len();
+    [&name[..name.floor_char_boundary(room)], &suffix].concat()
+}
+
 /// The name as it is stored and compared: INBOX at the top level is the same in any case
 /// (RFC 9051 5.1), all others differ by case.
 pub(crate) fn normalise_name(parent: u32, name: &str) -> String {

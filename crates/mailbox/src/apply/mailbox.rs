@@ -94,6 +94,10 @@ pub(super) fn update<V: MailboxView>(
         mailbox.settings = Some(settings.clone());
         mailbox.settings_modseq = next_modseq(&mut mailbox)?;
         items::reschedule(transaction, id, &mut mailbox)?;
+        if settings.litigation_hold && mailbox.deleted_ms.is_some() {
+            removal::unschedule(transaction, id, &mut mailbox);
+            removal::schedule(transaction, id, &mut mailbox, limits::HELD_UNTIL_MS);
+        }
         transaction.update(&keys::mailbox(id), &mailbox);
     }
     Ok(MailboxUpdated { settings, modseq: mailbox.settings_modseq })
@@ -115,11 +119,14 @@ pub(super) fn delete<V: MailboxView>(
     let mut kept_until_ms = 0;
     if transaction.version >= MAILBOXES_CHANGE {
         let settings = mailbox.settings();
-        if settings.litigation_hold {
+        if settings.litigation_hold && !command.despite_hold {
             return Err(Rejection::new(Reason::HoldActive).about(id.to_string()).into());
         }
         let kept_ms = settings.retention_ms.max(limits::MAILBOX_KEPT_MS);
-        kept_until_ms = deleted_ms.saturating_add(kept_ms);
+        kept_until_ms = match settings.litigation_hold {
+            true => limits::HELD_UNTIL_MS,
+            false => deleted_ms.saturating_add(kept_ms),
+        };
         removal::schedule(transaction, id, &mut mailbox, kept_until_ms);
     }
     mailbox.deleted_ms = Some(deleted_ms);

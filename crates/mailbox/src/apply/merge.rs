@@ -9,9 +9,13 @@
 //! | flagged, moved, expunged | touched | nothing: a conflict |
 //! | came and was expunged | came too, and untouched | expunged here |
 //! | came and was expunged | unknown | remembered, so that no retry and no lagging copy stores it |
+//! | put on hold | expunged permanently | it returns as a recoverable item |
 //!
 //! The same email is known by its id in the common past, else by its delivery id, else by body and first arrival.
 //! One whose content is gone is known by its delivery id or its request id.
+
+pub(super) mod folders;
+pub(super) mod properties;
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,63 +24,46 @@ use bytes::Bytes;
 use dag_types::MailboxId;
 use prost::Message as _;
 
-use super::folder::{INBOX, NewFolder, ROOT};
+use super::folder::INBOX;
 use super::keyword_table::{add_keywords, make_room};
 use super::message::{self, NewMessage, Target};
-use super::{
-    deliver, email, expunge, flags, folder, items, live_mailbox, parse_mailbox_id, transfer,
-};
+use super::{deliver, email, expunge, flags, items, live_mailbox, parse_mailbox_id, transfer};
 use crate::command::{
-    CommonPast, Content, Expunge, FlagAction, MergeEmail, MergeExpunge, MergeFolder, OldPlacement,
+    CommonPast, Content, Expunge, FlagAction, MergeEmail, MergeExpunge, OldPlacement,
     ReadHistories, StoreFlags, Transfer, UidRange, id_bytes,
 };
 use crate::keys::{self, Due, IdHash, table};
 use crate::records::{
-    DeliveryRecord, EmailRecord, FolderName, FolderProfile, KeywordTable, Marker, MergedRecord,
-    MessageRecord, Placement, RequestRecord,
+    DeliveryRecord, EmailRecord, KeywordTable, Marker, MergedRecord, MessageRecord, Placement,
+    RequestRecord,
 };
-use crate::response::{EmailMerged, FolderMerged, Histories, Merged, Outcome, Response};
+use crate::response::{EmailMerged, Histories, Merged, Outcome, Response, StoredAt};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
-use crate::{keywords, limits, lost_numbers, query, special_use};
+use crate::{keywords, limits, lost_numbers, query};
 
-/// Takes messages whose folder is gone. In the INBOX old spam would be new.
-const RECOVERED: &str = "Recovered";
 /// As [`MergedRecord::through`]: the email was expunged permanently, so no old copy has a later change of it.
 const FINAL: u64 = u64::MAX;
 
 type Result<T, V> = core::result::Result<T, Stop<<V as MailboxView>::Error>>;
 
 pub(super) fn histories<V: MailboxView>(
-    transaction: &Transaction<'_, V>,
+    transaction: &mut Transaction<'_, V>,
     command: &ReadHistories,
 ) -> Result<Histories, V> {
-    limits::MESSAGES_PER_COMMAND.check(command.mailbox_ids.len())?;
+    limits::MESSAGES_PER_COMMAND.check(command.mailbox_ids.len().max(command.emails.len()))?;
     let history = |id: &Bytes| {
         query::history(transaction.before(), parse_mailbox_id(id)?).map_err(Stop::Fault)
     };
-    Ok(Histories { mailboxes: command.mailbox_ids.iter().map(history).collect::<Result<_, V>>()? })
-}
-
-pub(super) fn folder<V: MailboxView>(
-    transaction: &mut Transaction<'_, V>,
-    command: &MergeFolder,
-) -> Result<FolderMerged, V> {
-    let mut merge = Merge::open(transaction, &command.mailbox_id)?;
-    special_use::check(command.special_use)?;
-    let parts = [b"folder", &command.uid_validity.to_be_bytes()[..], command.name.as_bytes()];
-    let key = keys::merged(merge.mailbox, &parts);
-    if let Some(known) = merge.transaction.get::<MergedRecord>(&key)? {
-        return Ok(FolderMerged { folder: known.id as u32 });
+    let mailboxes = command.mailbox_ids.iter().map(history).collect::<Result<_, V>>()?;
+    let mut missing_emails = Vec::new();
+    for email in &command.emails {
+        let id = parse_mailbox_id(command.mailbox_ids.first().map_or(&[], |id| id))?;
+        if transaction.get::<Marker>(&keys::email(id, *email))?.is_none() {
+            missing_emails.push(*email);
+        }
     }
-    let parent =
-        if command.parent == ROOT { ROOT } else { merge.live_or_recovered(command.parent)? };
-    let is_taken = merge.has(&keys::special_use(merge.mailbox, command.special_use))?;
-    let special_use = if is_taken { special_use::NONE } else { command.special_use };
-    let new = NewFolder { parent, name: &command.name, special_use };
-    let folder = merge.folder_named(&new, command.subscribed)?;
-    transaction.insert(key, &MergedRecord { id: folder.into(), ..MergedRecord::default() });
-    Ok(FolderMerged { folder })
+    Ok(Histories { mailboxes, missing_emails })
 }
 
 pub(super) fn email<V: MailboxView>(
@@ -90,7 +77,7 @@ pub(super) fn email<V: MailboxView>(
     if let Some(origin) = &origin
         && merge.transaction.get::<MergedRecord>(origin)?.is_some_and(|it| it.through == FINAL)
     {
-        return Ok(EmailMerged { merged: Merged::Known.into() });
+        return Ok(EmailMerged { merged: Merged::Known.into(), stored: None });
     }
     // Two old copies may end in different entries that nobody confirmed, with equal ids.
     let body: &[u8] = if old.email <= old.common.last_email { &[] } else { &old.blake3 };
@@ -101,15 +88,26 @@ pub(super) fn email<V: MailboxView>(
         None => merge.find(old)?,
     };
     let (merged, record) = match known {
+        Some(known)
+            if old.is_held
+                && merge.is_on_hold()?
+                && !merge.has(&keys::email(merge.mailbox, known.id))? =>
+        {
+            merge.bring(old, Vec::new())?
+        }
         Some(known) => merge.change(old, known)?,
-        None => merge.bring(old)?,
+        None => {
+            let wanted = merge.wanted(old)?;
+            merge.bring(old, wanted)?
+        }
     };
+    let stored = merge.stored;
     if merged != Merged::NeedsContent {
         for key in origin.iter().chain([&key]) {
             transaction.put_bytes(key, Some(record.encode_to_vec().into()));
         }
     }
-    Ok(EmailMerged { merged: merged.into() })
+    Ok(EmailMerged { merged: merged.into(), stored })
 }
 
 pub(super) fn expunged<V: MailboxView>(
@@ -132,7 +130,7 @@ pub(super) fn expunged<V: MailboxView>(
     }
     let record = MergedRecord { through: FINAL, ..known.unwrap_or_default() };
     transaction.put_bytes(&origin, Some(record.encode_to_vec().into()));
-    Ok(EmailMerged { merged: merged.into() })
+    Ok(EmailMerged { merged: merged.into(), stored: None })
 }
 
 /// Where the old email's branch parted from this one. Commands from before version 11 name no branch.
@@ -150,51 +148,40 @@ fn first_received(old: &MergeEmail) -> Option<u64> {
 struct Merge<'t, 'v, V: MailboxView> {
     transaction: &'t mut Transaction<'v, V>,
     mailbox: MailboxId,
+    /// Where this command has stored a message.
+    stored: Option<StoredAt>,
 }
 
 impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
     fn open(transaction: &'t mut Transaction<'v, V>, mailbox_id: &[u8]) -> Result<Self, V> {
         let mailbox = parse_mailbox_id(mailbox_id)?;
         live_mailbox(transaction, mailbox)?;
-        Ok(Self { transaction, mailbox })
+        Ok(Self { transaction, mailbox, stored: None })
     }
 
     fn has(&mut self, key: &Bytes) -> Result<bool, V> {
         Ok(self.transaction.get::<Marker>(key)?.is_some())
     }
 
-    // --- Folders --------------------------------------------------------------------------------
-
-    fn folder_named(&mut self, new: &NewFolder<'_>, subscribed: bool) -> Result<u32, V> {
-        let name = keys::folder_name(self.mailbox, new.parent, new.name);
-        if let Some(known) = self.transaction.get::<FolderName>(&name)? {
-            return Ok(known.folder);
-        }
-        let mut mailbox = live_mailbox(self.transaction, self.mailbox)?;
-        let quota = mailbox.settings.take();
-        let made = folder::make_checked(self.transaction, self.mailbox, &mut mailbox, new)?;
-        mailbox.settings = quota;
-        self.transaction.update(&keys::mailbox(self.mailbox), &mailbox);
-        let key = keys::folder_profile(self.mailbox, made.folder);
-        let mut profile = self.transaction.need::<FolderProfile>(&key)?;
-        profile.subscribed |= subscribed;
-        self.transaction.update(&key, &profile);
-        Ok(made.folder)
+    /// The end of the lost branch's own log was applied after the jump, up to this mod-sequence. It is no change of this
+    /// branch.
+    fn replayed_through(&mut self, common: CommonPast) -> Result<u64, V> {
+        let losses = lost_numbers::of_mailbox(self.transaction, self.mailbox)?;
+        let parting = losses.iter().find(|(_, lost)| lost.after == common.modseq);
+        Ok(parting.map_or(0, |(_, lost)| lost.replayed_through))
     }
 
-    fn live_or_recovered(&mut self, folder: u32) -> Result<u32, V> {
-        if self.has(&keys::folder(self.mailbox, folder))? {
-            return Ok(folder);
-        }
-        let special_use = special_use::NONE;
-        self.folder_named(&NewFolder { parent: ROOT, name: RECOVERED, special_use }, true)
+    fn is_on_hold(&mut self) -> Result<bool, V> {
+        Ok(live_mailbox(self.transaction, self.mailbox)?.settings().litigation_hold)
     }
 
     // --- Which email it is ----------------------------------------------------------------------
 
     /// The email that stands for the old one here, as it was before anybody touched it.
     fn find(&mut self, old: &MergeEmail) -> Result<Option<MergedRecord>, V> {
-        let known = |id, modseq| Some(MergedRecord { id, through: 0, modseq, placements: 1 });
+        let known = |id, modseq| {
+            Some(MergedRecord { id, modseq, placements: 1, ..MergedRecord::default() })
+        };
         if old.email <= old.common.last_email {
             return Ok(known(old.email, old.common.modseq));
         }
@@ -211,7 +198,8 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
 
     /// The same for an email whose content the old copy no longer has.
     fn find_expunged(&mut self, old: &MergeExpunge) -> Result<Option<MergedRecord>, V> {
-        let known = |id, modseq| MergedRecord { id, through: 0, modseq, placements: 1 };
+        let known =
+            |id, modseq| MergedRecord { id, modseq, placements: 1, ..MergedRecord::default() };
         let Ok(id) = IdHash::try_from(old.id_hash.as_ref()) else { return Ok(None) };
         if let Some(delivery) = &old.delivery {
             let key = keys::delivery(self.mailbox, &id);
@@ -342,11 +330,7 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         let stands = |old: &OldPlacement| {
             here.iter().any(|(at, _)| (at.folder, at.uid) == (old.folder, old.uid))
         };
-        // The end of the lost branch's own log was applied after the jump, and is no change of this branch.
-        let losses = lost_numbers::of_mailbox(self.transaction, self.mailbox)?;
-        let parting = losses.iter().find(|(_, lost)| lost.after == old.common.modseq);
-        let untouched_through =
-            parting.map_or(0, |(_, lost)| lost.replayed_through).max(known.modseq);
+        let untouched_through = self.replayed_through(old.common)?.max(known.modseq);
         let is_untouched = here.len() >= known.placements.max(1) as usize
             && here.iter().all(|(_, message)| message.modseq <= untouched_through)
             && wanted.iter().filter(|old| old.is_common).all(stands);
@@ -356,8 +340,11 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         }
     }
 
-    fn bring(&mut self, old: &MergeEmail) -> Result<(Merged, MergedRecord), V> {
-        let wanted = self.wanted(old)?;
+    fn bring(
+        &mut self,
+        old: &MergeEmail,
+        wanted: Vec<OldPlacement>,
+    ) -> Result<(Merged, MergedRecord), V> {
         let nothing = MergedRecord { through: old.changed, ..MergedRecord::default() };
         let settings = live_mailbox(self.transaction, self.mailbox)?.settings();
         if wanted.is_empty() && !items::keeps(&settings, false)? {
@@ -372,7 +359,8 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         }
         let Some(content) = &old.content else { return Ok((Merged::NeedsContent, nothing)) };
         // What was expunged passes through a folder on its way to the recoverable items.
-        let folder = self.live_or_recovered(wanted.first().map_or(INBOX, |first| first.folder))?;
+        let passed = old.expunged_from.max(INBOX);
+        let folder = self.live_or_recovered(wanted.first().map_or(passed, |first| first.folder))?;
         let id = self.store(old, content, folder)?;
         let merged = if wanted.is_empty() { Merged::Changed } else { Merged::Stored };
         Ok((merged, self.arrange(id, wanted, old.changed)?))
@@ -405,7 +393,7 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
             let key = keys::first_received(self.mailbox, at.email_id);
             self.transaction.insert(key, &MergedRecord { id, ..MergedRecord::default() });
         }
-        Ok(at.email_id)
+        Ok(self.stored.insert(at).email_id)
     }
 
     /// The old copy's placements, after what clients did here to their lost UIDs.
@@ -473,7 +461,7 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
             )?;
         }
         let modseq = live_mailbox(self.transaction, self.mailbox)?.highest_modseq;
-        Ok(MergedRecord { id, through, modseq, placements: wanted.len() as u32 })
+        Ok(MergedRecord { id, through, modseq, placements: wanted.len() as u32, existed: false })
     }
 
     fn address(&self, uid: u32) -> (Bytes, Vec<UidRange>) {

@@ -7,6 +7,7 @@
 //! ```
 //! Rows come as they are; what follows from them in this database (references of bodies, what expires when)
 //! is made here. A mailbox that is arriving counts as deleted, so a move that nobody finishes is purged.
+#![deny(clippy::wildcard_enum_match_arm)]
 
 use alloc::string::ToString;
 
@@ -15,8 +16,11 @@ use dag_types::MailboxId;
 use prost::Message;
 
 use super::{email, known_mailbox, parse_mailbox_id, removal, staging};
-use crate::command::{AdoptMailbox, AdoptRows, AdoptedRow, LeaveMailbox, SealMailbox};
-use crate::keys::{self, Due, table};
+use crate::command::{
+    AdoptMailbox, AdoptRows, AdoptedRow, LeaveMailbox, PROPERTIES_MERGE, SealMailbox,
+    is_since_properties,
+};
+use crate::keys::{self, Due, Table, table};
 use crate::records::{
     BodyRecord, ChangeRecord, DeliveryRecord, EmailRecord, MailboxRecord, Marker, body_chunks,
 };
@@ -156,7 +160,9 @@ fn adopt<V: MailboxView>(
     let invalid = || Rejection::new(Reason::FieldInvalid).about("rows");
     let table = row.key.first().copied().unwrap_or_default();
     let is_its_own = row.key.get(1..17) == Some(&id.0[..]);
-    if table == table::MAILBOX || !keys::OF_MAILBOXES.contains(&table) || !is_its_own {
+    let is_known = keys::OF_MAILBOXES.contains(&table)
+        && (transaction.version >= PROPERTIES_MERGE || !is_since_properties(&row.key));
+    if table == table::MAILBOX || !is_known || !is_its_own {
         return Err(invalid().into());
     }
     let old = transaction.get_bytes(&row.key)?;
@@ -227,15 +233,16 @@ fn expect_end<V: MailboxView>(
 ) -> Result<(), Stop<V::Error>> {
     let now_ms = transaction.now_ms();
     let hash = || key.get(17..).and_then(|rest| keys::IdHash::try_from(rest).ok());
-    let (kept_ms, what) = match key[0] {
-        table::REQUEST => (limits::REQUEST_ID_KEPT_MS, hash().map(|hash| Due::Request(id, hash))),
-        table::DELIVERY => {
+    let Some(table) = keys::table_of(key) else { return Ok(()) };
+    let (kept_ms, what) = match table {
+        Table::Request => (limits::REQUEST_ID_KEPT_MS, hash().map(|hash| Due::Request(id, hash))),
+        Table::Delivery => {
             let delivery: DeliveryRecord = decode(key, value).map_err(fault)?;
             let email = transaction.get::<EmailRecord>(&keys::email(id, delivery.email))?;
             let due = hash().filter(|_| email.is_none()).map(|hash| Due::Delivery(id, hash));
             (limits::DELIVERY_ID_KEPT_MS, due)
         }
-        table::CHANGE => {
+        Table::Change => {
             let change: ChangeRecord = decode(key, value).map_err(fault)?;
             let folder = key.get(17..21).and_then(|folder| <[u8; 4]>::try_from(folder).ok());
             let folder = folder.map(u32::from_be_bytes).filter(|_| change.vanished);
@@ -243,15 +250,37 @@ fn expect_end<V: MailboxView>(
             let due = folder.map(|folder| Due::Vanished(id, folder, modseq));
             (limits::VANISHED_KEPT_MS, due)
         }
-        table::GONE_FOLDER => {
+        Table::GoneFolder => {
             let (modseq, folder) = keys::parse_gone_folder(key);
             (limits::VANISHED_KEPT_MS, Some(Due::GoneFolder(id, modseq, folder)))
         }
         // Not before the whole mailbox is here.
-        table::DEAD_FOLDER => {
+        Table::DeadFolder => {
             (limits::ARRIVAL_KEPT_MS, Some(Due::DeadFolder(id, keys::last_u32(key))))
         }
-        _ => (0, None),
+        // The record of the mailbox has their times.
+        Table::Mailbox | Table::Item => (0, None),
+        // These never expire, or do not move.
+        Table::Database
+        | Table::Address
+        | Table::Folder
+        | Table::FolderProfile
+        | Table::FolderName
+        | Table::Keywords
+        | Table::Message
+        | Table::Email
+        | Table::BodyRecord
+        | Table::SpecialUse
+        | Table::Rights
+        | Table::SubscribedName
+        | Table::ThreadKey
+        | Table::Thread
+        | Table::LostNumbers
+        | Table::Merged
+        | Table::Property
+        | Table::Body
+        | Table::Due
+        | Table::Trace => (0, None),
     };
     what.map_or(Ok(()), |what| expect(transaction, now_ms.saturating_add(kept_ms), &what))
 }

@@ -16,7 +16,8 @@ use dag_types::{MailboxId, probe};
 use super::mailbox::normalise_addresses;
 use super::message::release_body;
 use super::{email, known_mailbox, live_mailbox, parse_mailbox_id};
-use crate::command::{ChangeAddresses, PurgeMailbox, UndeleteMailbox};
+use crate::backup::{State, state_of};
+use crate::command::{ChangeAddresses, PROPERTIES_MERGE, PurgeMailbox, UndeleteMailbox};
 use crate::keys::{self, Due, table};
 use crate::limits;
 use crate::records::{EmailRecord, MailboxRecord, Marker};
@@ -39,7 +40,7 @@ pub(super) fn schedule<V: MailboxView>(
 }
 
 /// Takes a mailbox out of the due table. The caller writes its record.
-fn unschedule<V: MailboxView>(
+pub(super) fn unschedule<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
     id: MailboxId,
     mailbox: &mut MailboxRecord,
@@ -72,7 +73,13 @@ pub(super) fn purge<V: MailboxView>(
 ) -> Result<MailboxPurged, Stop<V::Error>> {
     let id = parse_mailbox_id(&command.mailbox_id)?;
     let key = keys::mailbox(id);
-    if let Some(mut mailbox) = transaction.get::<MailboxRecord>(&key)?
+    let mailbox = transaction.get::<MailboxRecord>(&key)?;
+    let is_held =
+        |it: &MailboxRecord| state_of(it) == State::Deleted && it.settings().litigation_hold;
+    if transaction.version >= PROPERTIES_MERGE && mailbox.as_ref().is_some_and(is_held) {
+        return Err(Rejection::new(Reason::HoldActive).about(id.to_string()).into());
+    }
+    if let Some(mut mailbox) = mailbox
         && mailbox.deleted_ms.is_none()
     {
         if command.move_id == 0 || mailbox.move_id != command.move_id {

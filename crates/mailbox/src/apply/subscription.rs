@@ -46,6 +46,23 @@ pub(super) fn subscribe<V: MailboxView>(
     Ok(NameSubscribed { modseq: mailbox.highest_modseq })
 }
 
+/// Takes over an old copy's subscription of a name. A folder that has the name here keeps its own subscription.
+pub(super) fn merge<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    id: MailboxId,
+    path: &str,
+    subscribed: bool,
+) -> Result<(), Stop<V::Error>> {
+    check_path(path)?;
+    let mut mailbox = live_mailbox(transaction, id)?;
+    next_modseq(&mut mailbox)?;
+    let subscribed = subscribed && find(transaction, id, path)?.is_none();
+    if set(transaction, id, &mut mailbox, path, subscribed)? {
+        transaction.update(&keys::mailbox(id), &mailbox);
+    }
+    Ok(())
+}
+
 fn check_path(path: &str) -> Result<(), Rejection> {
     limits::FOLDER_PATH_BYTES.check(path.len())?;
     if path.is_empty() || path.chars().any(char::is_control) {

@@ -37,7 +37,11 @@ pub(super) fn note<V: MailboxView>(
     if !record.places.iter().any(|place| !place.uids.is_empty() || place.reason != 0) {
         return Ok(());
     }
-    let now_ms = transaction.now_ms();
+    let now_ms = match operation {
+        // A merged message is found under the time that the sender's log has.
+        Operation::MergeEmail(old) => old.received_ms.min(transaction.now_ms()),
+        _ => transaction.now_ms(),
+    };
     let hour = now_ms / HOUR_MS;
     let due_ms = ((hour + 1) * HOUR_MS).saturating_add(limits::TRACE_KEPT_MS);
     let due = keys::due(due_ms, &Due::Trace(hour));
@@ -98,6 +102,19 @@ fn record(operation: &Operation, outcome: &Outcome) -> Option<TraceRecord> {
             let place = |at: &StoredAt| stored(&command.mailbox_id, at, 1);
             let places = done.stored.iter().map(place).collect();
             TraceRecord { kind: TraceKind::Restore as i32, places, ..TraceRecord::default() }
+        }
+        (Operation::MergeEmail(old), Outcome::EmailMerged(done)) => {
+            let place = stored(&old.mailbox_id, done.stored.as_ref()?, 1);
+            let place = TracePlace { address: old.recipient.clone(), ..place };
+            let kind =
+                if old.delivery_id.is_empty() { TraceKind::Append } else { TraceKind::Deliver };
+            // A message of the common past has its entry already.
+            let content = old.content.as_ref().filter(|_| old.email > old.common.last_email)?;
+            TraceRecord {
+                delivery_id: old.delivery_id.clone(),
+                sender: old.sender.clone(),
+                ..incoming(kind, content, vec![place])
+            }
         }
         _ => return None,
     };

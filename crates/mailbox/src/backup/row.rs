@@ -1,16 +1,18 @@
 //! The checks that need only one row.
+#![deny(clippy::wildcard_enum_match_arm)]
 
 use alloc::boxed::Box;
+use alloc::string::ToString as _;
 
 use dag_types::MailboxId;
+use dag_types::kinds::Key;
 
 use super::{Damage, body_of_email, decode, mailbox_of};
-use crate::keys::table;
+use crate::keys::{self, Table};
 use crate::limits;
 use crate::records::{
-    ChangeRecord, DeliveryRecord, EmailRecord, FolderName, FolderProfile, FolderRecord, GoneFolder,
-    ItemRecord, KeywordTable, LostNumbers, MailboxRecord, Marker, MergedRecord, MessageRecord,
-    RequestRecord, RightsTable, SubscribedName, ThreadKey,
+    ChangeRecord, EmailRecord, FolderProfile, FolderRecord, ItemRecord, KeywordTable,
+    MailboxRecord, MessageRecord, RequestRecord, ThreadKey,
 };
 use crate::response::Response;
 
@@ -38,68 +40,69 @@ pub fn check_row(mailbox: MailboxId, key: &[u8], value: &[u8]) -> Result<(), Dam
 }
 
 /// Verifies the length of a key, on which the functions that parse keys rely.
-pub(super) fn check_key(key: &[u8]) -> Result<(), Damage> {
-    if mailbox_of(key).is_none() {
+pub(super) fn check_key(key: &[u8]) -> Result<Table, Damage> {
+    let Some(table) = keys::table_of(key).filter(|_| mailbox_of(key).is_some()) else {
         return Err(Damage::row(key, "this version has no such table for mailboxes"));
-    }
+    };
     let rest = &key[PREFIX..];
     let is_text = |bytes: &[u8]| !bytes.is_empty() && core::str::from_utf8(bytes).is_ok();
-    let is_valid = match key[0] {
-        table::MAILBOX => rest.is_empty(),
-        table::ADDRESS => is_text(rest),
-        table::FOLDER_NAME => rest.get(4..).is_some_and(is_text),
-        table::FOLDER
-        | table::FOLDER_PROFILE
-        | table::KEYWORDS
-        | table::DEAD_FOLDER
-        | table::SPECIAL_USE
-        | table::RIGHTS => rest.len() == 4,
-        table::MESSAGE | table::EMAIL | table::ITEM | table::LOST_NUMBERS => rest.len() == 8,
-        table::GONE_FOLDER => rest.len() == 12,
-        _ => rest.len() == 16,
+    let is_valid = match table.declaration().key {
+        Key::Mailbox(length) => rest.len() == length,
+        Key::MailboxAndText(length) => rest.get(length..).is_some_and(is_text),
+        Key::Shared => false,
     };
-    if is_valid { Ok(()) } else { Err(Damage::row(key, "its key does not fit its table")) }
+    if is_valid { Ok(table) } else { Err(Damage::row(key, "its key does not fit its table")) }
 }
 
 pub(super) fn read(mailbox: MailboxId, key: &[u8], value: &[u8]) -> Result<Record, Damage> {
-    check_key(key)?;
+    let table = check_key(key)?;
     if mailbox_of(key) != Some(mailbox) {
         return Err(Damage::row(key, "it belongs to another mailbox"));
     }
-    Ok(match key[0] {
-        table::MAILBOX => Record::Mailbox(Box::new(decode(key, value)?)),
-        table::FOLDER => Record::Folder(decode(key, value)?),
-        table::DEAD_FOLDER => Record::DeadFolder(decode(key, value)?),
-        table::FOLDER_PROFILE => Record::Profile(decode(key, value)?),
-        table::MESSAGE => Record::Message(decode(key, value)?),
-        table::EMAIL => Record::Email(Box::new(email(key, value)?)),
-        table::CHANGE => Record::Change(decode(key, value)?),
-        table::ITEM => Record::Item(decode(key, value)?),
-        table::THREAD_KEY => Record::ThreadKey(decode(key, value)?),
-        _ => other(key, value).map(|()| Record::Other)?,
-    })
-}
-
-fn other(key: &[u8], value: &[u8]) -> Result<(), Damage> {
-    match key[0] {
-        table::FOLDER_NAME | table::SPECIAL_USE => decode::<FolderName>(key, value).map(drop),
-        table::GONE_FOLDER => decode::<GoneFolder>(key, value).map(drop),
-        table::RIGHTS => decode::<RightsTable>(key, value).map(drop),
-        table::SUBSCRIBED_NAME => decode::<SubscribedName>(key, value).map(drop),
-        table::LOST_NUMBERS => decode::<LostNumbers>(key, value).map(drop),
-        table::MERGED => decode::<MergedRecord>(key, value).map(drop),
-        table::DELIVERY => decode::<DeliveryRecord>(key, value).map(drop),
-        table::KEYWORDS => {
+    let other = |checked: Result<(), &str>| {
+        checked.map(|()| Record::Other).map_err(|why| Damage::row(key, why))
+    };
+    Ok(match table {
+        Table::Mailbox => Record::Mailbox(Box::new(decode(key, value)?)),
+        Table::Folder => Record::Folder(decode(key, value)?),
+        Table::DeadFolder => Record::DeadFolder(decode(key, value)?),
+        Table::FolderProfile => Record::Profile(decode(key, value)?),
+        Table::Message => Record::Message(decode(key, value)?),
+        Table::Email => Record::Email(Box::new(email(key, value)?)),
+        Table::Change => Record::Change(decode(key, value)?),
+        Table::Item => Record::Item(decode(key, value)?),
+        Table::ThreadKey => Record::ThreadKey(decode(key, value)?),
+        Table::Keywords => {
             let keywords = decode::<KeywordTable>(key, value)?.names.len();
-            let checked = limits::KEYWORDS_PER_FOLDER.check(keywords);
-            checked.map_err(|_| Damage::row(key, "it has too many keywords"))
+            other(
+                limits::KEYWORDS_PER_FOLDER.check(keywords).map_err(|_| "it has too many keywords"),
+            )?
         }
-        table::REQUEST => {
+        Table::Request => {
             let response = Response::decode_from(decode::<RequestRecord>(key, value)?.response);
-            response.map(drop).map_err(|_| Damage::row(key, "its response cannot be decoded"))
+            other(response.map(drop).map_err(|_| "its response cannot be decoded"))?
         }
-        _ => decode::<Marker>(key, value).map(drop),
-    }
+        // No other row depends on the content of these, and none of them refers to a body.
+        Table::Database
+        | Table::Address
+        | Table::FolderName
+        | Table::BodyRecord
+        | Table::GoneFolder
+        | Table::SpecialUse
+        | Table::Rights
+        | Table::SubscribedName
+        | Table::Thread
+        | Table::LostNumbers
+        | Table::Merged
+        | Table::Property
+        | Table::Body
+        | Table::Delivery
+        | Table::Due
+        | Table::Trace => {
+            table.check(value).map_err(|error| Damage::row(key, error.to_string()))?;
+            Record::Other
+        }
+    })
 }
 
 fn email(key: &[u8], value: &[u8]) -> Result<EmailRecord, Damage> {

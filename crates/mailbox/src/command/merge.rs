@@ -6,10 +6,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use dag_types::Stamp;
 use prost::Message;
 
 use super::Content;
-use crate::records::DeliveryRecord;
+use crate::keys::IdHash;
+use crate::limits;
+use crate::properties::{Property, Value};
+use crate::records::{DeliveryRecord, RightsTable};
 
 /// Asks which losses mailboxes went through. It changes nothing.
 #[derive(Clone, PartialEq, Message)]
@@ -17,6 +21,9 @@ pub struct ReadHistories {
     /// Sixteen bytes each.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub mailbox_ids: Vec<Bytes>,
+    /// Also asks which of these emails the first mailbox no longer has.
+    #[prost(uint64, repeated, tag = "2")]
+    pub emails: Vec<u64>,
 }
 
 /// Up to where an old copy's mailbox and the one that serves are the same. Zero: they were made apart.
@@ -51,6 +58,87 @@ pub struct MergeFolder {
     /// The owner's subscription.
     #[prost(bool, tag = "6")]
     pub subscribed: bool,
+    /// Its rights in the old copy. Without them it inherits those of its parent.
+    #[prost(message, optional, tag = "7")]
+    pub rights: Option<RightsTable>,
+    /// Its id in the old copy. It is set only together with `rights`.
+    #[prost(uint32, tag = "8")]
+    pub id: u32,
+}
+
+/// The [properties](crate::properties) of a mailbox or a folder that an old copy has changed.
+#[derive(Clone, PartialEq, Message)]
+pub struct MergeProperties {
+    /// In which mailbox.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub mailbox_id: Bytes,
+    /// What both have.
+    #[prost(message, required, tag = "2")]
+    pub common: CommonPast,
+    /// As in [`MergeEmail`].
+    #[prost(uint64, tag = "3")]
+    pub origin_ms: u64,
+    /// The folder, by the id that it has here; 0 is the mailbox itself.
+    #[prost(uint32, tag = "4")]
+    pub folder: u32,
+    /// Distinguishes the commands of a group that needs several.
+    #[prost(uint32, tag = "5")]
+    pub part: u32,
+    /// The old copy has all changes of the group up to this mod-sequence. A copy that lags behind has a lower one.
+    #[prost(uint64, tag = "6")]
+    pub modseq: u64,
+    /// If this is not 0, rights may have been withdrawn without a stamp up to this mod-sequence. `values` then has all
+    /// rights that remain.
+    #[prost(uint64, tag = "7")]
+    pub unstamped_modseq: u64,
+    /// What has changed, or may have.
+    #[prost(message, repeated, tag = "8")]
+    pub values: Vec<OldValue>,
+    /// The folder here was created separately and has its own messages, so nobody gains a right on it.
+    #[prost(bool, tag = "9")]
+    pub is_joined: bool,
+    /// The old copy has deleted the folder. That is reported, and not applied.
+    #[prost(bool, tag = "10")]
+    pub is_deleted: bool,
+    /// Both sides have served at once, so only the times of stamps count.
+    #[prost(bool, tag = "11")]
+    pub ignores_eras: bool,
+}
+
+impl MergeProperties {
+    /// The values of one command.
+    pub const VALUES_MAX: usize = limits::MESSAGES_PER_COMMAND.max as usize;
+}
+
+/// A property of an old copy.
+#[derive(Clone, PartialEq, Message)]
+pub struct OldValue {
+    /// The byte of a [`Property`].
+    #[prost(uint32, tag = "1")]
+    pub kind: u32,
+    /// Sixteen bytes, as in the property's key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name_hash: Bytes,
+    /// Its value there. A parent is given by the id that it has here.
+    #[prost(message, required, tag = "3")]
+    pub value: Value,
+    /// Zero if the change has none.
+    #[prost(message, required, tag = "4")]
+    pub stamp: Stamp,
+    /// The mod-sequence of the change there.
+    #[prost(uint64, tag = "5")]
+    pub modseq: u64,
+}
+
+impl OldValue {
+    pub(crate) fn new(
+        (kind, name): (Property, IdHash),
+        value: Value,
+        stamp: Stamp,
+        modseq: u64,
+    ) -> Self {
+        Self { kind: kind as u32, name_hash: Bytes::copy_from_slice(&name), value, stamp, modseq }
+    }
 }
 
 /// Makes an email as an old copy has it, unless it was changed here since.
@@ -97,6 +185,15 @@ pub struct MergeEmail {
     /// is set only together with `origin_ms`.
     #[prost(uint64, tag = "13")]
     pub first_received_ms: u64,
+    /// The old copy was put on hold after the common past. If the email is gone here, it becomes recoverable.
+    #[prost(bool, tag = "16")]
+    pub is_held: bool,
+    /// The folder, by the id that it has here, to which the email returns if it is recovered; 0 is the INBOX.
+    #[prost(uint32, tag = "17")]
+    pub expunged_from: u32,
+    /// The address that it was delivered to, for the trace.
+    #[prost(string, tag = "18")]
+    pub recipient: String,
     /// Sent only after the answer that it is needed.
     #[prost(message, optional, tag = "15")]
     pub content: Option<Content>,

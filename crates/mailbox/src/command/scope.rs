@@ -42,6 +42,7 @@ impl Operation {
             | Self::ReadHistories(_)
             | Self::MergeFolder(_)
             | Self::MergeExpunge(_)
+            | Self::MergeProperties(_)
             | Self::JumpDatabase(_)
             | Self::JumpMailbox(_)
             | Self::MergeEmail(_) => None,

@@ -3,8 +3,8 @@
 use crate::records::{
     BodyRecord, ChangeRecord, DatabaseRecord, DeliveryRecord, EmailRecord, FolderName,
     FolderProfile, FolderRecord, GoneFolder, ItemRecord, KeywordTable, LostNumbers, MailboxRecord,
-    Marker, MergedRecord, MessageRecord, RequestRecord, RightsTable, SubscribedName, ThreadKey,
-    TraceRecord,
+    Marker, MergedRecord, MessageRecord, PropertyRecord, RequestRecord, RightsTable,
+    SubscribedName, ThreadKey, TraceRecord,
 };
 
 /// The bytes of all tables, in order.
@@ -200,6 +200,15 @@ dag_types::kinds! {
             merge: Merge::Derived,
             restore: Restore::AsSaved,
             export: Export::Omitted("They belong to this DAG."),
+            audit: Audit::Internal,
+        }
+        // mailbox, folder or 0, kind, hash of the name
+        Property as PROPERTY = 0x25, "Properties" {
+            key: Key::Mailbox(21), record: PropertyRecord, since: 4,
+            expiry: Expiry::Never,
+            merge: Merge::Own("Each kind of property has its own rule."),
+            restore: Restore::AsSaved,
+            export: Export::Derived,
             audit: Audit::Internal,
         }
         // digest, chunk (top bit: compressed). The value is not a record.

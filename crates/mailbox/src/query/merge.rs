@@ -1,30 +1,36 @@
 //! What an old copy has of a mailbox beyond the past that it shares with the copy that serves, as commands for that
 //! one. The shell asks for the next command, has it carried out, and hands the answer back.
 
+mod folders;
+mod groups;
+
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::MailboxId;
 
+use self::folders::{Folders, NO_FOLDER};
 use super::{Body, need, read};
 use crate::apply::INBOX;
 use crate::command::{
-    CommonPast, Content, MergeEmail, MergeExpunge, MergeFolder, OldPlacement, Operation, Parsed,
-    StageChunk, id_bytes,
+    CommonPast, Content, MergeEmail, MergeExpunge, MergeFolder, MergeProperties, OldPlacement,
+    OldValue, Operation, Parsed, ReadHistories, SettingsChange, StageChunk, UpdateMailbox,
+    id_bytes,
 };
 use crate::keys::{self, table};
+use crate::properties::{OF_MAILBOX, Property};
 use crate::records::{
-    ChangeRecord, DeliveryRecord, EmailRecord, FolderProfile, FolderRecord, GoneFolder,
+    ChangeRecord, DeliveryRecord, EmailRecord, FolderProfile, FolderRecord, GoneFolder, ItemRecord,
     KeywordTable, LostNumbers, MailboxRecord, Marker, MergedRecord, MessageRecord, RequestRecord,
+    TraceRecord,
 };
-use crate::response::{History, Loss, Merged, Outcome, Presence, Response};
+use crate::response::{History, Loss, Merged, Outcome, Presence, Response, Unmerged, UnmergedKind};
 use crate::transaction::decode;
 use crate::view::{Fault, MailboxView};
 
 const PAGE: usize = 1_000;
-/// Stands for a folder that could not be made: what it holds goes where messages without a folder go.
-const NO_FOLDER: u32 = u32::MAX;
 
 /// How a mailbox began, and which losses it went through.
 pub fn history<V: MailboxView>(view: &V, id: MailboxId) -> Result<History, V::Error> {
@@ -43,8 +49,23 @@ pub fn history<V: MailboxView>(view: &V, id: MailboxId) -> Result<History, V::Er
         let before = CommonPast { modseq: lost.after, last_email: lost.last_email };
         losses.push(Loss { before, end: keys::last_u64(key), stamp_ms: lost.stamp_ms });
     })?;
-    let (created_ms, uid_validity) = (mailbox.created_ms, inbox.uid_validity);
-    Ok(History { presence: presence.into(), created_ms, uid_validity, losses })
+    let (end, mut recent_email) = (keys::end_of(&keys::of_mailbox(table::EMAIL, id)), 0);
+    for after in losses.iter().rev().map(|loss| loss.before.last_email).chain([0]) {
+        if let Some((key, _)) = view.scan(&keys::after(&keys::email(id, after)), &end, 1)?.pop() {
+            recent_email = keys::last_u64(&key);
+            break;
+        }
+    }
+    Ok(History {
+        presence: presence.into(),
+        created_ms: mailbox.created_ms,
+        uid_validity: inbox.uid_validity,
+        losses,
+        last_email: mailbox.last_email,
+        highest_modseq: mailbox.highest_modseq,
+        is_on_hold: mailbox.settings().litigation_hold,
+        recent_email,
+    })
 }
 
 /// Whether a mailbox was moving to another database, which then has the same rows or newer ones.
@@ -60,23 +81,34 @@ pub struct MergeCount {
     pub messages: u64,
     /// Messages that were flagged, moved or expunged.
     pub changes: u64,
-    /// Changes that were not taken over: of messages that both sides touched, and all of folders and settings.
+    /// Changes that were not taken over, and messages that are missing.
     pub conflicts: u64,
+    /// Messages that could not be stored.
+    pub missing: u64,
 }
 
-/// A mailbox of an old copy while it is merged.
+/// A mailbox of an old copy while it is merged: first its properties and folders, and then its emails.
 #[derive(Debug)]
 pub struct OldMailbox {
     id: MailboxId,
-    /// The mailbox that takes it: the same, unless its address was given out again.
+    /// The mailbox that takes it: the same, unless an operator joins two.
     into: MailboxId,
     common: CommonPast,
-    /// The ids that its folders have there, as far as they are known.
-    folders: BTreeMap<u32, u32>,
-    /// Those that only it has, with their UIDVALIDITY.
-    new_folders: BTreeMap<u32, (FolderProfile, u32)>,
+    /// Whether the serving copy knows commands of version [`crate::command::PROPERTIES_MERGE`].
+    has_properties: bool,
+    /// Without those commands: the hold that has to be set first.
+    hold: Option<UpdateMailbox>,
+    folders: Folders,
+    /// Folders of the common past that it has deleted, and whether it has deleted any other.
+    deleted_folders: (Vec<u32>, bool),
+    /// It was put on hold after the common past, so the serving copy may have expunged what it has to keep.
+    is_held: bool,
+    /// The emails of the common past that the serving copy is asked for next.
+    questioned: Vec<u64>,
     /// Emails that came or changed, with their last change.
     emails: BTreeMap<u64, u64>,
+    /// The folders from which some of those were expunged.
+    expunged_from: BTreeMap<u64, u32>,
     /// Emails that came and were expunged permanently.
     gone: BTreeSet<u64>,
     /// The commands for those, and the value that identifies this mailbox in them; see [`Self::with_expunges`].
@@ -86,6 +118,8 @@ pub struct OldMailbox {
     upload: VecDeque<Operation>,
     /// So far.
     pub count: MergeCount,
+    /// What has not been applied so far. Messages have one entry for each kind.
+    pub unmerged: Vec<Unmerged>,
 }
 
 impl OldMailbox {
@@ -95,22 +129,38 @@ impl OldMailbox {
         (id, into): (MailboxId, MailboxId),
         common: CommonPast,
     ) -> Result<Self, V::Error> {
+        let ids = BTreeMap::from([(0, 0)]);
         let mut old = Self {
             id,
             into,
             common,
-            folders: BTreeMap::from([(0, 0)]),
-            new_folders: BTreeMap::new(),
+            has_properties: false,
+            hold: None,
+            folders: Folders { ids, is_join: id != into, ..Folders::default() },
+            deleted_folders: (Vec::new(), false),
+            is_held: false,
+            questioned: Vec::new(),
             emails: BTreeMap::new(),
+            expunged_from: BTreeMap::new(),
             gone: BTreeSet::new(),
             expunges: VecDeque::new(),
             origin_ms: 0,
             upload: VecDeque::new(),
             count: MergeCount::default(),
+            unmerged: Vec::new(),
         };
         let mailbox = read::<MailboxRecord, V>(view, &keys::mailbox(id))?.unwrap_or_default();
-        let is_set = common.modseq > 0 && mailbox.settings_modseq > common.modseq;
-        old.count.conflicts += u64::from(is_set);
+        if mailbox.highest_modseq <= common.modseq {
+            return Ok(old);
+        }
+        let is_set = mailbox.settings_modseq > common.modseq;
+        if is_set && common.modseq > 0 {
+            old.list([Unmerged::new(UnmergedKind::Settings, OF_MAILBOX)]);
+        }
+        if mailbox.settings().litigation_hold && (is_set || common.modseq == 0) {
+            let change = SettingsChange { litigation_hold: Some(true), ..Default::default() };
+            old.hold = Some(UpdateMailbox::new(into, change));
+        }
         let all = keys::of_mailbox(table::EMAIL, id);
         for_each(
             view,
@@ -125,16 +175,84 @@ impl OldMailbox {
             view,
             keys::gone_folder(id, common.modseq + 1, 0),
             &all,
-            |_, gone: GoneFolder| {
-                old.count.conflicts += u64::from(gone.created_modseq <= common.modseq);
+            |key, gone: GoneFolder| match gone.created_modseq <= common.modseq {
+                true => {
+                    old.deleted_folders.0.push(keys::last_u32(key));
+                    old.list([Unmerged::new(UnmergedKind::FolderDeletion, keys::last_u32(key))]);
+                }
+                false => old.deleted_folders.1 = true,
             },
         )?;
-        let (all, mut folders) = (keys::of_mailbox(table::FOLDER, id), Vec::new());
-        for_each(view, all.clone(), &all, |key, it| folders.push((keys::last_u32(key), it)))?;
-        for (folder, record) in folders {
-            old.read_folder(view, folder, &record)?;
+        for (folder, record, profile) in old.all_folders(view)? {
+            old.read_folder(view, folder, &record, profile)?;
         }
         Ok(old)
+    }
+
+    /// Also merges settings, rights, folder names and subscriptions, and keeps what a hold protects. This needs
+    /// commands of version [`crate::command::PROPERTIES_MERGE`], and comes after [`Self::with_expunges`]. A join takes
+    /// over no setting but the hold.
+    pub fn with_properties<V: MailboxView>(
+        mut self,
+        view: &V,
+        ignores_eras: bool,
+    ) -> Result<Self, V::Error> {
+        let (id, common) = (self.id, self.common);
+        let mailbox = read::<MailboxRecord, V>(view, &keys::mailbox(id))?.unwrap_or_default();
+        (self.has_properties, self.hold, self.count.conflicts) = (true, None, 0);
+        self.unmerged.clear();
+        if mailbox.highest_modseq <= common.modseq {
+            return Ok(self);
+        }
+        let (mailbox_id, origin_ms) = (id_bytes(self.into), self.origin_ms);
+        let blank =
+            MergeProperties { mailbox_id, common, origin_ms, ignores_eras, ..Default::default() };
+        for mut command in groups::of_mailbox(view, (id, &mailbox), &blank)? {
+            let is_hold = |it: &OldValue| it.kind == Property::Hold as u32 && it.value.number != 0;
+            self.is_held |= command.values.iter().any(is_hold);
+            command.values.retain(|it| match self.folders.is_join {
+                true => is_hold(it) || it.kind == Property::SubscribedName as u32,
+                // A mailbox that was created without a hold has not lifted one.
+                false => {
+                    it.kind != Property::Hold as u32 || is_hold(it) || mailbox.settings_modseq > 0
+                }
+            });
+            self.folders.changed.extend((!command.values.is_empty()).then_some(command));
+        }
+        for (folder, record, profile) in self.all_folders(view)? {
+            if profile.modseq.max(record.created_modseq) <= common.modseq {
+                continue;
+            }
+            let command =
+                groups::of_folder(view, (id, folder), (&profile, record.created_modseq), &blank)?;
+            match self.folders.new.get_mut(&folder) {
+                Some((new, properties)) => {
+                    new.rights = Some(read(view, &keys::rights(id, folder))?.unwrap_or_default());
+                    (new.id, *properties) = (folder, Some(command));
+                }
+                None => self.folders.changed.push_back(command),
+            }
+        }
+        for &folder in &self.deleted_folders.0 {
+            self.folders.ids.insert(folder, folder);
+            self.folders.changed.push_back(MergeProperties {
+                folder,
+                is_deleted: true,
+                ..blank.clone()
+            });
+        }
+        if mailbox.items > 0 {
+            let all = keys::of_mailbox(table::ITEM, id);
+            for_each(view, all.clone(), &all, |_, item: ItemRecord| {
+                if self.is_held || self.emails.contains_key(&item.email) {
+                    self.expunged_from.insert(item.email, item.folder);
+                }
+            })?;
+        }
+        if self.is_held {
+            self.question_after(view, 0)?;
+        }
+        Ok(self)
     }
 
     /// Also merges the expunges of emails that came after the common past. The serving copy can have such an email
@@ -143,7 +261,9 @@ impl OldMailbox {
     pub fn with_expunges<V: MailboxView>(mut self, view: &V) -> Result<Self, V::Error> {
         let mailbox = read::<MailboxRecord, V>(view, &keys::mailbox(self.id))?.unwrap_or_default();
         self.origin_ms = mailbox.created_ms.max(1);
-        if self.gone.is_empty() {
+        // The change feed of a deleted folder is removed with it, so only the delivery tells of its messages.
+        let lacks_changes = self.deleted_folders != (Vec::new(), false);
+        if self.gone.is_empty() && !lacks_changes {
             return Ok(self);
         }
         let (mailbox_id, common, origin_ms) = (id_bytes(self.into), self.common, self.origin_ms);
@@ -152,7 +272,11 @@ impl OldMailbox {
         let mut commands: BTreeMap<u64, MergeExpunge> = self.gone.iter().map(command).collect();
         let all = keys::of_mailbox(table::DELIVERY, self.id);
         for_each(view, all.clone(), &all, |key, delivery: DeliveryRecord| {
-            if let Some(command) = commands.get_mut(&delivery.email) {
+            let email = delivery.email;
+            if lacks_changes && email > common.last_email && !self.emails.contains_key(&email) {
+                commands.entry(email).or_insert_with(|| command(&email).1);
+            }
+            if let Some(command) = commands.get_mut(&email) {
                 command.id_hash = Bytes::copy_from_slice(&key[all.len()..]);
                 command.delivery = Some(delivery);
             }
@@ -171,19 +295,70 @@ impl OldMailbox {
         Ok(self)
     }
 
+    fn list(&mut self, unmerged: impl IntoIterator<Item = Unmerged>) {
+        for change in unmerged {
+            self.count.conflicts += 1;
+            self.unmerged.push(change);
+        }
+    }
+
+    fn list_message(&mut self, kind: UnmergedKind) {
+        self.count.conflicts += 1;
+        self.count.missing += u64::from(kind == UnmergedKind::MissingMessage);
+        match self.unmerged.iter_mut().rfind(|it| it.kind() == kind) {
+            Some(known) => known.number += 1,
+            None => self.unmerged.push(Unmerged { number: 1, ..Unmerged::new(kind, OF_MAILBOX) }),
+        }
+    }
+
+    fn all_folders<V: MailboxView>(
+        &self,
+        view: &V,
+    ) -> Result<Vec<(u32, FolderRecord, FolderProfile)>, V::Error> {
+        let (all, mut folders) = (keys::of_mailbox(table::FOLDER, self.id), Vec::new());
+        for_each(view, all.clone(), &all, |key, it| folders.push((keys::last_u32(key), it)))?;
+        let with_profile = |(folder, record)| {
+            let key = keys::folder_profile(self.id, folder);
+            Ok((folder, record, need(&key, read(view, &key)?)?))
+        };
+        folders.into_iter().map(with_profile).collect()
+    }
+
+    /// Selects the next emails of the common past, after the one with this id.
+    fn question_after<V: MailboxView>(&mut self, view: &V, email: u64) -> Result<(), V::Error> {
+        let [from, to] =
+            [email, self.common.last_email].map(|it| keys::after(&keys::email(self.id, it)));
+        let rows = if from < to { view.scan(&from, &to, PAGE)? } else { Vec::new() };
+        self.questioned = rows.iter().map(|(key, _)| keys::last_u64(key)).collect();
+        Ok(())
+    }
+
     fn read_folder<V: MailboxView>(
         &mut self,
         view: &V,
         folder: u32,
         record: &FolderRecord,
+        profile: FolderProfile,
     ) -> Result<(), V::Error> {
-        let (key, common) = (keys::folder_profile(self.id, folder), self.common);
-        let profile: FolderProfile = need(&key, read(view, &key)?)?;
+        let common = self.common;
         if record.created_modseq > common.modseq {
-            self.new_folders.insert(folder, (profile, record.uid_validity));
+            let FolderProfile { parent, name, special_use, subscribed, modseq: _ } = profile;
+            let (mailbox_id, uid_validity) = (id_bytes(self.into), record.uid_validity);
+            let new = MergeFolder {
+                mailbox_id,
+                uid_validity,
+                parent,
+                name,
+                special_use,
+                subscribed,
+                rights: None,
+                id: 0,
+            };
+            self.folders.new.insert(folder, (new, None));
         } else {
-            self.folders.insert(folder, folder);
-            self.count.conflicts += u64::from(profile.modseq > common.modseq);
+            self.folders.ids.insert(folder, folder);
+            let is_changed = profile.modseq > common.modseq;
+            self.list(is_changed.then(|| Unmerged::new(UnmergedKind::FolderChange, folder)));
         }
         let from = keys::change(self.id, folder, common.modseq + 1, 0);
         let all = keys::of_folder(table::CHANGE, self.id, folder);
@@ -197,25 +372,15 @@ impl OldMailbox {
         })
     }
 
-    /// The first folder whose parent is known there.
-    fn next_folder(&self) -> Option<(u32, MergeFolder)> {
-        self.new_folders.iter().find_map(|(folder, (profile, uid_validity))| {
-            let command = MergeFolder {
-                mailbox_id: id_bytes(self.into),
-                uid_validity: *uid_validity,
-                parent: *self.folders.get(&profile.parent)?,
-                name: profile.name.clone(),
-                special_use: profile.special_use,
-                subscribed: profile.subscribed,
-            };
-            Some((*folder, command))
-        })
-    }
-
     /// The command whose answer is needed now; none: all is merged.
     pub fn next<V: MailboxView>(&self, view: &V) -> Result<Option<Operation>, V::Error> {
-        if let Some((_, folder)) = self.next_folder() {
-            return Ok(Some(folder.into()));
+        if let Some(first) = self.hold.clone().map(Operation::from).or_else(|| self.folders.next())
+        {
+            return Ok(Some(first));
+        }
+        if !self.questioned.is_empty() {
+            let (mailbox_ids, emails) = (alloc::vec![id_bytes(self.into)], self.questioned.clone());
+            return Ok(Some(ReadHistories { mailbox_ids, emails }.into()));
         }
         if let Some(expunge) = self.expunges.front() {
             return Ok(Some(expunge.clone().into()));
@@ -226,28 +391,42 @@ impl OldMailbox {
         }
     }
 
-    /// Takes the answer to [`Self::next`]. A refusal counts as a conflict.
+    /// Takes the answer to [`Self::next`]. What is rejected is listed in [`Self::unmerged`].
     pub fn answered<V: MailboxView>(
         &mut self,
         view: &V,
         outcome: &Outcome,
     ) -> Result<(), V::Error> {
-        if let Some((old, _)) = self.next_folder() {
-            let here =
-                if let Outcome::FolderMerged(made) = outcome { made.folder } else { NO_FOLDER };
-            self.new_folders.remove(&old);
-            self.folders.insert(old, here);
+        if self.hold.take().is_some() {
             return Ok(());
         }
+        if let Some(unmerged) = self.folders.answered(outcome) {
+            self.list(unmerged);
+            return Ok(());
+        }
+        if let Some(&last) = self.questioned.last() {
+            let missing = match outcome {
+                Outcome::Histories(found) => &found.missing_emails,
+                _ => &self.questioned,
+            };
+            missing.iter().for_each(|email| _ = self.emails.entry(*email).or_default());
+            return self.question_after(view, last);
+        }
         let is_expunge = self.expunges.pop_front().is_some();
-        let follows_arrival = matches!(
-            self.upload.pop_front(),
-            Some(Operation::MergeEmail(email)) if email.content.is_none()
-        );
+        let uploaded = self.upload.pop_front();
+        let follows_arrival =
+            matches!(&uploaded, Some(Operation::MergeEmail(email)) if email.content.is_none());
+        let is_new = self.emails.keys().next().is_some_and(|email| *email > self.common.last_email);
+        let mut failure = UnmergedKind::MessageChange;
         let merged = match outcome {
             Outcome::Staged(_) => return Ok(()),
             Outcome::EmailMerged(email) => email.merged(),
-            _ => Merged::Conflict,
+            _ => {
+                if !is_expunge && !follows_arrival && (is_new || uploaded.is_some()) {
+                    failure = UnmergedKind::MissingMessage;
+                }
+                Merged::Conflict
+            }
         };
         match merged {
             Merged::NeedsContent => return self.begin_upload(view),
@@ -255,7 +434,7 @@ impl OldMailbox {
             Merged::Changed if follows_arrival => {}
             Merged::Stored => self.count.messages += 1,
             Merged::Changed => self.count.changes += 1,
-            Merged::Conflict => self.count.conflicts += 1,
+            Merged::Conflict => self.list_message(failure),
         }
         if !is_expunge && (self.upload.is_empty() || merged == Merged::Conflict) {
             self.upload.clear();
@@ -269,7 +448,10 @@ impl OldMailbox {
         let email = read::<EmailRecord, V>(view, &keys::email(self.id, id))?.unwrap_or_default();
         let (mut placements, mut is_untouched) = (Vec::new(), false);
         for at in &email.placements {
-            let Some(&folder) = self.folders.get(&at.folder) else { continue };
+            let is_live = !self.deleted_folders.0.contains(&at.folder);
+            let Some(&folder) = self.folders.ids.get(&at.folder).filter(|_| is_live) else {
+                continue;
+            };
             let key = keys::message(self.id, at.folder, at.uid);
             let message: MessageRecord = need(&key, read(view, &key)?)?;
             let table = read::<KeywordTable, V>(view, &keys::keywords(self.id, at.folder))?;
@@ -286,7 +468,13 @@ impl OldMailbox {
             });
         }
         let first = read::<MergedRecord, V>(view, &keys::first_received(self.id, id))?;
+        let was_in = email.placements.first().map(|at| &at.folder).or(self.expunged_from.get(&id));
+        let was_in =
+            was_in.filter(|_| self.has_properties && (self.is_held || placements.is_empty()));
         Ok(Some(MergeEmail {
+            is_held: self.is_held,
+            expunged_from: was_in.map_or(0, |it| *self.folders.ids.get(it).unwrap_or(&NO_FOLDER)),
+            recipient: String::new(),
             mailbox_id: id_bytes(self.into),
             common: self.common,
             email: id,
@@ -305,7 +493,10 @@ impl OldMailbox {
     }
 
     fn begin_upload<V: MailboxView>(&mut self, view: &V) -> Result<(), V::Error> {
-        let Some(command) = self.next_email(view)? else { return Ok(()) };
+        let Some(mut command) = self.next_email(view)? else { return Ok(()) };
+        if self.has_properties && !command.delivery_id.is_empty() {
+            command.recipient = self.recipient(view, &command)?;
+        }
         let (chunks, content) = content(view, &keys::email(self.id, command.email))?;
         self.upload = chunks.into_iter().map(Operation::from).collect();
         let content = Some(content);
@@ -319,6 +510,24 @@ impl OldMailbox {
         Ok(())
     }
 
+    /// The address in the old copy's trace, or else the first one of the mailbox.
+    fn recipient<V: MailboxView>(&self, view: &V, email: &MergeEmail) -> Result<String, V::Error> {
+        let [from, to] =
+            [0, 1].map(|later| keys::trace(email.received_ms.saturating_add(later), 0, 0));
+        for (key, value) in view.scan(&from, &to, PAGE)? {
+            let mut places = decode::<TraceRecord>(&key, &value)?.places.into_iter();
+            if let Some(place) =
+                places.find(|it| it.mailbox_id == self.id.0[..] && it.email == email.email)
+            {
+                return Ok(place.address);
+            }
+        }
+        let all = keys::of_mailbox(table::ADDRESS, self.id);
+        let first = view.scan(&all, &keys::end_of(&all), 1)?.pop();
+        Ok(first
+            .map_or_else(String::new, |(key, _)| String::from_utf8_lossy(&key[all.len()..]).into()))
+    }
+
     /// The email as it was delivered, if it has been moved since. It is merged in that state first, because its
     /// delivery is remembered with the folder in which it is stored, and a retry is a repetition only for that folder.
     fn arrival<V: MailboxView>(
@@ -330,7 +539,7 @@ impl OldMailbox {
         let delivery = read::<DeliveryRecord, V>(view, &key)?
             .filter(|it| it.email == email.email && it.modseq < email.changed);
         Ok(delivery.and_then(|delivery| {
-            let folder = *self.folders.get(&delivery.folder).filter(|it| **it != NO_FOLDER)?;
+            let folder = *self.folders.ids.get(&delivery.folder).filter(|it| **it != NO_FOLDER)?;
             // Without its UID, nothing that a client has done to a lost UID keeps it from being stored.
             (email.placements.first()?.folder != folder).then(|| MergeEmail {
                 changed: delivery.modseq,

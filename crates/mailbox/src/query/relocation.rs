@@ -7,7 +7,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::MailboxId;
+use dag_types::{MailboxId, Mutant};
 
 use super::Body;
 use crate::command::{AdoptRows, AdoptedRow, StageChunk};
@@ -39,7 +39,10 @@ pub fn changed_rows<V: MailboxView>(
     from: Option<Bytes>,
     limit: usize,
 ) -> Result<ChangedRows, V::Error> {
-    let tables = keys::OF_MAILBOXES.into_iter().filter(|table| *table != table::MAILBOX);
+    let tables = keys::OF_MAILBOXES.into_iter().filter(|table| {
+        *table != table::MAILBOX
+            && (*table != table::SUBSCRIBED_NAME || !Mutant::MoveSkipsTable.planted())
+    });
     for table in tables {
         let prefix = keys::of_mailbox(table, mailbox);
         let end = keys::end_of(&prefix);

@@ -17,6 +17,7 @@ mod items;
 mod keywords;
 mod lost_numbers;
 mod merge;
+mod merge_properties;
 mod model;
 mod model_bodies;
 mod model_more;

@@ -2,22 +2,22 @@
 
 use dag_types::Millis;
 use mailbox::command::{
-    CopyMessages, CreateMailbox, DeleteFolder, FlagAction, JumpDatabase, MoveMessages,
-    SettingsChange, StoreFlags, Sweep, id_bytes,
+    CommonPast, CopyMessages, CreateMailbox, DeleteFolder, Deliver, FlagAction, JumpDatabase,
+    MoveMessages, PROPERTIES_MERGE, SettingsChange, StoreFlags, Sweep, id_bytes,
 };
 use mailbox::flags::{FLAGGED, SEEN};
 use mailbox::query::{self, MergeCount, OldMailbox};
-use mailbox::response::DeliverCode;
-use mailbox::{Command, Operation, limits};
+use mailbox::response::{DeliverCode, Unmerged};
+use mailbox::{COMMAND_VERSION, Command, Operation, limits};
 
 use crate::invariants::invariant_digest_equals_recomputation;
 use crate::lost_numbers::lose;
 use crate::world::*;
 
-const ARCHIVE: u32 = 2;
+pub const ARCHIVE: u32 = 2;
 
 /// Dallas and Los Angeles right after the loss. Anna has the messages 1 to 4, and an empty archive.
-fn parted() -> (World, World) {
+pub fn parted() -> (World, World) {
     let mut dallas = anna_and_ben();
     dallas.fill_inbox(4);
     dallas.run(create_folder(ANNA, 0, "Archive"));
@@ -27,10 +27,10 @@ fn parted() -> (World, World) {
 }
 
 /// Applies by the newest rules, a moment later.
-fn act(world: &mut World, operation: impl Into<Operation>) {
+pub fn act(world: &mut World, operation: impl Into<Operation>) {
     world.now_ms += 1;
     let command = Command::new(world.index.to_string(), Millis(world.now_ms), operation.into());
-    world.apply(&command.by_rules_of(|| mailbox::COMMAND_VERSION));
+    world.apply(&command.by_rules_of(|| COMMAND_VERSION));
 }
 
 fn archive(uid: u32) -> MoveMessages {
@@ -41,22 +41,47 @@ fn flag(uid: u32, flags: u32) -> StoreFlags {
     store(ANNA, &[(uid, uid)], FlagAction::Add, flags)
 }
 
-/// Gives messages, changes and conflicts.
+/// Gives messages, changes and conflicts. The messages must end the same in a DAG without properties.
 fn merge(old: &World, serving: &mut World) -> (u64, u64, u64) {
-    let [theirs, ours] = [old, &*serving].map(|it| query::history(&it.view, id(ANNA)).unwrap());
-    let Some(common) = theirs.common_past(&ours) else { return (0, 0, 0) };
-    let mailbox = OldMailbox::read(&old.view, (id(ANNA), id(ANNA)), common).unwrap();
-    let mut mailbox = mailbox.with_expunges(&old.view).unwrap();
-    while let Some(operation) = mailbox.next(&old.view).unwrap() {
-        mailbox.answered(&old.view, &serving.run(operation)).unwrap();
-    }
-    invariant_digest_equals_recomputation(serving);
-    let MergeCount { messages, changes, conflicts } = mailbox.count;
+    let mut earlier = serving.clone();
+    merge_by(old, &mut earlier, PROPERTIES_MERGE - 1);
+    let MergeCount { messages, changes, conflicts, missing } =
+        merge_by(old, serving, COMMAND_VERSION).0;
+    assert_eq!((shown(&earlier), missing), (shown(serving), 0));
     (messages, changes, conflicts)
 }
 
+/// Merges Anna's mailbox with the commands of a version.
+pub fn merge_by(old: &World, serving: &mut World, version: u32) -> (MergeCount, Vec<Unmerged>) {
+    let [theirs, ours] = [old, &*serving].map(|it| query::history(&it.view, id(ANNA)).unwrap());
+    let Some(common) = theirs.common_past(&ours) else { return Default::default() };
+    merge_into(old, (serving, ANNA), common, version)
+}
+
+pub fn merge_into(
+    old: &World,
+    (serving, into): (&mut World, &str),
+    common: CommonPast,
+    version: u32,
+) -> (MergeCount, Vec<Unmerged>) {
+    let mailbox = OldMailbox::read(&old.view, (id(ANNA), id(into)), common).unwrap();
+    let mut mailbox = mailbox.with_expunges(&old.view).unwrap();
+    if version >= PROPERTIES_MERGE {
+        mailbox = mailbox.with_properties(&old.view, false).unwrap();
+    }
+    while let Some(operation) = mailbox.next(&old.view).unwrap() {
+        let command =
+            Command::new(format!("merge-{}", serving.index), Millis(serving.now_ms), operation);
+        let command = command.by_rules_of(|| version);
+        assert!(command.version <= version);
+        mailbox.answered(&old.view, &serving.apply(&command).0.outcome.unwrap()).unwrap();
+    }
+    invariant_digest_equals_recomputation(serving);
+    (mailbox.count, mailbox.unmerged)
+}
+
 /// Every message as `folder body flags keywords`, sorted.
-fn shown(world: &World) -> Vec<String> {
+pub fn shown(world: &World) -> Vec<String> {
     let mut lines = Vec::new();
     for folder in query::list_folders(&world.view, id(ANNA), None, 100).unwrap().items {
         for uid in world.uids(ANNA, folder.id) {
@@ -161,7 +186,7 @@ fn a_message_whose_folder_is_gone_is_recovered_and_one_on_hold_is_kept() {
     act(&mut dallas, expunge(ANNA, &[(5, 5)]));
     let mailbox_id = id_bytes(id(ANNA));
     act(&mut serving, DeleteFolder { mailbox_id, folder: ARCHIVE, ..DeleteFolder::default() });
-    assert_eq!(merge(&dallas, &mut serving), (1, 1, 1), "the setting is listed");
+    assert_eq!(merge(&dallas, &mut serving), (1, 1, 0));
     assert_eq!(shown(&serving)[4..], ["Recovered spam 0"]);
     assert_eq!(serving.mailbox(ANNA).items, 1);
 }
@@ -363,4 +388,18 @@ fn a_delivery_is_remembered_with_its_folder_although_the_message_was_moved() {
     let retry = serving.deliver(deliver("moved", &[ANNA], "moved")).remove(0);
     assert_eq!(retry.code(), DeliverCode::Duplicate);
     assert_eq!(retry.stored.map(|at| at.folder), Some(INBOX));
+}
+
+#[test]
+fn a_retry_is_a_duplicate_although_the_lost_site_deleted_the_folder_of_the_delivery() {
+    let (mut dallas, mut serving) = parted();
+    act(&mut dallas, create_folder(ANNA, 0, "Spam"));
+    act(&mut dallas, Deliver { folder: 3, ..deliver("filed", &[ANNA], "filed") });
+    act(&mut dallas, DeleteFolder::new(id(ANNA), 3));
+    dallas.sweep_all();
+    merge(&dallas, &mut serving);
+    assert_eq!(
+        serving.deliver(deliver("filed", &[ANNA], "filed"))[0].code(),
+        DeliverCode::Duplicate
+    );
 }

@@ -168,7 +168,10 @@ impl Restore {
     async fn propose(&self, database: DatabaseId, rows: AdoptRows) -> Result<(), Problem> {
         let id = mailbox_id(&rows.mailbox_id)?;
         let command = self.node.mailbox_command(database, "", rows.into()).await;
-        let command = command.by_rules_of(|| self.node.mailbox_commands()).encode_to_bytes();
+        if command.version >= mailbox::command::PROPERTIES_MERGE {
+            self.node.check_dag_version(dag_types::DagVersion::PROPERTIES)?;
+        }
+        let command = self.node.by_current_rules(command).encode_to_bytes();
         let answer = self.node.propose_bulk(database, command, self.deadline).await?;
         match Response::decode_from(answer.reply).ok().and_then(|response| response.outcome) {
             Some(Outcome::Rejected(rejection)) => Err(match rejection.reason() {
