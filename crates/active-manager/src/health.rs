@@ -194,8 +194,8 @@ pub const CODES: [(Code, &str, &str); 60] = [
     (
         Code::NodeUnreachable,
         "NODE_UNREACHABLE",
-        "start the node or repair its network; if its disk is empty, run `dagctl node replace \
-         NODE`; if it is permanently lost, run `dagctl node remove NODE`",
+        "start the node or repair its network; if it or its disk is permanently lost, see \
+         docs/runbooks/node-lost.md",
     ),
     (
         Code::ControlMajorityAtRisk,

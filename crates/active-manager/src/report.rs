@@ -216,6 +216,8 @@ pub struct NodeReport {
     pub apart: Option<Kinship>,
     /// It is `apart`, and answers now.
     pub answers_apart: bool,
+    /// It is not `reachable`, and its last answer was that its data directory is empty.
+    pub is_empty: bool,
     /// Its copy of the control group runs.
     pub control_copy_runs: bool,
     /// Its disk has less free space than the reserve.
@@ -279,6 +281,11 @@ impl Reports {
     /// Whether frames are exchanged with a node now.
     pub fn reaches(&self, id: NodeId) -> bool {
         self.node(id).is_some_and(|report| report.reachable)
+    }
+
+    /// Divides unreachable nodes into those that may return with their data, and those that are known to be empty.
+    pub fn split_empty(&self, nodes: &[NodeId]) -> (Vec<NodeId>, Vec<NodeId>) {
+        nodes.iter().partition(|node| !self.node(**node).is_some_and(|it| it.is_empty))
     }
 
     /// Whether nodes go on apart until a person chooses: neither side will follow the other.

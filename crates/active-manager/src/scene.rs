@@ -134,6 +134,7 @@ impl Scene {
             lineage,
             apart: None,
             answers_apart: false,
+            is_empty: false,
             control_copy_runs: true,
             disk_low: false,
             clock_skew: Millis(0),

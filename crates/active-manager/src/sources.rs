@@ -131,6 +131,34 @@ pub fn ranked(state: &ControlState, reports: &Reports, database: &DatabaseRecord
     all
 }
 
+/// How unreachable nodes return with their data. `start` says it for those that are not known to be empty.
+pub(crate) fn way_back(
+    state: &ControlState,
+    reports: &Reports,
+    nodes: &[NodeId],
+    start: impl FnOnce(String) -> String,
+) -> String {
+    let (away, empty) = reports.split_empty(nodes);
+    let start = (!away.is_empty()).then(|| start(names(state, &away)));
+    let mount = (!empty.is_empty()).then(|| {
+        let names = names(state, &empty);
+        let (verb, then) = match empty.len() {
+            1 => ("is empty only because its disk is", "it and restart the node"),
+            _ => ("are empty only because their disks are", "them and restart the nodes"),
+        };
+        format!("check whether {names} {verb} unmounted, and if so mount {then}")
+    });
+    start.into_iter().chain(mount).collect::<Vec<_>>().join(", and ")
+}
+
+/// The backup from which the whole DAG can be restored with the least loss, for people.
+pub(crate) fn newest_backup(state: &ControlState, reports: &Reports) -> Option<String> {
+    let until =
+        |it: &backup::BackupRecord| it.progress.as_ref().map_or(0, |it| it.complete_until_ms);
+    let newest = backup::current(&state.backups, &reports.backups).into_iter().max_by_key(until)?;
+    Some(format!("the backup {}", newest.name()))
+}
+
 struct Case<'a> {
     state: &'a ControlState,
     reports: &'a Reports,
@@ -188,7 +216,7 @@ impl Case<'_> {
                 true => Loss::Unknown,
                 false => Loss::Nothing,
             };
-        let what = format!("bring back {}", names(state, &away));
+        let what = way_back(state, reports, &away, |names| format!("bring back {names}"));
         (!away.is_empty()).then(|| self.recovery(Source::Nodes, &what, loss, None))
     }
 

@@ -38,7 +38,7 @@ pub enum Fault {
         detail: String,
     },
     /// A stored record that does not decode, or that contradicts another one.
-    #[error("record {key} is damaged: {detail}; reseed this copy")]
+    #[error("record {key} is damaged: {detail}")]
     DamagedRecord {
         /// The key, in hexadecimal.
         key: String,

@@ -106,7 +106,7 @@ pub enum OpenFault {
     /// META and the node's root do not know the same openings: one of them was turned back.
     #[error(
         "{what} was rolled back: META records {meta} openings and boot {meta_boot}, but the \
-         node's data directory records {root} openings and boot {root_boot}; reseed this copy"
+         node's data directory records {root} openings and boot {root_boot}"
     )]
     TurnedBack {
         /// Which of the two.

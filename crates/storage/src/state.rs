@@ -72,7 +72,7 @@ pub enum StateError {
         detail: String,
     },
     /// A file of the state is damaged or missing.
-    #[error("{operation} the state: its files are corrupt: {detail}; reseed this copy")]
+    #[error("{operation} the state: its files are corrupt: {detail}")]
     Damaged {
         /// Verb, as in "read".
         operation: &'static str,

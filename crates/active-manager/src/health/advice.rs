@@ -17,7 +17,7 @@ use crate::report::{GateReport, Reports};
 use crate::restore::{COPIES_READABLE, unreadable};
 use crate::site;
 use crate::sources::{self, Source};
-use crate::takeover::lost_argument;
+use crate::takeover::{self, lost_argument};
 
 /// The silence after which a node counts as unreachable.
 const UNREACHABLE: Millis = Millis(4_000);
@@ -94,19 +94,41 @@ impl<'a> Adviser<'a> {
                 self.outage.clone()
             }
             Code::DatabaseMajorityLost => self.for_lost_majority(finding),
-            Code::NodeUnreachable => finding.node.filter(|node| state.is_lost(*node)).map(|node| {
-                let name = state.name_of(node);
-                Advice::words(format!(
-                    "it was declared lost; start an empty machine in its place and run `dagctl \
-                     node replace {name}`, or start it with its old disk to merge its mail"
-                ))
-            }),
+            Code::NodeUnreachable | Code::WitnessUnreachable => self.for_absence(finding),
+            Code::ContentDiffers | Code::CopyStandsStill => self.for_copy_being_reseeded(finding),
             Code::ActivationBlocked | Code::NoFailoverTarget => self.for_restriction(finding),
             Code::NotInPreferredSite => self.with_preferred_site(finding),
             Code::MessageLost => Some(self.for_lost_message()),
             _ => None,
         };
         special.unwrap_or_else(|| Advice::words(finding.advice(state)))
+    }
+
+    /// A replacement is advised only for a node that is known to be empty, or was declared lost.
+    fn for_absence(&self, finding: &Finding) -> Option<Advice> {
+        let (node, state, reports) = (finding.node?, self.state, self.reports);
+        let replace = format!("run `dagctl node replace {}`", state.name_of(node));
+        if reports.node(node).is_some_and(|it| it.is_empty) {
+            if state.node(node).is_some_and(|it| it.is_joining()) {
+                let text = "it is already being added; `dagctl ops list` shows the progress";
+                return Some(Advice::words(text.into()));
+            }
+            let mount = sources::way_back(state, reports, &[node], |_| String::new());
+            return Some(Advice::words(format!("{mount}; otherwise {replace}")));
+        }
+        (finding.code == Code::NodeUnreachable && state.is_lost(node)).then(|| {
+            Advice::words(format!(
+                "it was declared lost; start it with its old disk to merge its mail, or if that \
+                 disk is gone, start an empty machine in its place and {replace}"
+            ))
+        })
+    }
+
+    fn for_copy_being_reseeded(&self, finding: &Finding) -> Option<Advice> {
+        self.state.seed(finding.database?, finding.node?)?;
+        let text = "no action is needed: the copy is being reseeded, and `dagctl copies` shows the \
+                    progress";
+        Some(Advice::words(text.into()))
     }
 
     fn for_lost_majority(&self, finding: &Finding) -> Option<Advice> {
@@ -198,7 +220,11 @@ impl<'a> Adviser<'a> {
 }
 
 fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) -> Option<Advice> {
-    let wait = "start the unreachable nodes or repair their network, which loses no mail";
+    let absent: Vec<NodeId> = takeover::absent(state, reports).map(|node| node.id()).collect();
+    let wait = match reports.split_empty(&absent).1.is_empty() {
+        true => "start the unreachable nodes or repair their network".into(),
+        false => sources::way_back(state, reports, &absent, |names| format!("start {names}")),
+    } + ", which loses no mail";
     let (site_to_activate, command) = match recovery::is_needed(state, reports) {
         true => {
             let site = recovery::next_site(state, reports);
@@ -223,10 +249,18 @@ fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) 
             };
             Advice { site_to_activate, ..Advice::run(&condition, command) }
         }
-        None => Advice::words(format!(
-            "{wait}; if only the data directory of one is left, see \
-             docs/runbooks/data-directory-recovered.md"
-        )),
+        None => {
+            let source = match sources::newest_backup(state, reports) {
+                Some(backup) => format!("restore {backup}"),
+                None => "create a new DAG".into(),
+            };
+            Advice::words(format!(
+                "{wait}; if a server does not start, follow its error message; if an intact data \
+                 directory is left, see docs/runbooks/data-directory-recovered.md; otherwise keep \
+                 the damaged ones, export their mail, {source} and import that mail, as \
+                 docs/runbooks/files-lost.md describes"
+            ))
+        }
     })
 }
 

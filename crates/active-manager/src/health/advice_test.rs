@@ -147,3 +147,48 @@ fn a_fenced_database_with_an_unreadable_copy_is_removed_only_with_a_skip() {
         assert_eq!(advised, [format!("dagctl db remove DB1{skip}")]);
     }
 }
+
+/// The advice for the first finding of a code.
+fn words(scene: &Scene, code: Code) -> String {
+    let found = findings(&scene.control, &scene.reports);
+    let finding = found.iter().find(|it| it.code == code).unwrap();
+    Adviser::new(&scene.control, &scene.reports, &found).advice(finding).text
+}
+
+#[test]
+fn only_an_empty_node_is_to_be_replaced_and_it_is_never_to_be_started() {
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
+    lose(&mut scene, &[1]);
+    scene.copy("DB1", 2).status = CopyStatus::Failed;
+    assert!(!words(&scene, Code::NodeUnreachable).contains("node replace"));
+    assert!(words(&scene, Code::DatabaseMajorityLost).starts_with("bring back n1"));
+    scene.node(1).is_empty = true;
+    assert!(words(&scene, Code::NodeUnreachable).ends_with("`dagctl node replace n1`"));
+    assert!(words(&scene, Code::DatabaseMajorityLost).starts_with("check whether n1 is empty"));
+    lose(&mut scene, &[2]);
+    let advice = words(&scene, Code::ControlMajorityLost);
+    assert!(advice.starts_with("start n2, and check whether n1 is empty"), "{advice}");
+}
+
+#[test]
+fn without_a_server_the_advice_names_the_export_and_the_backup() {
+    use crate::control::backup::BackupRecord;
+
+    let mut scene = Scene::new("A1 A2 A3w", &["DB1"]);
+    lose(&mut scene, &[1, 2]);
+    assert!(words(&scene, Code::ControlMajorityLost).contains("create a new DAG"));
+    scene.control.backups = vec![BackupRecord { repository: "r".into(), ..Default::default() }];
+    let advice = words(&scene, Code::ControlMajorityLost);
+    assert!(advice.contains("export their mail, restore the backup "), "{advice}");
+}
+
+#[test]
+fn a_copy_that_is_being_reseeded_is_not_to_be_reseeded() {
+    use crate::control::SeedRecord;
+
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
+    scene.copy("DB1", 2).digest_equal = false;
+    assert!(words(&scene, Code::ContentDiffers).contains("copy reseed DB1@n2"));
+    scene.control.seeds.push(SeedRecord { database: 16, node: 2, ..Default::default() });
+    assert!(words(&scene, Code::ContentDiffers).starts_with("no action is needed"));
+}

@@ -55,7 +55,10 @@ impl Lint<'_> {
     fn unfit(&mut self, database: &DatabaseRecord) {
         for copy in database.replicas.iter().filter(|copy| !copy.unfit.is_empty()) {
             let on = self.name(copy.node());
-            let advice = format!("`dagctl copy reseed {}@{on}`", database.name);
+            let advice = match self.state.seed(database.id(), copy.node()) {
+                Some(_) => "wait: it is being reseeded".into(),
+                None => format!("`dagctl copy reseed {}@{on}`", database.name),
+            };
             let found = format!("the copy on {on}: {}", copy.unfit);
             self.of_database(Code::UnfitCopy, database, found, advice);
         }

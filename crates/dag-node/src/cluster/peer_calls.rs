@@ -69,9 +69,14 @@ impl Node {
         Some(word)
     }
 
-    /// Keeps why another node refuses this one's certificate: a node that does not vote opens no stream to learn it.
+    /// Keeps that another node is empty, or why it refuses this one's certificate: a node that does not vote opens no
+    /// stream to learn that.
     fn note_refusal(&self, node: NodeId, status: &tonic::Status) {
-        let problem = Problem::from_status(status).filter(|it| it.reason.is_about_caller());
+        let problem = Problem::from_status(status);
+        if problem.as_ref().is_some_and(|it| it.reason == Reason::Unprovisioned) {
+            self.reports.heard_empty(node);
+        }
+        let problem = problem.filter(|it| it.reason.is_about_caller());
         if let (Some(problem), Ok(member)) = (problem, self.member()) {
             member
                 .peers

@@ -34,7 +34,7 @@ pub mod show;
 pub mod sites;
 mod witness;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -62,6 +62,8 @@ pub const PATIENCE: Duration = Duration::from_millis(900);
 #[derive(Debug, Default)]
 pub struct PeerReports {
     by_node: Mutex<BTreeMap<NodeId, Arc<Report>>>,
+    /// The nodes whose last answer was that they belong to no DAG.
+    empty: Mutex<BTreeSet<NodeId>>,
     /// How long the last calls to each took.
     calls: Mutex<BTreeMap<NodeId, VecDeque<Duration>>>,
     /// Where and when each database was last seen active; no node if it has not been since then.
@@ -232,6 +234,17 @@ impl PeerReports {
             certificate_warnings: said.map(|it| it.certificate_warnings).unwrap_or_default(),
         };
         self.by_node.lock().expect(UNPOISONED).insert(node, Arc::new(report));
+        self.empty.lock().expect(UNPOISONED).remove(&node);
+    }
+
+    /// Notes that a node has answered with an empty data directory.
+    pub fn heard_empty(&self, node: NodeId) {
+        self.empty.lock().expect(UNPOISONED).insert(node);
+    }
+
+    /// Whether that was its last answer.
+    pub fn is_empty(&self, node: NodeId) -> bool {
+        self.empty.lock().expect(UNPOISONED).contains(&node)
     }
 
     /// Whether the response to a later call has overtaken this one.

@@ -234,7 +234,7 @@ fn readiness(node: &Node, subject: Subject, point: ErasurePoint) -> Readiness {
         return Readiness::Impossible(leftovers::SEED.into());
     }
     if node.failed.of(database).is_some() {
-        return Readiness::Impossible("the copy has failed; reseed it first".into());
+        return Readiness::Impossible("the copy has failed, and has to be rebuilt first".into());
     }
     let Some(group) = node.member().ok().and_then(|member| member.registry.get(database)) else {
         let is_assigned =

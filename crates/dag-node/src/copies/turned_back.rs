@@ -152,7 +152,8 @@ pub async fn follow(node: &Arc<Node>, member: &Member, status: &GroupStatus) {
         Err(why) => {
             tracing::error!(
                 why,
-                "this node's copy of the control group cannot catch up; run `dagctl node replace`"
+                "this node's copy of the control group cannot catch up; keep the data directory, \
+                 and see docs/runbooks/control-copy-failed.md"
             );
         }
     }

@@ -62,7 +62,7 @@ pub enum LogFault {
         operation: &'static str,
     },
     /// The disk failed. The copy is lost and must be reseeded.
-    #[error("{operation}: the disk failed ({detail}); reseed this copy on a healthy disk")]
+    #[error("{operation}: the disk failed ({detail})")]
     Disk {
         /// Verb and object.
         operation: &'static str,
@@ -70,7 +70,7 @@ pub enum LogFault {
         detail: String,
     },
     /// What was read back is not what was written. The copy must be reseeded.
-    #[error("cannot read entry {index} of the log: {fault}; reseed this copy")]
+    #[error("cannot read entry {index} of the log: {fault}")]
     Corrupt {
         /// The entry.
         index: u64,
@@ -78,7 +78,7 @@ pub enum LogFault {
         fault: FormatError,
     },
     /// A body file does not hold what the log points to. Only that entry cannot be read.
-    #[error("a message body in the log is corrupt: {detail}; reseed this copy")]
+    #[error("a message body in the log is corrupt: {detail}")]
     BodyDamaged {
         /// The file, and what is wrong.
         detail: String,

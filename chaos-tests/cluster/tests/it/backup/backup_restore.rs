@@ -3,6 +3,7 @@
 mod accounts;
 mod interrupted;
 mod load;
+mod no_server;
 mod parts;
 mod runbook;
 

@@ -128,6 +128,7 @@ impl Node {
             lineage: lineage.unwrap_or_default(),
             apart,
             answers_apart: answers && apart.is_some(),
+            is_empty: !answers && self.reports.is_empty(node),
             control_copy_runs: reachable,
             disk_low: facts.as_ref().is_some_and(|facts| facts.disk_low),
             clock_skew: self.clock_skew(node),

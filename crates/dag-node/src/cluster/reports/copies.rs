@@ -167,8 +167,8 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
         return with_status(copy, CopyStatus::Failed, message);
     }
     if replica.store() != node.store_id() {
-        let message =
-            "this node's disk is not the one that held this copy; the copy must be reseeded";
+        let message = "this node's disk is not the one that held this copy; it is rebuilt as soon as another \
+             copy is active";
         return with_status(copy, CopyStatus::Failed, message.into());
     }
     let group = node.member().ok().and_then(|member| member.registry.get(record.id()));

@@ -167,7 +167,10 @@ pub(super) fn instead(
     if replica.unfit.is_empty() {
         return None;
     }
-    let message = format!("it was not admitted: {}; the copy must be reseeded", replica.unfit);
+    let message = format!(
+        "it was not admitted: {}; it is rebuilt as soon as another copy is active",
+        replica.unfit
+    );
     Some(with_status(copy.clone(), CopyStatus::Failed, message))
 }
 
