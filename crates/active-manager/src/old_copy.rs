@@ -187,7 +187,18 @@ pub fn plan_reform(
         joint: false,
         whole: None,
     });
-    Reform { checks, best, verdict, reason, estimated_loss: None, missing_after, missing, token }
+    Reform {
+        checks,
+        best,
+        verdict,
+        reason,
+        estimated_loss: None,
+        missing_after,
+        missing,
+        merges: true,
+        no_loss_found: false,
+        token,
+    }
 }
 
 #[cfg(test)]

@@ -19,13 +19,13 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use dag_types::{CopyStatus, DatabaseId, LogId, Millis, NodeId, ReplicaId};
+use dag_types::{CopyStatus, DagVersion, DatabaseId, LogId, Millis, NodeId, ReplicaId};
 use prost::Message as _;
 
 use crate::check::Check;
 use crate::control::{ActivationPolicy, ControlState, DatabaseRecord, ReplicaRecord};
 use crate::report::{CopyReport, GateReport, Reports, WitnessReport};
-use crate::seed;
+use crate::{salvage, seed};
 
 /// How long the missing nodes are silent, beyond the takeover wait, before a database is formed anew
 /// without anybody asking, where that loses nothing.
@@ -87,6 +87,10 @@ pub struct Reform {
     pub missing_after: Option<Millis>,
     /// The nodes whose copies are given up without having been asked.
     pub missing: Vec<NodeId>,
+    /// The copies that it leaves behind are merged afterwards.
+    pub merges: bool,
+    /// A salvage has read every copy and found nothing missing. That is no proof, so the verdict is not zero.
+    pub no_loss_found: bool,
     /// Over everything that the plan rests on.
     pub token: String,
 }
@@ -150,6 +154,16 @@ pub fn plan_reform(
              best surviving copy"
         ));
     }
+    let failed: Vec<NodeId> =
+        salvage::failed_copies(state, reports, database).map(|it| it.node).collect();
+    let merges_failed = !failed.is_empty() && state.dag.version() >= DagVersion::OLD_COPIES_SERVE;
+    let merges = verdict == Verdict::Unknown && (merges_failed || state.awaits_merge());
+    if merges && merges_failed && best.is_some() {
+        let failed = names(state, &failed);
+        reason.push_str(&format!(
+            "; what is readable of the failed copy on {failed} is merged afterwards"
+        ));
+    }
     let mut checks = alloc::vec![seed::control_majority(reports)];
     checks.push(not_mounted(state, reports, database));
     checks.push(majority_lost(reports, database, left));
@@ -165,7 +179,18 @@ pub fn plan_reform(
     let missing_after = missing_after.and_then(|best| whole_until(left, best));
     let loss = (&verdict, missing_after.is_some());
     let token = token(state, database, made_of.as_ref().map(<[u8; 8]>::as_slice), &missing, loss);
-    Reform { checks, best, verdict, reason, estimated_loss, missing_after, missing, token }
+    Reform {
+        checks,
+        best,
+        verdict,
+        reason,
+        estimated_loss,
+        missing_after,
+        missing,
+        merges,
+        no_loss_found: false,
+        token,
+    }
 }
 
 /// The copies that are left, by the last words of their nodes. A seeded copy counts as soon as it runs in its

@@ -53,8 +53,9 @@ pub fn plan_restore(
     ];
     let mut reason =
         String::from("mail received and changes made after the snapshot was taken are lost");
-    if !missing.is_empty() {
-        let silent = reform::names(state, &missing);
+    let (away, _) = reports.split_empty(&missing);
+    if !away.is_empty() {
+        let silent = reform::names(state, &away);
         reason.push_str(&format!(
             "; the copy on {silent} may have them and will be abandoned: start that node first \
              if you can"
@@ -64,7 +65,18 @@ pub fn plan_restore(
     let made_of = from.snapshot.to_be_bytes();
     let token = reform::token(state, database, Some(&made_of), &missing, (&verdict, false));
     let (estimated_loss, missing_after) = (None, None);
-    Reform { checks, best: None, verdict, reason, estimated_loss, missing_after, missing, token }
+    Reform {
+        checks,
+        best: None,
+        verdict,
+        reason,
+        estimated_loss,
+        missing_after,
+        missing,
+        merges: false,
+        no_loss_found: false,
+        token,
+    }
 }
 
 /// The checks before a database is fenced so that its mailboxes can be restored elsewhere. `wait` is as above.

@@ -2,14 +2,16 @@
 //!
 //! A copy that runs has every row, so [`crate::reform`] goes on from it unless a failed copy has later entries. The
 //! running copies are then stopped and left behind, as in a reform. Otherwise the rules are those of
-//! [`crate::restore`]. A damaged log cannot prove where it ended, so no plan says that nothing is lost.
+//! [`crate::restore`]. A damaged log cannot prove where it ended, so a plan says at best that it found no loss.
+//!
+//! The other copies may have entries that the chosen one lacks. They are then merged afterwards, as old copies.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use dag_types::{DagVersion, Generation, LogId, Millis, NodeId, ReplicaId};
+use dag_types::{DagVersion, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId};
 
 use crate::check::Check;
 use crate::control::{ControlState, DatabaseRecord, ReplicaRecord};
@@ -150,29 +152,48 @@ pub fn plan_salvage(
     let (missing, chosen) = (restore::missing(reports, database), best(&ahead).or(best(all)));
     let mut reason = String::from("no copy has been read");
     let mut accepted = String::new();
+    let (away, empty) = reports.split_empty(&missing);
+    let (mut merges, mut no_loss_found) = (false, false);
     if let Some(it) = chosen {
         checks.push(reform::may_serve(state, database, it.node));
         checks.push(reform::survivor_gate(state, reports, it.node));
-        reason = describe(state, database, it, it.missing_entries(all));
-        accepted = format!("{it:?} {}", it.missing_entries(all));
+        let entries = it.missing_entries(all);
+        let losses = losses(database, it, entries);
+        let name = state.name_of(it.node);
+        reason = match losses.is_empty() {
+            true => format!("every row and log entry of the copy on {name} is readable"),
+            false => format!("the copy on {name} loses least; {}", losses.join("; ")),
+        };
+        accepted = format!("{it:?} {entries}");
         if !left.is_empty() {
             checks.push(ahead_of_survivors(state, database, it, left));
             reason.push_str(&format!("; the copy on {} is rebuilt", names_of(state, left)));
         }
-        if it.lost_mailboxes + it.lost_messages + it.lost_entries > 0 && all.len() + left.len() > 1
-        {
-            reason.push_str(
+        let compared = all.len() + left.len();
+        no_loss_found = losses.is_empty() && compared == database.replicas.len();
+        let others_may_help = compared > 1 && (entries > 0 || it.rows_lost);
+        // A merge recognises a mailbox by rows that a repair may have made up.
+        let can_merge = !it.rows_lost || database.id() == DatabaseId::DIRECTORY;
+        merges = can_merge && (others_may_help || !away.is_empty());
+        reason.push_str(match (others_may_help, can_merge) {
+            (false, _) => "",
+            (true, true) => "; what another copy still has of this is merged afterwards",
+            (true, false) => {
                 "; another copy may have what this one lacks, and `dagctl mail export \
-                 --from-data-dir` can read it afterwards",
-            );
-        }
+                 --from-data-dir` can read it afterwards"
+            }
+        });
     }
-    if !missing.is_empty() {
-        let silent = reform::names(state, &missing);
+    if !away.is_empty() {
+        let fate = if merges { "is merged only if it returns" } else { "will be abandoned" };
         reason.push_str(&format!(
-            "; the copy on {silent} may be complete and will be abandoned: start that node first if \
-             you can"
+            "; the copy on {} may be complete and {fate}: start that node first if you can",
+            reform::names(state, &away)
         ));
+    }
+    if !empty.is_empty() {
+        let gone = reform::names(state, &empty);
+        reason.push_str(&format!("; the copy on {gone} is gone, and may have had later changes"));
     }
     let verdict = Verdict::Unknown;
     let token =
@@ -188,7 +209,18 @@ pub fn plan_salvage(
         whole: None,
     });
     let estimated_loss = chosen.map(|it| it.missing_entries(all));
-    Reform { checks, best, verdict, reason, estimated_loss, missing_after: None, missing, token }
+    Reform {
+        checks,
+        best,
+        verdict,
+        reason,
+        estimated_loss,
+        missing_after: None,
+        missing,
+        merges,
+        no_loss_found,
+        token,
+    }
 }
 
 fn ahead_of_survivors(
@@ -203,11 +235,13 @@ fn ahead_of_survivors(
         .advice(format!("run `dagctl db reform {} --plan`", database.name))
 }
 
-fn describe(state: &ControlState, database: &DatabaseRecord, it: &Remains, entries: u64) -> String {
+/// What a copy lacks, for people.
+fn losses(database: &DatabaseRecord, it: &Remains, entries: u64) -> Vec<String> {
     let counted = [
         ("mailboxes lost entirely", it.lost_mailboxes),
         ("messages lost", it.lost_messages),
         ("log entries lost, which may have changed any mailbox", entries),
+        ("damaged bodies", it.bad_bodies),
     ];
     let counted = counted.into_iter().filter(|(_, count)| *count > 0);
     let mut found: Vec<String> = counted.map(|(what, count)| format!("{what}: {count}")).collect();
@@ -217,11 +251,7 @@ fn describe(state: &ControlState, database: &DatabaseRecord, it: &Remains, entri
         (it.generation != database.generation(), "it has nothing of later generations"),
     ];
     found.extend(flagged.into_iter().filter(|(holds, _)| *holds).map(|(_, what)| what.into()));
-    let name = state.name_of(it.node);
-    match found.is_empty() {
-        true => format!("every row and log entry of the copy on {name} is readable"),
-        false => format!("the copy on {name} loses least; {}", found.join("; ")),
-    }
+    found
 }
 
 #[cfg(test)]

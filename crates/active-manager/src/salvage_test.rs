@@ -114,3 +114,68 @@ fn a_running_copy_gives_way_only_to_a_failed_one_that_is_ahead() {
     scene.copy("DB1", 3).status = CopyStatus::Failed;
     assert!(is_awaited(&scene.control, &scene.reports, &database));
 }
+
+#[test]
+fn the_other_copies_are_merged_if_they_may_have_what_the_salvaged_one_lacks() {
+    let mut scene = Scene::of_version(4, "A1 A2 A3", &["DB1"]);
+    let database = scene.database("DB1");
+    let plan = |scene: &Scene, all: &[Remains]| {
+        let plan = plan_salvage(&scene.control, &scene.reports, &database, &[], Vec::new(), all);
+        (plan.merges, plan.no_loss_found, plan.reason)
+    };
+    let whole_one = whole(0);
+    for (damage, expected) in [
+        (whole_one, (false, true)),
+        (Remains { bad_bodies: 1, ..whole_one }, (false, false)),
+        (Remains { lost_entries: 1, ..whole_one }, (true, false)),
+        (Remains { lost_entries: 1, rows_lost: true, ..whole_one }, (false, false)),
+    ] {
+        let all = [1, 2, 3].map(|node| Remains { node: NodeId(node), ..damage });
+        let (merges, no_loss_found, reason) = plan(&scene, &all);
+        assert_eq!((merges, no_loss_found), expected, "{reason}");
+    }
+    scene.lose(3);
+    let (merges, no_loss_found, reason) = plan(&scene, &[whole(1), whole(2)]);
+    assert!(merges && !no_loss_found && reason.contains("start that node"), "{reason}");
+    scene.node(3).is_empty = true;
+    let (merges, no_loss_found, reason) = plan(&scene, &[whole(1), whole(2)]);
+    assert!(!merges && !no_loss_found && !reason.contains("start that node"), "{reason}");
+
+    let reform = ReformDatabase {
+        database: database.database,
+        generation: 1,
+        node: 1,
+        replica: database.replica_on(NodeId(1)).unwrap().replica,
+        operation: 7,
+        term: TERM,
+        missing_after_ms: Some(0),
+        ..ReformDatabase::default()
+    };
+    let replica = reform.replica;
+    let salvage = ReformFromOldCopy { reform: Some(reform), generation: 1, replica, missed: 0 };
+    scene.done(Order::SalvageDatabase(salvage));
+    let awaits = |node| scene.control.awaits_copy(NodeId(node), database.id(), Generation::FIRST);
+    assert_eq!([1, 2, 3].map(awaits), [false, true, true]);
+}
+
+#[test]
+fn a_recovery_that_passes_over_a_failed_copy_names_it_and_merges_it() {
+    let mut scene = Scene::of_version(4, "A1 A2 A3", &["DB1"]);
+    let database = scene.database("DB1");
+    scene.lose(1);
+    let copy = scene.copy("DB1", 3);
+    (copy.replica, copy.last) = (database.replica_on(NodeId(3)).unwrap().id(), whole(3).last);
+    copy.status = CopyStatus::DisconnectedAndHealthy;
+    let plans = |scene: &Scene| {
+        let (state, reports) = (&scene.control, &scene.reports);
+        let left = reform::survivors(reports, &database);
+        let merges = reform::plan_reform(state, reports, &database, &left, None).merges;
+        let recovery = crate::takeover::plan(state, reports, &[], ("A", &[]));
+        let planned = recovery.databases.into_iter().find(|it| it.database == database.id());
+        (merges, planned.unwrap().failed_copies)
+    };
+    scene.copy("DB1", 2).status = CopyStatus::Failed;
+    assert_eq!(plans(&scene), (true, alloc::vec![NodeId(2)]));
+    scene.lose(2);
+    assert_eq!(plans(&scene), (false, Vec::new()));
+}

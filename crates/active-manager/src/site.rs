@@ -27,6 +27,7 @@ use crate::placement;
 use crate::reform::{Verdict, has_majority, names, plan_reform, seconds, survivors, whole_until};
 use crate::rehearsal;
 use crate::report::{GateReport, NodeReport, Reports};
+use crate::salvage::failed_copies;
 use crate::seed;
 use crate::witness::layout;
 
@@ -74,6 +75,8 @@ pub struct Planned {
     pub fate: Fate,
     /// What earlier losses left missing.
     pub earlier: Vec<LossRecord>,
+    /// The reachable nodes whose failed copies may have mail that would be missing. They are merged once it serves.
+    pub failed_copies: Vec<NodeId>,
 }
 
 /// What the activation of a site takes, and what comes of it.
@@ -99,7 +102,7 @@ pub fn plan_activation(
     named: &[NodeId],
 ) -> Activation {
     let lost = silent_sites(state, reports, site);
-    let databases = plan_databases(state, |database| fate(state, reports, database, site, true));
+    let databases = plan_databases(state, reports, site, true);
     let mut checks = alloc::vec![seed::control_majority(reports)];
     checks.push(site_started(state, site));
     checks.push(site_answers(state, reports, site));
@@ -130,15 +133,23 @@ pub fn plan_activation(
     Activation { checks, lost, databases, is_so, token }
 }
 
+/// `fenced` is as in [`fate`].
 pub(crate) fn plan_databases(
     state: &ControlState,
-    fate: impl Fn(&DatabaseRecord) -> Fate,
+    reports: &Reports,
+    site: &str,
+    fenced: bool,
 ) -> Vec<Planned> {
-    let planned = |database: &DatabaseRecord| Planned {
-        database: database.id(),
-        name: database.name.clone(),
-        fate: fate(database),
-        earlier: state.open_losses(database.id()),
+    let planned = |database: &DatabaseRecord| {
+        let fate = fate(state, reports, database, site, fenced);
+        let failed = failed_copies(state, reports, database).filter(|_| fate.may_lack_mail());
+        Planned {
+            database: database.id(),
+            name: database.name.clone(),
+            failed_copies: failed.map(|copy| copy.node).collect(),
+            fate,
+            earlier: state.open_losses(database.id()),
+        }
     };
     state.databases.iter().filter(|it| rehearsal::journey::is_moved(it)).map(planned).collect()
 }

@@ -128,7 +128,7 @@ pub fn plan(
     (site, named): (&str, &[NodeId]),
 ) -> Activation {
     let lost = lost_sites(state, reports, site);
-    let databases = site::plan_databases(state, |it| site::fate(state, reports, it, site, false));
+    let databases = site::plan_databases(state, reports, site, false);
     let checks = alloc::vec![
         has_survivor(state, reports, site),
         site::named_are_silent(state, reports, named),

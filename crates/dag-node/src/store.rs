@@ -26,6 +26,7 @@ pub mod index;
 pub mod machine;
 pub mod parsed;
 pub mod paths;
+pub mod readable;
 pub mod salvage;
 pub mod summary;
 pub mod watchers;

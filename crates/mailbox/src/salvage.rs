@@ -9,6 +9,7 @@
 //! that some row still mentions.
 
 mod bodies;
+mod fidelity;
 mod rebuild;
 
 use alloc::collections::BTreeMap;
@@ -26,6 +27,7 @@ use crate::keys::{self, Due, table};
 use crate::records::{BodyRecord, DatabaseRecord, DeliveryRecord, FolderRecord, MailboxRecord};
 use crate::transaction::decode;
 use crate::view::{MailboxView, Row};
+pub use fidelity::Fidelity;
 
 const PAGE_ROWS: usize = 1_000;
 /// What a repair finds overdue or unreferenced stays for this long, because the row that says so may be outdated.

@@ -117,7 +117,11 @@ impl ControlState {
     pub fn awaits_copy(&self, node: NodeId, database: DatabaseId, generation: Generation) -> bool {
         let has_accounts =
             database == DatabaseId::DIRECTORY && self.dag.version() >= DagVersion::ACCOUNTS;
+        // The database already has everything that is readable of the copy that it was salvaged from.
+        let own = self.database(database).and_then(|record| record.replica_on(node));
+        let is_source = own.is_some_and(|own| own.salvaged && own.from_generation == generation.0);
         (has_accounts || database >= DatabaseId::FIRST_MAILBOX_DATABASE)
+            && !is_source
             && self.pending_merge(node).is_some()
             && self.database(database).is_none_or(|record| record.generation() != generation)
     }

@@ -67,6 +67,8 @@ pub struct DatabaseLine {
     pub missing_earlier: Vec<Missing>,
     /// No current copy is left, and `node` has a copy of an earlier generation.
     pub from_old_copy: bool,
+    /// The nodes whose failed copies may have mail that is missing.
+    pub failed_copies: Vec<String>,
 }
 
 impl DatabaseLine {
@@ -87,7 +89,16 @@ impl DatabaseLine {
         let missing_after = (missing == "AFTER").then(|| moment(known.missing_after_ms)).flatten();
         let missing_earlier = known.earlier_losses.iter().map(Missing::of).collect();
         let (database, from_old_copy) = (known.name.clone(), known.from_old_copy);
-        Self { database, fate, node, missing, missing_after, missing_earlier, from_old_copy }
+        Self {
+            database,
+            fate,
+            node,
+            missing,
+            missing_after,
+            missing_earlier,
+            from_old_copy,
+            failed_copies: names.list(&known.failed_copy_nodes),
+        }
     }
 }
 
@@ -154,7 +165,26 @@ impl Activated {
                  that was accepted after these databases continued elsewhere."
             )
         });
-        let waiting = named(|line| line.fate == "waits")
+        let failed = |waits: bool| {
+            let lines = self.databases.iter().filter(|line| (line.fate == "waits") == waits);
+            let lines = lines.filter(|line| !line.failed_copies.is_empty());
+            let copies =
+                lines.map(|it| format!("{} ({})", it.database, it.failed_copies.join(", ")));
+            Some(copies.collect::<Vec<_>>().join(", ")).filter(|copies| !copies.is_empty())
+        };
+        let merged = failed(false).map(|copies| {
+            format!(
+                "Failed copies of {copies} may have newer mail. What is readable of them is merged \
+                 automatically, and `dagctl site status` shows the result."
+            )
+        });
+        let unsalvaged = failed(true).map(|copies| {
+            format!(
+                "Only failed copies are left of {copies}. They are kept, and `dagctl status` then \
+                 compares a salvage with the other sources."
+            )
+        });
+        let waiting = named(|line| line.fate == "waits" && line.failed_copies.is_empty())
             .map(|names| format!("{} has no copy of {names}, and cannot serve them.", self.site));
         let lacks_accounts = |line: &DatabaseLine| {
             line.database == "directory" && matches!(line.missing, "AFTER" | "UNKNOWN")
@@ -167,6 +197,8 @@ impl Activated {
         let recovery = "Missing mail is recovered automatically when a node that has it returns.";
         old.into_iter()
             .chain(self.better_sources.iter().cloned())
+            .chain(merged)
+            .chain(unsalvaged)
             .chain(waiting)
             .chain(self.may_lack_mail().then(|| recovery.into()))
             .chain(accounts)

@@ -34,7 +34,7 @@ use tokio::time::Instant;
 use crate::journal::{CopyOf, Event};
 use crate::node::Node;
 use crate::store::closed::{CopyFolder, passes};
-use crate::store::salvage::{SALVAGED, salvaged_folder};
+use crate::store::salvage::{Purpose, SALVAGED, salvaged_folder};
 
 /// Where a source is unpacked, in its database's folder.
 const SCRATCH: &str = "examined";
@@ -159,12 +159,16 @@ impl Node {
 }
 
 async fn run(node: Arc<Node>, job: Arc<Job>) {
+    let (request, database) = (&job.request, DatabaseId(job.request.database_id));
+    let generation = || node.control().and_then(|it| Some(it.database(database)?.generation));
+    let asked_in = generation();
     let _turn = node.examinations.turn.lock().await;
     let pace = |bytes| {
         node.examinations.read_bytes.fetch_add(bytes, Ordering::Relaxed);
-        job.idle() < ABANDONED && !node.stopping.is_cancelled()
+        // An urgent reform continues without the result, and then needs the copy itself.
+        let is_wanted = request.operation == 0 || generation() == asked_in;
+        is_wanted && job.idle() < ABANDONED && !node.stopping.is_cancelled()
     };
-    let (request, database) = (&job.request, DatabaseId(job.request.database_id));
     let own = node.database(database).and_then(|it| it.replica_on(node.id()).cloned());
     let within = node.store.place(database, &own.unwrap_or_default().path).folder;
     let source = Source { node: &node, request, database, within, pace: &pace };
@@ -195,6 +199,9 @@ impl Source<'_> {
     }
 
     async fn examine(&self) -> Result<api::SourceReport, String> {
+        if !(self.pace)(0) {
+            return Err("nobody waits for it any more".into());
+        }
         let member = self.node.member().map_err(|problem| problem.message)?;
         let running = member.registry.get(self.database).map(|group| group.replica());
         let outcome = if self.request.salvage {
@@ -234,7 +241,7 @@ impl Source<'_> {
         let copy = copies.last().ok_or("it has no files of the database")?;
         store.disk.remove_dir_all(&scratch)?;
         store.disk.remove_dir_all(&salvaged_folder(copy))?;
-        let report = self.node.salvage_copy(copy, &scratch, self.pace)?;
+        let (report, _) = self.node.salvage_copy(copy, &scratch, Purpose::Serving, self.pace)?;
         store.disk.rename(&scratch, &salvaged_folder(copy))?;
         store.disk.sync_dir(&self.within)?;
         Ok(report)
@@ -298,7 +305,7 @@ impl Source<'_> {
         let copy = CopyFolder { database, generation, replica, within: self.within.clone() };
         let mut opened = node.store.read_closed(&copy, &scratch).await;
         for _ in 1..OPEN_ATTEMPTS {
-            if !opened.as_ref().is_err_and(passes) {
+            if !opened.as_ref().is_err_and(passes) || !(self.pace)(0) {
                 break;
             }
             tokio::time::sleep(OPEN_PAUSE).await;
@@ -355,7 +362,7 @@ impl Source<'_> {
 type Viewer<'a> = &'a dyn Fn() -> Result<Arc<dyn StateRead>, StateError>;
 
 /// Reads every row of the closed state in a folder, without its bodies.
-pub(super) fn verify_rows(node: &Node, folder: &Path, pace: Pace<'_>) -> Result<(), StateError> {
+pub(crate) fn verify_rows(node: &Node, folder: &Path, pace: Pace<'_>) -> Result<(), StateError> {
     let rows = node.store.row_engine.open_read_only(folder)?;
     read_rows(&|| Ok(rows.clone()), (&[0], END_KEY), pace)
 }

@@ -155,6 +155,7 @@ fn reform() -> Reform {
         snapshot: String::new(),
         next: 0,
         from_old_copy: false,
+        is_urgent: false,
     }
 }
 

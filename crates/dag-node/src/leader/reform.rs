@@ -45,6 +45,8 @@ const HOLD: Duration = Duration::from_secs(8);
 const FORM: Duration = Duration::from_secs(30);
 /// How long the first copy of a generation may take until it serves.
 const SERVE: Duration = Duration::from_secs(120);
+/// How long an urgent reform keeps waiting for a source that is being read.
+const URGENT_READING: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(200);
 /// Nodes that were heard a moment ago, and a leader that took office a moment ago, pass.
 const PASSING: [&str; 5] =
@@ -77,10 +79,13 @@ pub struct Reform {
     /// An operator has accepted the loss of the salvage plan with this token. Empty: no salvage.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub salvage: String,
-    /// The source is read before the generation is formed. A site activation does not wait for that: it is urgent, and
-    /// every copy is kept until its replacement has been admitted.
+    /// The source is read before the generation is formed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub verifies: bool,
+    /// It is part of a site activation, and waits only a few seconds for the source to be read. Every copy is kept until
+    /// it has been merged and its replacement has been admitted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_urgent: bool,
 }
 
 /// A step of it.
@@ -109,6 +114,7 @@ impl Reform {
             node: found.best.as_ref().map_or(0, |best| best.node.0),
             lossless: found.verdict == Verdict::Zero,
             verdict: match found.missing_after {
+                None if found.no_loss_found => format!("no loss was found: {}", found.reason),
                 None => format!("{}: {}", verdict_words(&found.verdict), found.reason),
                 after => format!("it is missing {}", missing_words(&found.verdict, after)),
             },
@@ -117,6 +123,7 @@ impl Reform {
             from_old_copy: false,
             salvage: String::new(),
             verifies: false,
+            is_urgent: false,
         }
     }
 
@@ -375,6 +382,7 @@ impl Leader {
     async fn form_generation(&self, at: &Execution, planned: &Reform) -> StepResult {
         let wait = self.node.member()?.lease_times().takeover_wait();
         let mut end = Instant::now() + Duration::from_millis(wait.0) + FORM;
+        let (planned, mut reading_since) = (&mut planned.clone(), None);
         loop {
             let (lead, known) = self.record(at).await?;
             let Some(database) = lead.state.database(planned.id()) else {
@@ -404,6 +412,8 @@ impl Leader {
                 }
                 Err(StepError::Failed(it)) if it.facts.check.as_deref() == Some(BEING_READ) => {
                     end = end.max(Instant::now() + FORM);
+                    let reading = reading_since.get_or_insert_with(Instant::now).elapsed();
+                    planned.verifies &= !planned.is_urgent || reading < URGENT_READING;
                 }
                 Err(StepError::Failed(problem)) if passes(&problem) && Instant::now() < end => {
                     tokio::time::sleep(LOOK).await;
@@ -436,7 +446,7 @@ impl Leader {
         // It may answer in a moment.
         chosen.map_err(|problem| StepError::Failed(problem.check("survivor")))?;
         let mut order = planned.order(at, &lead.state, database, (best.node, best.replica.0));
-        if !lossless && lead.state.awaits_merge() {
+        if found.merges {
             order.missing_after_ms = Some(found.missing_after.map_or(0, |after| after.0));
         }
         let outcome = format!(
@@ -698,5 +708,6 @@ fn show(found: &reform::Reform, plan: &Reform) -> api::ReformDatabaseResponse {
         missing_after_ms: found.missing_after.map_or(0, |at| at.0),
         examined_bytes: None,
         source: None,
+        no_loss_found: found.no_loss_found,
     }
 }

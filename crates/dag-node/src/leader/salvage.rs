@@ -107,8 +107,10 @@ impl Leader {
         let old = OldCopy { generation, replica, last: best.last, whole: None };
         let is_old = generation != database.generation();
         let assigned = database.replica_on(best.node).map_or(0, |copy| copy.replica);
+        let mut reform = planned.order(at, state, database, (best.node, assigned));
+        reform.missing_after_ms = found.merges.then_some(0);
         let order = Order::SalvageDatabase(ReformFromOldCopy {
-            reform: Some(planned.order(at, state, database, (best.node, assigned))),
+            reform: Some(reform),
             generation: generation.0,
             replica: replica.0,
             missed: if is_old { missed_generations(state, database, &old) } else { 0 },

@@ -28,7 +28,7 @@ use active_manager::site::{
 use active_manager::takeover::is_confirmed;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{ActivationId, DagVersion, DatabaseId, Millis, NodeId};
+use dag_types::{ActivationId, CopyStatus, DagVersion, DatabaseId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -502,13 +502,21 @@ impl Leader {
             let request =
                 format!("{}-{}-{number}", part_of(at.operation, database.database), at.term);
             let plan = Reform::of(&lead.state, database, &found, &request);
-            let plan = Plan::Reform(Reform { from_old_copy, ..plan });
+            // A damaged copy fails and is not chosen again. No other obstacle to reading it may prolong the outage.
+            let verifies = *number as usize <= database.replicas.len();
+            let plan = Plan::Reform(Reform { from_old_copy, verifies, is_urgent: true, ..plan });
             if let Err(problem) = self.start(&request, plan, at.term, at.caller.clone()).await {
                 tracing::debug!(problem = problem.message, "failed to reform a database");
             }
         }
         let is_looking = old_copy::pending_on(&lead.state, reports, database).is_some();
-        Ok(is_here || (may_use_old_copy && is_looking))
+        // The other copies start again after a reform has rejected its source.
+        let mut nodes = database.replicas.iter().map(|copy| copy.node());
+        let is_starting = nodes.any(|node| {
+            let status = reports.copy(database.id(), node).map(|copy| copy.status);
+            is_started(node) && status == Some(CopyStatus::Initializing)
+        });
+        Ok(is_here || is_starting || (may_use_old_copy && is_looking))
     }
 }
 
@@ -560,6 +568,7 @@ fn show_database(planned: &Planned) -> api::SiteDatabase {
         missing_after_ms: after.map_or(0, |after| after.0),
         earlier_losses: show_losses(&planned.name, &planned.earlier),
         from_old_copy: matches!(planned.fate, Fate::FromOldCopy(..)),
+        failed_copy_nodes: planned.failed_copies.iter().map(|node| node.0).collect(),
     }
 }
 

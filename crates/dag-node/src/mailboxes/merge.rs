@@ -19,13 +19,14 @@ use std::time::Duration;
 use active_manager::control::command::EndMerge;
 use active_manager::control::{Conflicts, ControlState, MergeResult, OperationKind};
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId, ReplicaId};
 use futures::{StreamExt as _, stream};
 use mailbox::command::{
     BRANCHES_CONVERGE, CreateMailbox, JumpMailbox, PROPERTIES_MERGE, ReadHistories, id_bytes,
 };
 use mailbox::query::{self, MergeCount, OldMailbox};
-use mailbox::response::{History, Presence};
+use mailbox::response::{EmailMerged, History, Presence};
+use mailbox::salvage::Fidelity;
 use mailbox::{Operation, Outcome};
 use tokio::time::Instant;
 
@@ -34,8 +35,9 @@ use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::register::Place;
 use crate::node::Node;
 use crate::request::status;
-use crate::store::closed::{CopyFolder, passes};
+use crate::store::closed::CopyFolder;
 use crate::store::machine::{ReadFault, View};
+use crate::store::readable::ReadFailure;
 use dag_types::DagVersion;
 use storage::state::StateRead;
 use storage::state::gaps::GapView;
@@ -238,11 +240,12 @@ async fn merge_copy(
     (copy, pass): (&CopyFolder, Pass),
     progress: &mut Progress,
 ) -> Result<Option<Pass>, MergeError> {
-    let rows = node.store.read_closed(copy, &copy.within.join(FOLDER)).await;
-    let rows = rows.map_err(|fault| match passes(&fault) {
-        true => Problem::new(Reason::Overloaded, fault.to_string()).into(),
-        false => MergeError::Unreadable(fault.to_string()),
+    let folder = copy.within.join(FOLDER);
+    let fidelity = node.level_readable(copy, &folder).await.map_err(|failure| match failure {
+        ReadFailure::Passing(fault) => Problem::new(Reason::Overloaded, fault.to_string()).into(),
+        ReadFailure::Unreadable(why) => MergeError::Unreadable(why),
     })?;
+    let rows = node.store.engine().open_read_only(&folder).map_err(ReadFault::from)?;
     let anywhere = Anywhere::new(node.clone());
     if copy.database == DatabaseId::DIRECTORY {
         return merge_directory(&anywhere, state, (View(&*rows), pass), progress).await;
@@ -250,7 +253,8 @@ async fn merge_copy(
     // A bad body is merged as a gap, which is then filled from the old copy of another node.
     let rows: Arc<dyn StateRead> =
         if node.dag_version() >= DagVersion::GAPS { Arc::new(GapView(rows)) } else { rows };
-    let old = OldCopy { view: View(&*rows), database: copy.database, node, state, anywhere };
+    let CopyFolder { database, replica, .. } = *copy;
+    let old = OldCopy { view: View(&*rows), database, replica, fidelity, node, state, anywhere };
     let mailboxes = old.compare().await?;
     let parted_ms = old.parted_ms(&mailboxes);
     let (mailboxes, others): (Vec<_>, Vec<_>) =
@@ -315,6 +319,8 @@ struct Compared {
 struct OldCopy<'a> {
     view: View<'a>,
     database: DatabaseId,
+    replica: ReplicaId,
+    fidelity: Fidelity,
     node: &'a Node,
     state: &'a ControlState,
     anywhere: Anywhere,
@@ -323,13 +329,17 @@ struct OldCopy<'a> {
 impl OldCopy<'_> {
     async fn compare(&self) -> Result<Vec<Compared>, MergeError> {
         let (mut all, mut after) = (Vec::new(), None);
+        let losses = self.state.open_losses(self.database);
+        let continued_ms = losses.first().map_or(u64::MAX, |loss| loss.until_ms);
         loop {
             let page = query::list_mailboxes(&self.view, after, PAGE)?;
             let ids: Vec<MailboxId> = page.items.iter().map(|mailbox| mailbox.id).collect();
             for (id, now) in ids.iter().copied().zip(self.histories(self.database, &ids).await?) {
                 let pass =
                     if query::is_sealed(&self.view, id)? { Pass::Sealed } else { Pass::Settled };
-                all.push(Compared { id, old: query::history(&self.view, id)?, now, pass });
+                let old =
+                    self.fidelity.history(query::history(&self.view, id)?, &now, continued_ms);
+                all.push(Compared { id, old, now, pass });
             }
             after = page.next;
             if after.is_none() {
@@ -411,7 +421,11 @@ impl OldCopy<'_> {
         loop {
             *count = mailbox.count;
             let Some(operation) = mailbox.next(&self.view)? else { return Ok(()) };
-            mailbox.answered(&self.view, &self.propose(database, operation).await?)?;
+            let outcome = match self.fidelity.permit(operation, self.replica) {
+                Some(operation) => self.propose(database, operation).await?,
+                None => Outcome::EmailMerged(EmailMerged::default()),
+            };
+            mailbox.answered(&self.view, &outcome)?;
         }
     }
 

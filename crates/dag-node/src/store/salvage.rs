@@ -15,9 +15,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_types::change::recount_digest;
-use dag_types::{DatabaseId, Generation, ReplicaId, Write};
+use dag_types::{DatabaseId, Generation, LogId, ReplicaId, Write};
 use mailbox::MailboxView;
-use mailbox::salvage::{self, Losses, SalvageStore};
+use mailbox::salvage::{self, Fidelity, Losses, SalvageStore};
 use replication::MachineFault;
 use replication::reform::{Loss, level_salvaged, sole_member};
 use seeding::{SeedFault, install, reform};
@@ -42,6 +42,15 @@ const LISTED_MAX: usize = 1_000;
 /// Where the salvaged state of a copy waits.
 pub fn salvaged_folder(copy: &CopyFolder) -> PathBuf {
     copy.within.join(format!("{SALVAGED}{}-{}", copy.generation, copy.replica))
+}
+
+/// What a salvaged state is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// It becomes the first copy of a generation, so it must give out no number twice.
+    Serving,
+    /// Its mail is read. It keeps its numbers as far as it can, and has the same ones whenever it is built again.
+    Reading,
 }
 
 /// A state as [`mailbox::salvage`] works on it.
@@ -77,8 +86,9 @@ impl Node {
         &self,
         copy: &CopyFolder,
         into: &Path,
+        purpose: Purpose,
         pace: Pace<'_>,
-    ) -> Result<api::SourceReport, Box<dyn Error>> {
+    ) -> Result<(api::SourceReport, Fidelity), Box<dyn Error>> {
         let (disk, engine) = (&*self.store.disk, self.store.engine());
         let identity = self.store.root.copy_identity(copy.database, copy.generation, copy.replica);
         let old = install::copy_folder(&self.store.place_in(copy.within.clone()), &identity);
@@ -116,7 +126,11 @@ impl Node {
             (false, false) => state.write(digest.into_iter().collect())?,
         }
         let committed = log.committed.into_iter().chain(flushed).max_by_key(|at| at.index);
-        let loss = Loss { committed, random: self.random() as u32, marks_replayed: true };
+        let (committed, random) = match purpose {
+            Purpose::Serving => (committed, self.random() as u32),
+            Purpose::Reading => (Some(LogId { term: u64::MAX, index: u64::MAX }), 0),
+        };
+        let loss = Loss { committed, random, marks_replayed: true };
         let tail_lost = log.is_tail_lost;
         let entries = log.into_entries(disk).map(|entry| {
             let entry = entry.map_err(|error| MachineFault::new(error.to_string()))?;
@@ -137,7 +151,12 @@ impl Node {
             }
         }
         state.flush()?;
-        Ok(api::SourceReport {
+        let fidelity = match (is_exact, is_position_sure && lost_entries == 0) {
+            (true, true) => Fidelity::Exact,
+            (true, false) => Fidelity::EntriesLost,
+            (false, _) => Fidelity::RowsLost,
+        };
+        let report = api::SourceReport {
             generation: copy.generation.0,
             replica_id: copy.replica.0,
             last: Some(last.into()),
@@ -146,7 +165,8 @@ impl Node {
             rows_lost: !is_exact,
             changed_at_ms,
             ..report(&bench, losses)?
-        })
+        };
+        Ok((report, fidelity))
     }
 
     /// Opens the first copy of a generation, or makes it from the salvaged state of the copy `from`; blocks.
@@ -165,7 +185,7 @@ impl Node {
         let directory = reform::begin(&place, &new, &*store.engine, |into| {
             // An interrupted attempt has used it up.
             if store.disk.rename(&salvaged_folder(&old), into).is_err() {
-                let made = self.salvage_copy(&old, into, &|_| true);
+                let made = self.salvage_copy(&old, into, Purpose::Serving, &|_| true);
                 made.map_err(|fault| SeedFault::Level { detail: fault.to_string() })?;
             }
             let state = store.engine.open(into)?;

@@ -176,6 +176,7 @@ mod tests {
             missing_after_ms: if name == "DB5" { 1_766_400_000_900 } else { 0 },
             earlier_losses: vec![],
             from_old_copy: name == "DB5",
+            failed_copy_nodes: if name == "DB1" { vec![4] } else { vec![] },
         };
         let databases = [
             database("DB1", SiteFate::GoesOn, LossVerdict::Unknown),
@@ -202,6 +203,7 @@ mod tests {
             "8.4 s",
             "old copies are left of DB5.",
             "no copy of DB3,",
+            "Failed copies of DB1 (",
         ] {
             assert!(page.contains(words), "{words}: {page}");
         }

@@ -18,6 +18,7 @@ mod keywords;
 mod lost_numbers;
 mod merge;
 mod merge_properties;
+mod merge_salvaged;
 mod model;
 mod model_bodies;
 mod model_more;

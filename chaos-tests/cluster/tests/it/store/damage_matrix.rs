@@ -325,6 +325,8 @@ impl Case {
             recovered => recovered?,
         };
 
+        super::salvage::wait_merged(&world.cluster, &world.servers())?;
+
         // Clients read only the active copy.
         let database = status["databases"][0]["name"].as_str().context("a database")?;
         insist(

@@ -7,8 +7,9 @@ use anyhow::{Context as _, ensure};
 use cluster::damage::{files_below, flip_bit, flip_each, in_log};
 use cluster::mail::deliver_one;
 use cluster::{ask, mail, node, setup, trial, wait};
+use dag_client::Append;
 use local_cluster::mail::{dense_lines, mixed};
-use serde_json::Value;
+use serde_json::{Value, json};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use super::damage::{ADDRESS, deliver, expect_mails, files_of};
@@ -51,6 +52,32 @@ async fn salvage(cluster: &mut ScratchCluster) -> anyhow::Result<Value> {
     Ok(plan)
 }
 
+/// Waits until these nodes have merged their old copies.
+pub fn wait_merged(cluster: &ScratchCluster, nodes: &[String]) -> anyhow::Result<()> {
+    wait::until(CALM, || {
+        let (_, sites) = ask::outcome(cluster, "site status")?;
+        let mut pending = ask::items(&sites).flat_map(|it| ask::items(&it["merged"]["pending"]));
+        let is_done = sites.is_array() && !pending.any(|it| nodes.iter().any(|node| it == node));
+        wait::expect(is_done, || format!("old copies are not merged: {sites:#}"))
+    })
+}
+
+/// Each of these messages is there once, in any order, and no other.
+async fn expect_once(
+    cluster: &ScratchCluster,
+    numbers: std::ops::Range<u64>,
+) -> anyhow::Result<()> {
+    let client = trial::client(cluster, CALM)?;
+    let (inbox, mut found) = (client.inbox(ADDRESS).await?.folder_id, Vec::new());
+    for listed in client.list_all(ADDRESS, &inbox).await? {
+        let content = client.fetch(ADDRESS, &inbox, listed.uid).await?.content;
+        found.push(numbers.clone().find(|it| content == mixed(*it)).context("an altered message")?);
+    }
+    found.sort_unstable();
+    ensure!(found.iter().copied().eq(numbers), "these messages are there: {found:?}");
+    Ok(())
+}
+
 fn stop_all(cluster: &mut ScratchCluster) -> anyhow::Result<()> {
     cluster.names().iter().try_for_each(|name| cluster.stop(name).map(drop))
 }
@@ -66,6 +93,7 @@ async fn a_flipped_bit_in_the_tables_of_every_copy_costs_no_mail() -> anyhow::Re
         folders.iter().try_for_each(|folder| flip_each(folder, ".sst"))?;
         let plan = salvage(&mut cluster).await?;
         ensure!(plan["source"]["rows_lost"] == false && plan["estimated_loss"] == 0, "{plan:#}");
+        ensure!(plan["no_loss_found"] == true, "{plan:#}");
         deliver(&cluster, MAILS..MAILS + 5).await?;
         expect_mails(&cluster, MAILS + 5).await?;
         ask::wait_healthy(&cluster, CALM)?;
@@ -127,6 +155,72 @@ async fn an_entry_that_is_damaged_on_every_copy_costs_only_its_message() -> anyh
         .await?;
     ask::wait_healthy(&cluster, CALM)?;
     ask::expect_equal(&cluster, "DB1", 3)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logs_that_are_damaged_in_different_places_cost_no_mail() -> anyhow::Result<()> {
+    let mut cluster = with_mail("three-node").await?;
+    // It has no delivery ID by which the merges could recognise it.
+    let client = trial::client(&cluster, CALM)?;
+    let (folder_id, content) = (client.inbox(ADDRESS).await?.folder_id, mixed(MAILS).into());
+    client.append(ADDRESS, Append { folder_id, content, ..Append::default() }).await?;
+    ask::expect_equal(&cluster, "DB1", 3)?;
+    let names = cluster.names();
+    cluster.kill_all(&names)?;
+    // The salvage chooses n1. Only n2 has message 5, and only n3 has message 7.
+    let damage = [("n1", &[5, 7][..]), ("n2", &[3, 7, 9]), ("n3", &[5, 6, 8])];
+    for (node, numbers) in damage {
+        numbers.iter().try_for_each(|number| damage_entry(&cluster, node, *number))?;
+    }
+    let plan = salvage(&mut cluster).await?;
+    ensure!(plan["node"] == "n1" && plan["estimated_loss"] == 2, "{plan:#}");
+    ensure!(plan["verdict_reason"].to_string().contains("merged afterwards"), "{plan:#}");
+    ask::wait_healthy(&cluster, CALM)?;
+    wait_merged(&cluster, &names)?;
+    expect_once(&cluster, 0..MAILS + 1).await?;
+    ask::expect_equal(&cluster, "DB1", 3)
+}
+
+/// The copy on b2 is stale, and that on b1 is current and damaged. If b1 has noticed that, the witness is lost too, so
+/// that the control group is re-formed as by `dag recover`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_merges_the_newer_mail_of_a_damaged_copy() -> anyhow::Result<()> {
+    let left = ["b1", "b2"].map(String::from);
+    for is_noticed in [true, false] {
+        let shape = Scratch::shape("two-site-witness");
+        let mut cluster = setup::with_databases(shape, "DB1 --copies a1,a2,b1,b2").await?;
+        cluster.dagctl(["mailbox", "create", ADDRESS])?;
+        deliver(&cluster, 0..MAILS).await?;
+        ask::expect_equal(&cluster, "DB1", 4)?;
+        // Without a2, every acknowledgement needs b1.
+        cluster.kill_all(&["a2", "b2"].map(String::from))?;
+        deliver(&cluster, MAILS..MAILS + 2).await?;
+        // The running copy does not notice this.
+        damage_entry(&cluster, "b1", 5)?;
+        cluster.kill("a1")?;
+        if is_noticed {
+            cluster.kill_all(&["b1", "w"].map(String::from))?;
+            cluster.restart(&left[..1]).await?;
+        }
+        cluster.restart(&left[1..]).await?;
+        let recover =
+            format!("site activate beta --lost alpha{}", if is_noticed { ",w" } else { "" });
+        let recover = recover.as_str();
+        let (source, failed) = if is_noticed { ("b2", json!(["b1"])) } else { ("b1", json!([])) };
+        let plan = wait::for_success(CALM, || {
+            let plan = ask::plan(&cluster, recover)?;
+            let is_planned = |it: &Value| {
+                it["database"] == "DB1" && it["node"] == source && it["failed_copies"] == failed
+            };
+            ensure!(ask::items(&plan["databases"]).any(is_planned), "{plan:#}");
+            Ok(plan)
+        })?;
+        let token = plan["token"].as_str().context("a token")?;
+        ask::json(&cluster, &format!("{recover} --apply {token}"))?;
+        wait_merged(&cluster, &left)?;
+        expect_once(&cluster, 0..MAILS + 2).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

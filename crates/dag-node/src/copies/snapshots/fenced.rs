@@ -5,8 +5,6 @@
 //! database is removed, which [`active_manager::restore::copies_readable`] guards.
 
 use std::collections::BTreeSet;
-use std::error::Error;
-use std::path::Path;
 use std::sync::Arc;
 
 use active_manager::control::ControlState;
@@ -17,9 +15,9 @@ use seeding::{SeedFault, install};
 
 use super::{FENCE, breathe};
 use crate::access::Caller;
-use crate::copies::examination::verify_rows;
 use crate::node::Node;
-use crate::store::closed::{CopyFolder, passes};
+use crate::store::closed::CopyFolder;
+use crate::store::readable::ReadFailure;
 
 /// Where a copy's log is applied to its state.
 const FOLDER: &str = "fenced";
@@ -75,21 +73,6 @@ pub(super) async fn save_all(
     }
 }
 
-/// Replaces the state in `into` with what is readable of the copy, unless it is whole.
-fn salvage_unless_whole(
-    node: &Node,
-    copy: &CopyFolder,
-    into: &Path,
-    is_level: bool,
-) -> Result<(), Box<dyn Error>> {
-    let pace = |_| !node.stopping.is_cancelled();
-    if !is_level || verify_rows(node, into, &pace).is_err() {
-        node.store.disk.remove_dir_all(into)?;
-        node.salvage_copy(copy, into, &pace)?;
-    }
-    Ok(())
-}
-
 /// Returns false if the copy cannot be read.
 async fn save(node: &Arc<Node>, copy: &CopyFolder, name: &str) -> Result<bool, SeedFault> {
     let identity = node.store.root.copy_identity(copy.database, copy.generation, copy.replica);
@@ -101,16 +84,13 @@ async fn save(node: &Arc<Node>, copy: &CopyFolder, name: &str) -> Result<bool, S
         return Ok(true);
     }
     let into = copy.within.join(FOLDER);
-    let is_level = match node.store.level_closed(copy, &into).await.map(drop) {
-        Err(fault) if passes(&fault) || node.admission.disk_is_low() => return Err(fault),
-        leveled => leveled.is_ok(),
-    };
-    if let Err(fault) = salvage_unless_whole(node, copy, &into, is_level) {
-        if node.admission.disk_is_low() || node.stopping.is_cancelled() {
-            return Err(SeedFault::Level { detail: fault.to_string() });
+    match node.level_readable(copy, &into).await {
+        Ok(_) => {}
+        Err(ReadFailure::Passing(fault)) => return Err(fault),
+        Err(ReadFailure::Unreadable(why)) => {
+            tracing::warn!(db = %copy.database, why, "a fenced copy cannot be read");
+            return Ok(false);
         }
-        tracing::warn!(db = %copy.database, %fault, "a fenced copy cannot be read");
-        return Ok(false);
     }
     let rows = node.store.engine().open(&into)?;
     let order = SnapshotOrder {

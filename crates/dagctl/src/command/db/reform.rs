@@ -65,6 +65,8 @@ pub(super) struct Forming {
     pub(super) node: Option<String>,
     pub(super) verdict: &'static str,
     pub(super) verdict_reason: String,
+    /// A salvage has read every copy and found nothing missing.
+    no_loss_found: bool,
     /// Entries that its copy lacks of what any copy was last heard to have; null: nobody knows.
     pub(super) estimated_loss: Option<u64>,
     /// Everything that was acknowledged before is there, where something may be lost; null: not known.
@@ -119,9 +121,13 @@ impl Object for Forming {
                 let after = self.missing_after.as_ref().map_or_else(String::new, |after| {
                     format!("\neverything acknowledged before {after} is preserved")
                 });
+                let loss = match self.no_loss_found {
+                    true => "no loss was found".into(),
+                    false => format!("what may be lost: {verdict}"),
+                };
                 format!(
                     "{database}: generation {generation}, from {node}\n\
-                     what may be lost: {verdict}: {verdict_reason}{after}{source}{better}"
+                     {loss}: {verdict_reason}{after}{source}{better}"
                 )
             }
         }
@@ -227,6 +233,7 @@ pub(super) fn change(
         node: (answer.node_id != 0).then(|| names.name(answer.node_id)),
         verdict: verdict(answer.verdict()),
         verdict_reason: answer.verdict_reason.clone(),
+        no_loss_found: answer.no_loss_found,
         estimated_loss: answer.estimated_loss,
         missing_after: moment(answer.missing_after_ms),
         missing: names.list(&answer.missing),
@@ -279,5 +286,7 @@ pub(super) mod tests {
     fn a_plan_says_what_may_be_lost() {
         let said = plan(true).object.headline();
         assert!(said.contains("may be lost: UNKNOWN: 2 of 3 voters are missing"), "{said}");
+        let said = Forming { no_loss_found: true, ..plan(true).object }.headline();
+        assert!(said.contains("no loss was found: ") && !said.contains("UNKNOWN"), "{said}");
     }
 }
