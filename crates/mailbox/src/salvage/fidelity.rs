@@ -1,11 +1,13 @@
 //! How far a merge may rely on an old copy that had to be salvaged.
 //!
 //! A salvage lets the counters jump at the first entry that it lacks, and a repair makes rows up. The later messages of
-//! such a copy are real, but their numbers, flags and folders may not be. It therefore only adds messages.
+//! such a copy are real, but their numbers, flags and folders may not be. It therefore only adds messages
+//! and holds.
 
 use dag_types::ReplicaId;
 
 use crate::command::Operation;
+use crate::properties::Property;
 use crate::response::{History, Presence};
 
 /// What was readable of an old copy.
@@ -46,6 +48,13 @@ impl Fidelity {
         match operation {
             operation if matches!(self, Self::Whole | Self::Exact) => Some(operation),
             Operation::MergeExpunge(_) => None,
+            Operation::MergeProperties(mut old) => {
+                old.values.retain(|it| it.kind == Property::Hold as u32 && it.value.number != 0);
+                (old.unstamped_modseq, old.is_deleted) = (0, false);
+                // With its made-up numbers, an intact copy would seem to lag behind it.
+                old.common.modseq = u64::MAX - copy.0;
+                Some(old.into())
+            }
             Operation::MergeEmail(email) if email.email <= email.common.last_email => None,
             Operation::MergeEmail(mut email) => {
                 email.is_untouched = true;
