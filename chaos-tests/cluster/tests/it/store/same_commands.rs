@@ -105,6 +105,7 @@ fn fit(operation: Operation) -> Option<Operation> {
         | Operation::ReadHistories(_)
         | Operation::MergeFolder(_)
         | Operation::MergeExpunge(_)
+        | Operation::MergeProperties(_)
         | Operation::JumpDatabase(_)
         | Operation::JumpMailbox(_)
         | Operation::MergeEmail(_)
