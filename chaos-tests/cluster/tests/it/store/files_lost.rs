@@ -86,7 +86,8 @@ async fn files_lost() -> anyhow::Result<()> {
     let mut mail = with_mail("three-node").await?;
     let victim = ask::active(&mail.front.cluster, "DB1")?;
     let root = mail.front.cluster.node(&victim)?.folder.clone();
-    run(Command::new("sh").args(["-c", r#"rm -rf "$1"/* || rm -rf "$1"/*"#, "sh"]).arg(&root))?;
+    // Until `node.meta` is gone, the node rightly replaces files that the first pass has already removed.
+    run(Command::new("sh").args(["-c", r#"rm -rf "$1"/*; rm -rf "$1"/*"#, "sh"]).arg(&root))?;
     mail.deliver(3)?;
     for database in ["control", "directory", "DB1"] {
         expect_failed(&mail.front.cluster, database, &victim)?;
@@ -99,7 +100,8 @@ async fn files_lost() -> anyhow::Result<()> {
     mail.expect_deferral()?;
     mail.front.cluster.restart(&other).await?;
     mail.deliver(3)?;
-    ensure!(fs::read_dir(&root)?.next().is_none(), "the node created files again");
+    let created = fs::read_dir(&root)?.next();
+    ensure!(created.is_none(), "the node created files again: {created:?}");
 
     mail.front.cluster.stop(&victim)?;
     mail.front.cluster.restart(std::slice::from_ref(&victim)).await?;

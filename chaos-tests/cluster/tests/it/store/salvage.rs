@@ -165,13 +165,13 @@ async fn logs_that_are_damaged_in_different_places_cost_no_mail() -> anyhow::Res
     let (folder_id, content) = (client.inbox(ADDRESS).await?.folder_id, mixed(MAILS).into());
     client.append(ADDRESS, Append { folder_id, content, ..Append::default() }).await?;
     ask::expect_equal(&cluster, "DB1", 3)?;
-    let names = cluster.names();
-    cluster.kill_all(&names)?;
     // The salvage chooses n1. Only n2 has message 5, and only n3 has message 7.
     let damage = [("n1", &[5, 7][..]), ("n2", &[3, 7, 9]), ("n3", &[5, 6, 8])];
     for (node, numbers) in damage {
         numbers.iter().try_for_each(|number| damage_entry(&cluster, node, *number))?;
     }
+    let names = cluster.names();
+    cluster.kill_all(&names)?;
     let plan = salvage(&mut cluster).await?;
     ensure!(plan["node"] == "n1" && plan["estimated_loss"] == 2, "{plan:#}");
     ensure!(plan["verdict_reason"].to_string().contains("merged afterwards"), "{plan:#}");
