@@ -7,17 +7,27 @@ use backup_rules::{Directory, Listing};
 use bytes::Bytes;
 use dag_types::{DagId, DatabaseId};
 use directory::MailboxRecord;
-use directory::accounts::{ACCOUNTS, DOMAINS, FORWARDS};
+use directory::table::{MAILBOXES, Table};
 use prost::Message as _;
 
 use crate::mirror::DirectoryRows;
 use crate::source::pages::Rows;
 use crate::source::{self, Opened, Overview, Preference, Source};
 
-/// The directory's table of mailboxes.
-const MAILBOXES: u8 = 0x11;
-/// The tables that a restore of the DAG fills gradually.
-const RESTORED: [u8; 4] = [MAILBOXES, ACCOUNTS, DOMAINS, FORWARDS];
+/// Whether a restore of the DAG fills a table gradually.
+fn is_restored(table: Table) -> bool {
+    match table {
+        Table::Mailboxes | Table::Accounts | Table::Domains | Table::Forwards => true,
+        Table::Moves => false,
+        // These are not saved.
+        Table::Addresses
+        | Table::Counts
+        | Table::Feed
+        | Table::Stamps
+        | Table::PurgedAddresses
+        | Table::Report => false,
+    }
+}
 
 /// The directory's rows as they were last read.
 #[derive(Default)]
@@ -68,7 +78,8 @@ impl Listings {
     /// has finished, the previous point's listings and accounts stay unless it replaces them.
     pub fn to_save(&self, previous: &DirectoryRows, is_restoring: bool) -> Arc<DirectoryRows> {
         let mut rows = self.rows.clone();
-        let is_restored = |key: &Bytes| key.first().is_some_and(|table| RESTORED.contains(table));
+        let is_restored =
+            |key: &Bytes| key.first().and_then(|it| Table::of(*it)).is_some_and(is_restored);
         let kept = previous.iter().filter(|(key, _)| is_restoring && is_restored(key));
         for (key, value) in kept.filter(|(key, _)| !self.rows.contains_key(*key)) {
             Arc::make_mut(&mut rows).insert(key.clone(), value.clone());

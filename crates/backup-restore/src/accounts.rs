@@ -15,9 +15,8 @@ use dag_client::v1::{
     AccountChange, AppPassword, DomainChange, Effect, Expectation, ForwardChange, ItemResult,
     TextList,
 };
-use directory::accounts::{
-    ACCOUNTS, AccountRecord, DOMAINS, DomainRecord, FORWARDS, ForwardRecord,
-};
+use directory::accounts::{AccountRecord, DomainRecord, ForwardRecord};
+use directory::table::Table;
 use prost::Message;
 
 use super::source::Saved;
@@ -37,11 +36,24 @@ pub struct SavedAccounts {
 impl SavedAccounts {
     /// A point from before DAG version 3 has none.
     pub fn of(point: &Point) -> Result<Self> {
-        Ok(Self {
-            accounts: table(point, ACCOUNTS)?,
-            domains: table(point, DOMAINS)?,
-            forwards: table(point, FORWARDS)?,
-        })
+        let mut saved = Self::default();
+        for kind in Table::ALL {
+            match kind {
+                Table::Accounts => saved.accounts = table(point, kind)?,
+                Table::Domains => saved.domains = table(point, kind)?,
+                Table::Forwards => saved.forwards = table(point, kind)?,
+                // These are restored with the mailboxes.
+                Table::Mailboxes | Table::Moves => {}
+                // These are not saved.
+                Table::Addresses
+                | Table::Counts
+                | Table::Feed
+                | Table::Stamps
+                | Table::PurgedAddresses
+                | Table::Report => {}
+            }
+        }
+        Ok(saved)
     }
 
     /// Adds what an unfinished restore had not brought yet.
@@ -186,8 +198,8 @@ impl SavedAccounts {
     }
 }
 
-fn table<M: Message + Default>(point: &Point, table: u8) -> Result<BTreeMap<Bytes, M>> {
-    let rows = point.directory_rows.iter().filter(|(key, _)| key.first() == Some(&table));
+fn table<M: Message + Default>(point: &Point, table: Table) -> Result<BTreeMap<Bytes, M>> {
+    let rows = point.directory_rows.iter().filter(|(key, _)| key.first() == Some(&(table as u8)));
     let records = rows.map(|(key, value)| M::decode(value.clone()).map(|it| (key.slice(1..), it)));
     records.collect::<Result<_, _>>().map_err(|error| {
         let failure = Failure::new(Exit::Failed, "Cannot read the restore point's accounts.");
@@ -196,6 +208,25 @@ fn table<M: Message + Default>(point: &Point, table: u8) -> Result<BTreeMap<Byte
 }
 
 fn change(mailbox: &Saved, account: &AccountRecord) -> AccountChange {
+    let AccountRecord {
+        password_hash,
+        source_hash,
+        disabled,
+        services,
+        networks,
+        app_entries: _,
+        // The restored account gets its own version and stamps.
+        mailbox: _,
+        version: _,
+        existence_at: _,
+        password_at: _,
+        source_at: _,
+        disabled_at: _,
+        services_at: _,
+        networks_at: _,
+        apps_forgotten_at: _,
+        deletions: _,
+    } = account;
     let app_passwords = account.app_passwords().map(|it| AppPassword {
         name: it.name.clone(),
         hash: it.hash.clone(),
@@ -204,11 +235,11 @@ fn change(mailbox: &Saved, account: &AccountRecord) -> AccountChange {
     AccountChange {
         user: mailbox.id.to_string(),
         expect: Expectation::New.into(),
-        password_hash: Some(account.password_hash.clone()),
-        source_hash: Some(account.source_hash.clone()),
-        disabled: Some(account.disabled),
-        services: Some(TextList { items: account.services.clone() }),
-        networks: Some(TextList { items: account.networks.clone() }),
+        password_hash: Some(password_hash.clone()),
+        source_hash: Some(source_hash.clone()),
+        disabled: Some(*disabled),
+        services: Some(TextList { items: services.clone() }),
+        networks: Some(TextList { items: networks.clone() }),
         add_app_passwords: app_passwords.collect(),
         ..AccountChange::default()
     }

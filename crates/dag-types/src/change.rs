@@ -214,6 +214,11 @@ impl<'v, V: StateView> Change<'v, V> {
         }
     }
 
+    /// The keys of a table that this command has written or deleted so far.
+    pub fn written_keys(&self, table: u8) -> Vec<Bytes> {
+        self.writes.keys().filter(|key| key.first() == Some(&table)).cloned().collect()
+    }
+
     /// Writes a record.
     pub fn put(&mut self, key: impl Into<Bytes>, record: &impl Message) {
         self.writes.insert(key.into(), Some(record.encode_to_vec().into()));

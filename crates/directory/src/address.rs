@@ -9,8 +9,11 @@
 
 use alloc::string::String;
 
+use dag_types::MailboxId;
 use thiserror::Error;
 
+/// The domain of [`parked`] addresses. RFC 2606 keeps it out of the DNS.
+pub const PARKING_DOMAIN: &str = "parked.holdfast.invalid";
 /// Octets that the part before the `@` may have (RFC 5321 section 4.5.3.1.1).
 pub const LOCAL_BYTES_MAX: usize = 64;
 /// Octets that the domain may have (RFC 5321 section 4.5.3.1.2).
@@ -60,6 +63,17 @@ impl Address {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// The address of a mailbox that a merge has left without any other. No mail arrives for it, and it is nobody's login
+/// name.
+pub fn parked(mailbox: MailboxId) -> Address {
+    Address(alloc::format!("{mailbox}@{PARKING_DOMAIN}").to_ascii_lowercase())
+}
+
+/// Whether this is a [`parked`] address.
+pub fn is_parked(text: &str) -> bool {
+    text.rsplit_once('@').is_some_and(|(_, domain)| domain.eq_ignore_ascii_case(PARKING_DOMAIN))
 }
 
 fn check(part: &'static str, text: &str, max: usize) -> Result<(), Error> {

@@ -33,7 +33,9 @@ pub(super) fn retire<V: StateView>(
     if let Some(moving) = moving.filter(|moving| !moving.is_relocated) {
         return Ok(Err(Rejection::Moving((&moving).into())));
     }
-    if record.deleted_until_ms != order.kept_until_ms {
+    if record.deleted_until_ms != order.kept_until_ms
+        && !(order.only_if_deleted && record.is_live())
+    {
         accounts::retire(change, &order.mailbox, order.kept_until_ms != 0)?;
         record.deleted_until_ms = order.kept_until_ms;
         change.put(key, &record);
@@ -91,7 +93,7 @@ pub(super) fn change_addresses<V: StateView>(
             Ok(address) => address,
             Err(rejection) => return Ok(Err(rejection)),
         };
-        let other = query::by_address(change.before(), &address)?;
+        let other = query::by_address(&*change, &address)?;
         if let Some(other) = other.filter(|other| other.mailbox != record.mailbox) {
             let taken = AddressTaken { mailbox: other.mailbox, database: other.database };
             return Ok(Err(Rejection::AddressTaken(taken)));
@@ -128,7 +130,7 @@ fn confirmed<V: StateView>(
     change: &Change<'_, V>,
     key: &[u8],
 ) -> Result<Option<MailboxRecord>, Fault<V::Error>> {
-    let record: Option<MailboxRecord> = read(change.before(), key, "a mailbox")?;
+    let record: Option<MailboxRecord> = read(change, key, "a mailbox")?;
     Ok(record.filter(|record| record.confirmed))
 }
 
@@ -141,7 +143,7 @@ pub(super) fn add_to_count<V: StateView>(
     let key = count_key(DatabaseId(database).0);
     let count: MailboxCount = change.pending_or_before(&key, "a count")?;
     let mailboxes = count.mailboxes.saturating_add_signed(more);
-    change.put(key, &MailboxCount { mailboxes });
+    change.put(key, &MailboxCount { mailboxes, ..count });
     Ok(())
 }
 
@@ -150,6 +152,7 @@ fn altered(record: &MailboxRecord) -> Outcome {
         mailbox: record.mailbox.clone(),
         database: record.database,
         addresses: record.texts().map(str::to_string).collect(),
+        deleted_until_ms: record.deleted_until_ms,
     })
 }
 

@@ -55,7 +55,9 @@ fn change(add: &[&str], remove: &[&str]) -> Order {
 #[test]
 fn a_deleted_mailbox_is_not_found_and_keeps_its_addresses_until_its_time_is_over() {
     let mut directory = with_ann();
-    let retire = |kept_until_ms| Order::Retire(Retire { mailbox: id(1), kept_until_ms });
+    let retire = |kept_until_ms| {
+        Order::Retire(Retire { mailbox: id(1), kept_until_ms, only_if_deleted: false })
+    };
     directory.run(retire(NOW + 5));
     assert_eq!(directory.found("ann@example.org"), None);
     let refused = directory.make("ann@example.org", 2);

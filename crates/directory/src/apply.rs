@@ -5,16 +5,16 @@ use alloc::string::{String, ToString};
 
 use dag_types::change::{Applied, Change, Digest, Fault, decode, read, read_digest};
 use dag_types::request::{self, Seen};
-use dag_types::{LogId, StateView};
+use dag_types::{DatabaseId, Generation, LogId, StateView};
 
 use super::alter::{self, add_to_count};
 use super::command::{Command, Confirm, Order, Reserve};
-use super::record::{MailboxKey, MailboxRecord, address_key, mailbox_key};
+use super::record::{MailboxCount, MailboxKey, MailboxRecord, address_key, count_key, mailbox_key};
 use super::response::{
     AddressTaken, BeingMade, InvalidAddress, NoDatabase, NoMailbox, Outcome, Rejection,
     RequestIdReused, Reservation, Response, TakenOver,
 };
-use super::{accounts, moves, placing, query};
+use super::{accounts, holds, merge, moves, placing, query, report, stamps};
 use crate::address::Address;
 
 /// How long a reservation belongs to its request alone. Longer than any request is worked on.
@@ -27,7 +27,11 @@ pub fn apply<V: StateView>(
     command: &Command,
 ) -> Result<Applied<Response>, Fault<V::Error>> {
     let mut change = Change::new(view);
-    let verdict = match command.order.as_ref().ok_or(Fault::UnknownCommand)? {
+    let order = command.order.as_ref().ok_or(Fault::UnknownCommand)?;
+    if command.stamp.is_some() {
+        mark_orphans(&mut change, Generation::of_term(at.term))?;
+    }
+    let verdict = match order {
         Order::Reserve(order) => reserve(&mut change, command.at_ms, order)?,
         Order::Confirm(order) => confirm(&mut change, order)?,
         Order::Retire(order) => alter::retire(&mut change, order)?,
@@ -42,12 +46,37 @@ pub fn apply<V: StateView>(
         Order::SetDomains(order) => accounts::set_domains(&mut change, order)?,
         Order::SetForwards(order) => accounts::set_forwards(&mut change, order)?,
         Order::MergeAccounts(order) => accounts::merge::merge(&mut change, order)?,
+        Order::MergeMailboxes(order) => merge::merge(&mut change, command.at_ms, order)?,
+        Order::ReportChanges(order) => report::add_all(&mut change, order)?,
+        Order::DismissReport(order) => report::dismiss(&mut change, order)?,
+        Order::SetHolds(order) => holds::set(&mut change, order)?,
+        Order::ConfirmHolds(order) => holds::confirm(&mut change, order)?,
     };
+    if let Some(stamp) = command.stamp.filter(|_| !matches!(order, Order::MergeMailboxes(_))) {
+        stamps::note(&mut change, stamp)?;
+    }
     match verdict {
         Ok(outcome) => change.finish(outcome.into()),
         // What was changed before the refusal is not.
         Err(rejection) => Change::new(view).finish(rejection.into()),
     }
+}
+
+/// Marks the unfinished reservations, once in each new generation.
+fn mark_orphans<V: StateView>(
+    change: &mut Change<'_, V>,
+    generation: Generation,
+) -> Result<(), Fault<V::Error>> {
+    let key = count_key(DatabaseId::DIRECTORY.0);
+    let own: MailboxCount = change.pending_or_before(&key, "a count")?;
+    if generation > Generation::FIRST && own.orphans_marked_in != generation.0 {
+        for record in query::all(change.before())?.into_iter().filter(|record| !record.confirmed) {
+            change
+                .put(mailbox_key(&record.mailbox), &MailboxRecord { is_orphaned: true, ..record });
+        }
+        change.put(key, &MailboxCount { orphans_marked_in: generation.0, ..own });
+    }
+    Ok(())
 }
 
 /// The content digest of the directory's state.
@@ -102,8 +131,9 @@ fn reserve_anew<V: StateView>(
     address: &Address,
     content: &str,
 ) -> Verdict<V::Error> {
-    let mut known = query::by_address(change.before(), address)?;
-    if let Some(gone) = known.take_if(|record| is_gone(record, now_ms)) {
+    let mut known = query::by_address(&*change, address)?;
+    let is_orphaned = |record: &MailboxRecord| record.is_orphaned && !record.confirmed;
+    if let Some(gone) = known.take_if(|record| is_gone(record, now_ms) || is_orphaned(record)) {
         alter::forget_record(change, &gone)?;
     }
     let record = match take_over(known, now_ms, order) {
@@ -188,7 +218,7 @@ fn choose_database<V: StateView>(
     }
     let mut best: Option<(u64, u64)> = None;
     for &database in &order.candidates {
-        let load = (query::count(view, dag_types::DatabaseId(database))?, database);
+        let load = (query::count(view, DatabaseId(database))?, database);
         best = Some(best.map_or(load, |best| best.min(load)));
     }
     Ok(best.map(|(_, database)| database))

@@ -23,7 +23,7 @@ impl Directory {
     }
 
     pub(crate) fn run(&mut self, order: Order) -> Outcome {
-        let command = Command { at_ms: self.now, order: Some(order) };
+        let command = Command { at_ms: self.now, stamp: None, order: Some(order) };
         let applied = apply(&self.state, LogId::default(), &command).unwrap();
         assert_eq!(apply(&self.state, LogId::default(), &command).unwrap(), applied);
         self.state.write_step(

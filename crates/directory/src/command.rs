@@ -4,8 +4,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use dag_types::Stamp;
 
 use super::accounts::{MergeAccounts, SetAccounts, SetDomains, SetForwards};
+use super::holds::{ConfirmHolds, SetHolds};
+use super::merge::MergeMailboxes;
+use super::report::{DismissReport, ReportChanges};
 
 /// One entry of the directory's log.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -13,8 +17,14 @@ pub struct Command {
     /// Milliseconds since 1970 where it was proposed; expiry only.
     #[prost(uint64, tag = "1")]
     pub at_ms: u64,
+    /// The [stamp](crate::stamps) of whatever it changes of mailboxes. From DAG version 4.
+    #[prost(message, optional, tag = "2")]
+    pub stamp: Option<Stamp>,
     /// What.
-    #[prost(oneof = "Order", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23")]
+    #[prost(
+        oneof = "Order",
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
+    )]
     pub order: Option<Order>,
 }
 
@@ -63,6 +73,21 @@ pub enum Order {
     /// An old copy's accounts, domains and forwards are merged.
     #[prost(message, tag = "23")]
     MergeAccounts(MergeAccounts),
+    /// An old copy's mailboxes are merged. From DAG version 4, like the orders below.
+    #[prost(message, tag = "24")]
+    MergeMailboxes(MergeMailboxes),
+    /// A merge has not applied some changes.
+    #[prost(message, tag = "25")]
+    ReportChanges(ReportChanges),
+    /// An operator has dealt with them.
+    #[prost(message, tag = "26")]
+    DismissReport(DismissReport),
+    /// Mailboxes are on hold, or no longer are.
+    #[prost(message, tag = "27")]
+    SetHolds(SetHolds),
+    /// A database has all recorded holds.
+    #[prost(message, tag = "28")]
+    ConfirmHolds(ConfirmHolds),
 }
 
 /// Enters mailboxes from a backup, or points their entries at another database. See [`super::placing`].
@@ -153,6 +178,9 @@ pub struct Retire {
     /// Until when it can be brought back, milliseconds since 1970; 0: it lives.
     #[prost(uint64, tag = "2")]
     pub kept_until_ms: u64,
+    /// It only corrects that time, and does not delete a live mailbox. From DAG version 4.
+    #[prost(bool, tag = "3")]
+    pub only_if_deleted: bool,
 }
 
 /// A mailbox is gone for good: its addresses are free.

@@ -36,10 +36,15 @@ fn an_entry_of_the_directory_that_can_be_read_never_stops_a_copy() {
     let mut orders =
         vec![reserve("r1", "ann@example.org"), confirm, reserve("r2", "bob@example.org"), place];
     orders.extend(crate::accounts::scene::samples(sixteen(5)));
+    orders.extend(crate::merge::tests::samples(sixteen(5)));
     let mut state = State::default();
     let mut samples = Vec::new();
     for order in orders {
-        let command = Command { at_ms: NOW, order: Some(order) };
+        let command = Command {
+            at_ms: NOW,
+            stamp: Some(dag_types::Stamp { era: 1, ms: NOW }),
+            order: Some(order),
+        };
         let applied = crate::apply(&state, LogId::default(), &command).expect("no fault");
         state.write(applied.writes);
         samples.push(command.encode_to_vec());

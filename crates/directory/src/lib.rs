@@ -7,7 +7,8 @@
 //! two mailboxes of one address.
 //!
 //! What changes about a mailbox later is one order each; see `alter` and [`moves`]. Mailboxes from a backup are
-//! entered by [`placing`]. Accounts, domains and forwards are in [`accounts`].
+//! entered by [`placing`]. Accounts, domains and forwards are in [`accounts`]. What a lost site has changed
+//! returns by [`merge`], which needs the [`stamps`] and writes the [`report`]. [`holds`] outlast the restore of a database.
 //!
 //! What the directory says may be out of date where it is read from a passive copy. It may then
 //! send a caller to the wrong place, which refuses; a message is never delivered by the directory's
@@ -31,11 +32,15 @@ mod domains;
 #[cfg(test)]
 #[path = "fuzz_test.rs"]
 mod fuzz;
+pub mod holds;
+pub mod merge;
 pub mod moves;
 pub mod placing;
 pub mod query;
 pub mod record;
+pub mod report;
 pub mod response;
+pub mod stamps;
 pub mod table;
 
 pub use apply::{RESERVED_MS, apply, digest};

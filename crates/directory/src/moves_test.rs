@@ -14,7 +14,7 @@ struct Directory(State);
 
 impl Directory {
     fn run(&mut self, order: Order) -> Outcome {
-        let command = Command { at_ms: 1, order: Some(order) };
+        let command = Command { at_ms: 1, stamp: None, order: Some(order) };
         let applied = apply(&self.0, LogId::default(), &command).unwrap();
         self.0.write_step(recorded::Machine::Directory, LogId::default(), &command, applied.writes);
         self.0.check_digest();
@@ -130,7 +130,8 @@ fn a_cancelled_move_ends_nowhere() {
 #[test]
 fn a_moving_mailbox_is_not_deleted_and_a_deleted_one_does_not_move() {
     let mut directory = with_ann();
-    let retire = || Order::Retire(Retire { mailbox: ann(), kept_until_ms: 9 });
+    let retire =
+        || Order::Retire(Retire { mailbox: ann(), kept_until_ms: 9, only_if_deleted: false });
     directory.run(to(17));
     assert!(directory.is_refused(retire()));
     directory.run(to(0));

@@ -79,6 +79,7 @@ pub(super) fn place<V: StateView>(
             mailbox: mailbox.mailbox.clone(),
             database: record.as_ref().map_or(0, |record| record.database),
             addresses: record.iter().flat_map(MailboxRecord::texts).map(String::from).collect(),
+            deleted_until_ms: record.map_or(0, |record| record.deleted_until_ms),
         });
     }
     Ok(Ok(Outcome::Placed(placed)))

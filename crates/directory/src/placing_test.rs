@@ -17,7 +17,8 @@ struct Directory(State);
 
 impl Directory {
     fn run(&mut self, order: Order) -> Outcome {
-        let (at, command) = (LogId::default(), Command { at_ms: NOW, order: Some(order) });
+        let (at, command) =
+            (LogId::default(), Command { at_ms: NOW, stamp: None, order: Some(order) });
         let applied = apply(&self.0, at, &command).unwrap();
         self.0.write_step(recorded::Machine::Directory, at, &command, applied.writes);
         self.0.check_digest();

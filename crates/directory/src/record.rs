@@ -108,6 +108,10 @@ pub struct MailboxRecord {
     /// The databases that it was moved away from, oldest first.
     #[prost(message, repeated, tag = "9")]
     pub former_homes: Vec<FormerHome>,
+    /// It was reserved in an earlier generation of the directory. A lost site may have finished it for another person,
+    /// so no later request gets its ID. From DAG version 4.
+    #[prost(bool, tag = "10")]
+    pub is_orphaned: bool,
 }
 
 /// A database that a mailbox has left.
@@ -154,4 +158,11 @@ pub struct MailboxCount {
     /// How many.
     #[prost(uint64, tag = "1")]
     pub mailboxes: u64,
+    /// The database's last generation that was given the recorded [holds](crate::holds). From DAG version 4.
+    #[prost(uint32, tag = "2")]
+    pub holds_confirmed_in: u32,
+    /// In the directory's own row: its last generation that has marked the [orphaned](MailboxRecord::is_orphaned)
+    /// reservations. From DAG version 4.
+    #[prost(uint32, tag = "3")]
+    pub orphans_marked_in: u32,
 }

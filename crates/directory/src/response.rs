@@ -7,13 +7,15 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use super::accounts::{ItemResults, Merged};
+use super::merge::MergedMailboxes;
 use super::record::MoveRecord;
+use super::report::ReportUpdate;
 
 /// The answer to a [`super::Command`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Response {
     /// What became of it.
-    #[prost(oneof = "Outcome", tags = "1, 2, 3, 4, 5, 6, 7, 15")]
+    #[prost(oneof = "Outcome", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15")]
     pub outcome: Option<Outcome>,
 }
 
@@ -41,6 +43,12 @@ pub enum Outcome {
     /// What was taken from an old copy.
     #[prost(message, tag = "7")]
     Merged(Merged),
+    /// What became of an old copy's mailboxes.
+    #[prost(message, tag = "8")]
+    MergedMailboxes(MergedMailboxes),
+    /// The report of merges has changed.
+    #[prost(message, tag = "9")]
+    Reported(ReportUpdate),
     /// Nothing was changed.
     #[prost(message, tag = "15")]
     Rejected(Rejected),
@@ -75,6 +83,10 @@ pub struct Altered {
     /// What it receives for, the first one first.
     #[prost(string, repeated, tag = "3")]
     pub addresses: Vec<String>,
+    /// See [`MailboxRecord::deleted_until_ms`](super::MailboxRecord::deleted_until_ms). A node of an earlier release
+    /// leaves it 0.
+    #[prost(uint64, tag = "4")]
+    pub deleted_until_ms: u64,
 }
 
 /// See [`Outcome::Placed`].

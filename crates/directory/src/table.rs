@@ -2,6 +2,8 @@
 
 use crate::accounts::{AccountRecord, DomainRecord, ForwardRecord};
 use crate::record::{MailboxCount, MailboxKey, MailboxRecord, MoveRecord};
+use crate::report::UnmergedChange;
+use crate::stamps::{MailboxStamps, PurgedAddress};
 
 dag_types::kinds! {
     /// A table of the directory.
@@ -19,7 +21,7 @@ dag_types::kinds! {
         Mailboxes as MAILBOXES = 0x11, "Mailboxes and their addresses" {
             key: Key::Mailbox(0), record: MailboxRecord, since: 1,
             expiry: Expiry::Never,
-            merge: Merge::Own("A mailbox that only the lost site had is listed again."),
+            merge: Merge::Own("The later change is kept, but no address is taken from another mailbox."),
             restore: Restore::AsSaved,
             export: Export::Manifest,
             audit: Audit::Staff,
@@ -77,6 +79,33 @@ dag_types::kinds! {
             restore: Restore::Derived,
             export: Export::Derived,
             audit: Audit::Internal,
+        }
+        // mailbox
+        Stamps as STAMPS = 0x18, "Stamps and holds of mailboxes, and markers of purges" {
+            key: Key::Mailbox(0), record: MailboxStamps, since: 4,
+            expiry: Expiry::Never,
+            merge: Merge::Own("The later stamp is kept. A hold follows from the merged mailbox."),
+            restore: Restore::Derived,
+            export: Export::Derived,
+            audit: Audit::Internal,
+        }
+        // hash of the address
+        PurgedAddresses as PURGED_ADDRESSES = 0x19, "Markers of purged addresses" {
+            key: Key::Shared, record: PurgedAddress, since: 4,
+            expiry: Expiry::Never,
+            merge: Merge::Own("They only tell which purges the lost site knew."),
+            restore: Restore::Dropped("No old copy is merged into a restored DAG."),
+            export: Export::Omitted("They belong to this DAG."),
+            audit: Audit::Internal,
+        }
+        // mailbox, kind, folder, hash of the text
+        Report as REPORT = 0x1a, "Changes that a merge has not applied" {
+            key: Key::Mailbox(21), record: UnmergedChange, since: 4,
+            expiry: Expiry::Never,
+            merge: Merge::Dropped("Old copies that are still kept are merged and reported again."),
+            restore: Restore::Dropped("It describes a merge of this DAG."),
+            export: Export::Own("`dagctl site unmerged`"),
+            audit: Audit::Staff,
         }
     }
 }

@@ -34,7 +34,7 @@ pub(crate) fn set_accounts<V: StateView>(
     Ok(Ok(Outcome::Items(results)))
 }
 
-/// Notes that a mailbox is deleted or undeleted. A merge does not repeat a deletion, but disables the account.
+/// Notes that a mailbox is deleted or undeleted. A merge that does not repeat a deletion disables the account.
 pub(crate) fn retire<V: StateView>(
     change: &mut Change<'_, V>,
     mailbox: &[u8],

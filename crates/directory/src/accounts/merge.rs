@@ -6,7 +6,8 @@
 //!
 //! - A removed account stays removed unless it was created again later.
 //! - An account whose mailbox is not listed is skipped, so that nothing returns after a purge.
-//! - An account whose mailbox only the lost site has deleted is disabled, because the mailbox stays live.
+//! - An account whose mailbox only the lost site has deleted is disabled if the mailbox stays live, as it does
+//!   before DAG version 4.
 
 use alloc::vec::Vec;
 
@@ -23,6 +24,7 @@ use super::record::{
 use crate::apply::Verdict;
 use crate::query;
 use crate::response::Outcome;
+use crate::table::Table;
 
 const ROWS_PER_ORDER: usize = 500;
 
@@ -30,13 +32,13 @@ const ROWS_PER_ORDER: usize = 500;
 #[derive(Debug, Clone)]
 pub struct Reader {
     /// The tables that are left. The last one is being read.
-    tables: Vec<u8>,
+    tables: Vec<Table>,
     after: Bytes,
 }
 
 impl Default for Reader {
     fn default() -> Self {
-        Self { tables: [ACCOUNTS, FORWARDS, DOMAINS].into(), after: Bytes::new() }
+        Self { tables: Table::ALL.into(), after: Bytes::new() }
     }
 }
 
@@ -48,11 +50,20 @@ impl Reader {
     ) -> Result<Option<MergeAccounts>, Fault<V::Error>> {
         while let Some(&table) = self.tables.last() {
             let mut order = MergeAccounts::default();
-            let next;
+            let (after, mut next) = (&self.after, None);
             match table {
-                ACCOUNTS => (order.accounts, next) = page(old, table, &self.after, ROWS_PER_ORDER)?,
-                DOMAINS => (order.domains, next) = page(old, table, &self.after, ROWS_PER_ORDER)?,
-                _ => (order.forwards, next) = page(old, table, &self.after, ROWS_PER_ORDER)?,
+                Table::Accounts => {
+                    (order.accounts, next) = page(old, ACCOUNTS, after, ROWS_PER_ORDER)?
+                }
+                Table::Domains => {
+                    (order.domains, next) = page(old, DOMAINS, after, ROWS_PER_ORDER)?
+                }
+                Table::Forwards => {
+                    (order.forwards, next) = page(old, FORWARDS, after, ROWS_PER_ORDER)?
+                }
+                // `crate::merge` reads these.
+                Table::Mailboxes | Table::Stamps | Table::PurgedAddresses => {}
+                Table::Addresses | Table::Counts | Table::Moves | Table::Feed | Table::Report => {}
             }
             if next.is_none() {
                 self.tables.pop();
@@ -144,15 +155,33 @@ fn join(current: &AccountRecord, old: &AccountRecord) -> AccountRecord {
         let rank = |record: &AccountRecord| (record.existence_at, !record.is_present());
         return if rank(old) > rank(current) { old.clone() } else { current.clone() };
     }
+    let AccountRecord {
+        mailbox: _,
+        version: _,
+        existence_at,
+        password_hash,
+        password_at,
+        source_hash,
+        source_at,
+        disabled,
+        disabled_at,
+        services,
+        services_at,
+        networks,
+        networks_at,
+        app_entries: _,
+        apps_forgotten_at,
+        deletions,
+    } = old;
     let mut new = current.clone();
-    new.existence_at = current.existence_at.max(old.existence_at);
-    take((&mut new.password_at, &mut new.password_hash), (old.password_at, &old.password_hash));
-    take((&mut new.source_at, &mut new.source_hash), (old.source_at, &old.source_hash));
-    take((&mut new.disabled_at, &mut new.disabled), (old.disabled_at, &old.disabled));
-    take((&mut new.services_at, &mut new.services), (old.services_at, &old.services));
-    take((&mut new.networks_at, &mut new.networks), (old.networks_at, &old.networks));
-    new.deletions = current.deletions.max(old.deletions);
-    new.apps_forgotten_at = current.apps_forgotten_at.max(old.apps_forgotten_at);
+    new.existence_at = current.existence_at.max(*existence_at);
+    take((&mut new.password_at, &mut new.password_hash), (*password_at, password_hash));
+    take((&mut new.source_at, &mut new.source_hash), (*source_at, source_hash));
+    take((&mut new.disabled_at, &mut new.disabled), (*disabled_at, disabled));
+    take((&mut new.services_at, &mut new.services), (*services_at, services));
+    take((&mut new.networks_at, &mut new.networks), (*networks_at, networks));
+    new.deletions = current.deletions.max(*deletions);
+    new.apps_forgotten_at = current.apps_forgotten_at.max(*apps_forgotten_at);
     new.app_entries = join_app_entries(current, old);
     new.tidy_app_entries();
     new

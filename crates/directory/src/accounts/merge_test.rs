@@ -87,7 +87,7 @@ fn nobody_can_log_in_to_a_mailbox_that_only_the_lost_site_has_deleted_or_purged(
     const CAT: &str = "cat@a.example";
     let retire = |site: &mut Site, address: &str, kept_until_ms| {
         let mailbox = site.mailbox(address).unwrap().mailbox;
-        site.order(Order::Retire(Retire { mailbox, kept_until_ms }));
+        site.order(Order::Retire(Retire { mailbox, kept_until_ms, only_if_deleted: false }));
     };
     let mut serving = Site::with(&[ANN, BOB, CAT]);
     retire(&mut serving, CAT, u64::MAX);

@@ -52,7 +52,8 @@ pub(super) fn find<V: StateView>(
     })
 }
 
-/// Reserves the item's address. An unfinished reservation keeps its id and database, where its mailbox may exist.
+/// Reserves the item's address. An unfinished reservation keeps its id and database, where its mailbox may exist,
+/// unless it is [orphaned](MailboxRecord::is_orphaned).
 pub(super) fn reserve<V: StateView>(
     change: &mut Change<'_, V>,
     now_ms: u64,
@@ -61,7 +62,7 @@ pub(super) fn reserve<V: StateView>(
     leftover: Option<MailboxRecord>,
 ) -> Result<Result<MailboxRecord, Refusal>, Fault<V::Error>> {
     let Ok(address) = Address::parse(&item.address) else { return Ok(Err(Refusal::Invalid)) };
-    let unfinished = leftover.as_ref().filter(|record| !record.confirmed);
+    let unfinished = leftover.as_ref().filter(|record| !record.confirmed && !record.is_orphaned);
     let is_held_by_another = |record: &MailboxRecord| {
         record.request_id != HOLDER && now_ms < record.reserved_at_ms.saturating_add(RESERVED_MS)
     };

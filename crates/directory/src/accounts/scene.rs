@@ -14,19 +14,23 @@ use super::*;
 use crate::address::Address;
 use crate::{Command, Order, Outcome, query};
 
-pub(super) const ANN: &str = "ann@a.example";
-pub(super) const BOB: &str = "bob@a.example";
+pub(crate) const ANN: &str = "ann@a.example";
+pub(crate) const BOB: &str = "bob@a.example";
 
 #[derive(Clone)]
-pub(super) struct Site {
+pub(crate) struct Site {
     pub state: State,
     pub now: Stamp,
     pub unmerged_before: Stamp,
+    /// The DAG has version 4, so commands have stamps.
+    pub has_stamps: bool,
+    /// Where its commands are in the log.
+    pub at: LogId,
     /// The rows that the last order wrote.
     pub written: usize,
 }
 
-pub(super) fn user(address: &str) -> AccountChange {
+pub(crate) fn user(address: &str) -> AccountChange {
     AccountChange {
         address: address.into(),
         mailbox: record::name_id(address),
@@ -35,24 +39,24 @@ pub(super) fn user(address: &str) -> AccountChange {
     }
 }
 
-pub(super) fn password(address: &str, hash: &str) -> AccountChange {
+pub(crate) fn password(address: &str, hash: &str) -> AccountChange {
     AccountChange { password_hash: Some(hash.into()), ..user(address) }
 }
 
-pub(super) fn app(address: &str, name: &str, hash: &str) -> AccountChange {
+pub(crate) fn app(address: &str, name: &str, hash: &str) -> AccountChange {
     let add_app_passwords = vec![NewAppPassword { name: name.into(), hash: hash.into() }];
     AccountChange { add_app_passwords, ..user(address) }
 }
 
-pub(super) fn without_app(address: &str, name: &str) -> AccountChange {
+pub(crate) fn without_app(address: &str, name: &str) -> AccountChange {
     AccountChange { remove_app_passwords: vec![name.into()], ..user(address) }
 }
 
-pub(super) fn target(address: &str) -> Target {
+pub(crate) fn target(address: &str) -> Target {
     Target { address: address.into(), folded: address.to_ascii_lowercase() }
 }
 
-pub(super) fn forwarding(source: &str, targets: &[&str]) -> ForwardChange {
+pub(crate) fn forwarding(source: &str, targets: &[&str]) -> ForwardChange {
     let targets = targets.iter().map(|address| target(address)).collect();
     ForwardChange { source: source.into(), targets, expect: 0 }
 }
@@ -90,6 +94,8 @@ impl Site {
             state: State::default(),
             now: Stamp { era: 0, ms: 1_000 },
             unmerged_before: Stamp::default(),
+            has_stamps: false,
+            at: LogId::default(),
             written: 0,
         };
         for address in users {
@@ -100,8 +106,12 @@ impl Site {
 
     pub fn order(&mut self, order: Order) -> Outcome {
         self.now.ms += 10;
-        let command = Command { at_ms: self.now.ms, order: Some(order) };
-        let applied = crate::apply(&self.state, LogId::default(), &command).unwrap();
+        let command = Command {
+            at_ms: self.now.ms,
+            stamp: self.has_stamps.then_some(self.now),
+            order: Some(order),
+        };
+        let applied = crate::apply(&self.state, self.at, &command).unwrap();
         self.written = applied.writes.len();
         self.state.write(applied.writes);
         applied.response.outcome.unwrap()

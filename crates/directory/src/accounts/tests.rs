@@ -15,7 +15,7 @@ fn expecting(expect: Expectation, change: AccountChange) -> AccountChange {
 
 fn retire(site: &mut Site, address: &str, kept_until_ms: u64) {
     let mailbox = site.mailbox(address).unwrap().mailbox;
-    site.order(Order::Retire(Retire { mailbox, kept_until_ms }));
+    site.order(Order::Retire(Retire { mailbox, kept_until_ms, only_if_deleted: false }));
 }
 
 fn purge(site: &mut Site, address: &str) {

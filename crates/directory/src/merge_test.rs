@@ -1,0 +1,405 @@
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{format, vec};
+
+use dag_types::Generation;
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngSeed};
+
+use super::*;
+use crate::accounts::scene::{ANN, BOB, Site, password};
+use crate::accounts::{self, AccountChange};
+use crate::holds::{self, ConfirmHolds, SetHolds};
+use crate::report::{DismissReport, ReportChanges};
+use crate::{Forget, Order, Place, PlacedMailbox};
+
+const CAT: &str = "cat@a.example";
+const HR: &str = "hr@a.example";
+const KEPT_MS: u64 = 1 << 40;
+
+fn id(number: u8) -> MailboxId {
+    MailboxId([number; 16])
+}
+
+fn bytes(number: u8) -> Bytes {
+    vec![number; 16].into()
+}
+
+/// One order of each kind, for a directory that has this mailbox.
+pub(crate) fn samples(mailbox: Bytes) -> Vec<Order> {
+    let mut old = common();
+    old.rename(1, ANN, CAT);
+    old.purge(2);
+    let merge = |step: Step| {
+        let entries = EntryReader::new(step).next_entries(&old.state).unwrap();
+        let (step, databases) = (step.into(), vec![16]);
+        Order::MergeMailboxes(MergeMailboxes { step, entries, databases, ..Default::default() })
+    };
+    let change =
+        UnmergedChange { mailbox: mailbox.clone(), text: "x".into(), ..Default::default() };
+    vec![
+        merge(Step::Release),
+        merge(Step::Claim),
+        Order::DismissReport(DismissReport { mailbox: mailbox.clone() }),
+        Order::ReportChanges(ReportChanges { changes: vec![change] }),
+        Order::SetHolds(SetHolds { mailboxes: vec![mailbox], is_held: true }),
+        Order::ConfirmHolds(ConfirmHolds { database: 16, generation: 2 }),
+    ]
+}
+
+/// Ann has the mailbox 1, and Bob has 2.
+fn common() -> Site {
+    let mut site = Site { has_stamps: true, ..Site::with(&[]) };
+    site.create(1, ANN);
+    site.create(2, BOB);
+    site
+}
+
+impl Site {
+    /// The password is the mailbox's number.
+    fn create(&mut self, number: u8, address: &str) {
+        if self.mailbox(address).is_none() {
+            let user = password(address, &number.to_string());
+            self.set(AccountChange { mailbox: bytes(number), ..user }).unwrap();
+        }
+    }
+
+    fn readdress(&mut self, number: u8, add: &[&str], remove: &[&str]) {
+        let [add, remove] = [add, remove].map(|it| it.iter().map(|it| it.to_string()).collect());
+        self.order(Order::ChangeAddresses(ChangeAddresses { mailbox: bytes(number), add, remove }));
+    }
+
+    fn rename(&mut self, number: u8, from: &str, to: &str) {
+        self.readdress(number, &[to], &[from]);
+    }
+
+    fn retire(&mut self, number: u8, is_deleted: bool) {
+        let kept_until_ms = u64::from(is_deleted) * KEPT_MS;
+        self.order(Order::Retire(Retire {
+            mailbox: bytes(number),
+            kept_until_ms,
+            ..Retire::default()
+        }));
+    }
+
+    fn purge(&mut self, number: u8) {
+        self.retire(number, true);
+        self.order(Order::Forget(Forget { mailbox: bytes(number) }));
+    }
+
+    fn restore(&mut self, number: u8, address: &str) {
+        let placed = PlacedMailbox {
+            mailbox: bytes(number),
+            addresses: vec![address.into()],
+            ..Default::default()
+        };
+        self.order(Order::Place(Place { database: 16, mailboxes: vec![placed] }));
+    }
+
+    fn record(&self, number: u8) -> Option<MailboxRecord> {
+        query::by_id(&self.state, id(number)).unwrap()
+    }
+
+    fn addresses(&self, number: u8) -> Vec<String> {
+        self.record(number).iter().flat_map(|it| it.texts().map(String::from)).collect()
+    }
+
+    fn is_parked(&self, number: u8) -> bool {
+        self.addresses(number) == [address::parked(id(number)).as_str()]
+    }
+
+    fn reported(&self) -> Vec<(u8, ChangeKind)> {
+        let (mut all, mut from) = (Vec::new(), Bytes::new());
+        loop {
+            let page = report::page(&self.state, &from, 2).unwrap();
+            all.extend(page.changes.iter().map(|it| (it.mailbox[0], it.kind())));
+            if page.next.is_empty() {
+                return all;
+            }
+            from = page.next;
+        }
+    }
+
+    /// Merges as a node does. `spared` are the mailboxes with mail that the old copy never saw.
+    fn merge_all(&mut self, old: &Site, spared: &[u8]) {
+        for step in [Step::Release, Step::Claim] {
+            let mut reader = EntryReader::new(step);
+            let mut all = Vec::new();
+            while let entries = reader.next_entries(&old.state).unwrap()
+                && !entries.is_empty()
+            {
+                all.extend(entries);
+            }
+            // A page can end anywhere.
+            for entries in all.chunks(2).map(<[_]>::to_vec) {
+                let (step, kept_ms, databases) = (step.into(), KEPT_MS, vec![16]);
+                let order =
+                    MergeMailboxes { step, entries, kept_ms, databases, ignores_eras: false };
+                let Outcome::MergedMailboxes(merged) = self.order(Order::MergeMailboxes(order))
+                else {
+                    panic!("not a merge");
+                };
+                for mailbox in merged.purged {
+                    let changes = vec![UnmergedChange::new(id(mailbox[0]), ChangeKind::Purge)];
+                    self.order(match spared.contains(&mailbox[0]) {
+                        true => Order::ReportChanges(ReportChanges { changes }),
+                        false => Order::Forget(Forget { mailbox }),
+                    });
+                }
+            }
+        }
+        self.merge(old, 0);
+    }
+}
+
+#[test]
+fn renames_swaps_and_moved_aliases_are_merged() {
+    let mut serving = common();
+    serving.readdress(1, &[HR], &[]);
+    let mut lost = serving.clone();
+    lost.readdress(1, &[CAT], &[ANN, HR]);
+    lost.readdress(2, &[ANN, HR], &[BOB]);
+    lost.rename(1, CAT, BOB);
+    lost.create(3, CAT);
+    serving.merge_all(&lost, &[]);
+    assert_eq!([1, 2, 3].map(|it| serving.addresses(it)), [vec![BOB], vec![ANN, HR], vec![CAT]]);
+    assert_eq!(serving.account(ANN).unwrap().password_hash, "2");
+    assert_eq!(serving.reported(), []);
+}
+
+#[test]
+fn a_mailbox_whose_address_is_taken_is_parked_with_its_own_account() {
+    let mut serving = common();
+    let mut lost = serving.clone();
+    lost.create(3, CAT);
+    lost.create(4, HR);
+    serving.create(5, CAT);
+    serving.readdress(1, &[HR], &[]);
+    serving.merge_all(&lost, &[]);
+    assert!(serving.is_parked(3) && serving.is_parked(4));
+    assert_eq!([CAT, HR].map(|it| serving.account(it).unwrap().password_hash), ["5", "1"]);
+    assert_eq!(serving.account(address::parked(id(3)).as_str()).unwrap().password_hash, "3");
+    assert_eq!(serving.reported(), [(3, ChangeKind::Address), (4, ChangeKind::Address)]);
+    serving.readdress(1, &[], &[HR]);
+    serving.readdress(4, &[HR], &[]);
+    assert_eq!(serving.reported(), [(3, ChangeKind::Address)]);
+    serving.order(Order::DismissReport(DismissReport::default()));
+    assert_eq!(serving.reported(), []);
+}
+
+#[test]
+fn a_reservation_from_before_the_loss_passes_its_id_to_nobody() {
+    let mut serving = common();
+    for (number, address) in [(3, CAT), (4, HR)] {
+        serving.step(vec![AccountChange { mailbox: bytes(number), ..password(address, "") }]);
+    }
+    serving.at.term = Generation(2).base_term();
+    serving.now.ms += crate::RESERVED_MS;
+    let (request_id, address, candidates) = ("r".into(), HR.into(), vec![16]);
+    let reserve =
+        crate::Reserve { request_id, address, mailbox: bytes(6), database: 0, candidates };
+    serving.order(Order::Reserve(reserve));
+    serving.set(AccountChange { mailbox: bytes(5), ..password(CAT, "") }).unwrap();
+    assert_eq!([CAT, HR].map(|it| serving.mailbox(it).unwrap().id()), [id(5), id(6)]);
+}
+
+#[test]
+fn a_purge_is_repeated_or_spared_once_and_frees_the_address_either_way() {
+    let mut serving = common();
+    let mut lost = serving.clone();
+    for (purged, new, address) in [(1, 3, ANN), (2, 4, BOB)] {
+        lost.purge(purged);
+        lost.create(new, address);
+    }
+    serving.merge_all(&lost, &[2]);
+    serving.merge_all(&lost, &[]);
+    assert!(serving.record(1).is_none() && !serving.record(2).unwrap().is_live());
+    assert_eq!([ANN, BOB].map(|it| serving.account(it).unwrap().password_hash), ["3", "4"]);
+    assert_eq!(serving.reported(), [(2, ChangeKind::Purge)]);
+    serving.retire(2, false);
+    serving.merge_all(&lost, &[]);
+    assert!(serving.record(2).unwrap().is_live() && serving.is_parked(2));
+}
+
+#[test]
+fn a_purge_here_is_not_undone_whatever_the_clocks_say() {
+    let mut serving = common();
+    let mut lost = serving.clone();
+    lost.now.ms += 3_600_000;
+    lost.create(3, CAT);
+    lost.readdress(1, &[HR], &[]);
+    serving.create(4, CAT);
+    serving.purge(4);
+    serving.purge(1);
+    assert!(!serving.mentions("ann@") && !serving.mentions("cat@"));
+    serving.merge_all(&lost, &[]);
+    assert!(serving.record(1).is_none() && serving.mailbox(CAT).is_none());
+    assert!(serving.is_parked(3) && !serving.record(3).unwrap().is_live());
+    assert!(serving.reported().contains(&(3, ChangeKind::PurgedAddress)));
+    serving.purge(3);
+    assert!(serving.reported().is_empty() && !serving.mentions("cat@"));
+}
+
+#[test]
+fn a_restore_at_either_site_outlasts_the_purge_that_it_undid() {
+    let mut purged = common();
+    purged.purge(1);
+    let mut restored = purged.clone();
+    restored.restore(1, ANN);
+    for (mut serving, lost) in [(purged.clone(), &restored), (restored.clone(), &purged)] {
+        serving.merge_all(lost, &[]);
+        assert!(serving.record(1).unwrap().is_live() && serving.addresses(1) == [ANN]);
+    }
+}
+
+#[test]
+fn without_stamps_a_difference_is_reported_and_nothing_is_taken() {
+    let mut serving = Site::with(&[]);
+    serving.create(1, ANN);
+    serving.create(2, BOB);
+    let mut lost = serving.clone();
+    lost.rename(1, ANN, CAT);
+    lost.create(3, ANN);
+    lost.retire(2, true);
+    serving.has_stamps = true;
+    serving.merge_all(&lost, &[]);
+    assert!(serving.addresses(1) == [ANN] && serving.is_parked(3));
+    assert!(serving.account(BOB).unwrap().disabled);
+    use ChangeKind::{Address, AddressRemoval, Deletion};
+    assert_eq!(
+        serving.reported(),
+        [(1, Address), (1, AddressRemoval), (2, Deletion), (3, Address)]
+    );
+}
+
+#[test]
+fn an_address_stays_removed_after_its_stamp_was_dropped() {
+    let mut serving = common();
+    serving.readdress(1, &[HR], &[]);
+    let lost = serving.clone();
+    serving.readdress(1, &[], &[HR]);
+    for text in (0..=ADDRESSES_MAX).map(|number| format!("{number}@a.example")) {
+        serving.readdress(1, &[&text], &[]);
+        serving.readdress(1, &[], &[&text]);
+    }
+    assert_eq!(stamps::of(&serving.state, &id(1).0).unwrap().addresses.len(), ADDRESSES_MAX + 1);
+    serving.merge_all(&lost, &[]);
+    assert_eq!(serving.addresses(1), [ANN]);
+}
+
+#[test]
+fn holds_are_recorded_for_listed_mailboxes_and_confirmed_for_one_generation() {
+    let mut site = common();
+    site.order(Order::SetHolds(SetHolds { mailboxes: vec![bytes(1), bytes(9)], is_held: true }));
+    site.order(Order::ConfirmHolds(ConfirmHolds { database: 16, generation: 2 }));
+    site.create(3, CAT);
+    site.rename(1, ANN, HR);
+    assert_eq!(holds::all(&site.state).unwrap(), [site.record(1).unwrap()]);
+    let confirmed = |it| holds::are_confirmed(&site.state, DatabaseId(16), Generation(it)).unwrap();
+    assert_eq!([2, 3].map(confirmed), [true, false]);
+    site.order(Order::SetHolds(SetHolds { mailboxes: vec![bytes(1)], is_held: false }));
+    assert_eq!(holds::all(&site.state).unwrap(), []);
+}
+
+const NAMES: [&str; 5] = [ANN, BOB, CAT, HR, "x@a.example"];
+
+/// A kind of action, a mailbox among those that the site has, an address, and the site's clock.
+type Action = (u8, usize, usize, u64);
+
+fn actions(most: usize) -> impl Strategy<Value = Vec<Action>> {
+    prop::collection::vec((0..9_u8, 0..8_usize, 0..NAMES.len(), 0..5_000_u64), 0..most)
+}
+
+/// New mailboxes get numbers from `first` on. Returns the state after each action.
+fn perform(site: &mut Site, actions: &[Action], first: u8) -> Vec<Site> {
+    let mut states = vec![site.clone()];
+    for (new, &(kind, mailbox, name, ms)) in (first..).zip(actions) {
+        let all = query::all(&site.state).unwrap();
+        let (record, name) = (all.get(mailbox % all.len().max(1)), NAMES[name]);
+        site.now.ms = ms;
+        match (kind, record.map(|it| (it.mailbox[0], it.address.as_str()))) {
+            (0 | 1, _) | (_, None) => site.create(new, name),
+            (2, Some((number, _))) => site.readdress(number, &[name], &[]),
+            (3, Some((number, _))) => site.readdress(number, &[], &[name]),
+            (4 | 5, Some((number, primary))) => site.rename(number, primary, name),
+            (6 | 7, Some((number, _))) => site.retire(number, kind == 6),
+            (_, Some((number, _))) => site.purge(number),
+        }
+        states.push(site.clone());
+    }
+    states
+}
+
+/// Whether each mailbox is live, and its addresses. Fails unless the index and the counts agree with that.
+fn observed(site: &Site) -> BTreeMap<u8, (bool, BTreeSet<String>)> {
+    let all = query::all(&site.state).unwrap();
+    let owners = all.iter().flat_map(|it| it.texts().map(move |text| (text.to_string(), it.id())));
+    let mut owners: Vec<_> = owners.collect();
+    owners.sort();
+    let index = query::page(&site.state, "", 1_000).unwrap();
+    assert_eq!(owners, index.into_iter().map(|(text, it)| (text, it.id())).collect::<Vec<_>>());
+    let counted = [16, 17].map(|it| query::count(&site.state, DatabaseId(it)).unwrap());
+    assert_eq!(counted.iter().sum::<u64>(), all.len() as u64);
+    all.iter()
+        .map(|it| (it.mailbox[0], (it.is_live(), it.texts().map(String::from).collect())))
+        .collect()
+}
+
+proptest! {
+    #![proptest_config(Config { cases: 1_000, rng_seed: RngSeed::Fixed(75), failure_persistence: None, ..Config::default() })]
+
+    #[test]
+    fn whatever_only_the_lost_site_did_to_mailboxes_is_repeated(before in actions(8), apart in actions(16)) {
+        let mut serving = common();
+        perform(&mut serving, &before, 10);
+        let mut lost = serving.clone();
+        perform(&mut lost, &apart, 100);
+        serving.merge_all(&lost, &[]);
+        prop_assert_eq!(observed(&serving), observed(&lost));
+        let primaries = |site: &Site| query::all(&site.state).unwrap().into_iter().map(|it| it.address).collect::<Vec<_>>();
+        prop_assert_eq!(primaries(&serving), primaries(&lost));
+        prop_assert_eq!(serving.reported(), []);
+    }
+
+    #[test]
+    fn no_merge_gives_a_mailbox_or_an_address_to_the_wrong_person(
+        before in actions(8), here in actions(12), there in actions(12), lag in 0..12_usize,
+    ) {
+        let mut serving = common();
+        perform(&mut serving, &before, 10);
+        let (mut lost, shared) = (serving.clone(), observed(&serving));
+        perform(&mut serving, &here, 50);
+        let copies = perform(&mut lost, &there, 100);
+        let lagging = &copies[lag % copies.len()];
+        let merged = |old: &[&Site]| {
+            let mut site = serving.clone();
+            old.iter().for_each(|old| site.merge_all(old, &[]));
+            site
+        };
+        let site = merged(&[&lost]);
+        let (here, there, now, reported) = (observed(&serving), observed(&lost), observed(&site), site.reported());
+        for (number, (_, addresses)) in &now {
+            let account = accounts::account(&site.state, &id(*number).0).unwrap();
+            prop_assert!(account.is_none_or(|it| it.password_hash == number.to_string()));
+            prop_assert!(here.contains_key(number) || !shared.contains_key(number), "a purge was undone");
+            let had = |side: &BTreeMap<u8, (bool, BTreeSet<String>)>, text| side.get(number).is_some_and(|it| it.1.contains(text));
+            prop_assert!(addresses.iter().all(|it| had(&here, it) || had(&there, it) || address::is_parked(it)));
+        }
+        for (number, kept) in here.iter().filter(|(number, _)| !shared.contains_key(number)) {
+            prop_assert_eq!(now.get(number), Some(kept));
+        }
+        for (number, new) in there.iter().filter(|(number, _)| !shared.contains_key(number)) {
+            let is_reported = reported.iter().any(|(it, _)| it == number);
+            prop_assert!(now.get(number).is_some_and(|it| it == new || is_reported));
+        }
+        prop_assert_eq!(&observed(&merged(&[&lost, &lost])), &now);
+        prop_assert_eq!(&observed(&merged(&[&lost, lagging])), &now);
+        // A lagging copy can have a mailbox under a purged address that it has given up since.
+        let mut other = merged(&[lagging]);
+        if other.reported().iter().all(|(_, kind)| *kind != ChangeKind::PurgedAddress) {
+            other.merge_all(&lost, &[]);
+            let superseded = |number: &u8| reported.contains(&(*number, ChangeKind::PurgedAddress));
+            let without = |mut all: BTreeMap<u8, _>| { all.retain(|number, _| !superseded(number)); all };
+            prop_assert_eq!(without(observed(&other)), without(now));
+        }
+    }
+}
