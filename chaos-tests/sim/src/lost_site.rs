@@ -525,8 +525,8 @@ impl Scene<'_> {
             changes: vec![change],
             ..SetAccounts::default()
         };
-        let order = Some(Order::SetAccounts(order));
-        let command = directory::Command { at_ms: node.directory_stamp().0, order };
+        let order = Order::SetAccounts(order);
+        let command = node.directory_command(order);
         let database_id = DatabaseId::DIRECTORY.0;
         let request =
             api::ProposeCommandRequest { database_id, command: command.encode_to_vec().into() };

@@ -145,6 +145,7 @@ fn orders() -> Vec<Order> {
             generation: 1,
             ..Default::default()
         }),
+        Order::ReleaseOldCopies(control::merge::ReleaseOldCopies {}),
         Order::ForgetBackup(ForgetBackup { repository: "r".into() }),
         Order::SetRestoring(crate::control::command::SetRestoring {
             restoring: true,

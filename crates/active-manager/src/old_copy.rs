@@ -55,11 +55,15 @@ impl ControlState {
         own.is_some_and(|own| joins || !own.unfit.is_empty())
     }
 
-    /// Whether a node's copy of this generation stays out of the trash: it is a last resort, or is not merged yet.
+    /// Whether a node's copy of this generation stays out of the trash: it is a last resort, or has unmerged mail.
     pub fn keeps_copy(&self, node: NodeId, database: DatabaseId, generation: Generation) -> bool {
         let is_old = self.database(database).is_some_and(|it| it.generation() != generation);
         (is_old && self.keeps_old_copies(node, database))
             || self.awaits_copy(node, database, generation)
+            || self
+                .kept_copies(node)
+                .iter()
+                .any(|it| (it.database, it.generation) == (database.0, generation.0))
     }
 }
 

@@ -23,6 +23,10 @@ use crate::names::Names;
 /// How long the control leader may take for one dry run.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
+/// What every plan says that can take mailboxes back to an earlier state.
+pub const RIGHTS_RETURN: &str =
+    "Folder rights that were withdrawn in the missing period apply again.";
+
 /// The plan of a change.
 #[derive(Debug, Default, Serialize)]
 pub struct Plan {

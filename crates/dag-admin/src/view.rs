@@ -13,5 +13,6 @@ pub mod rehearsals;
 pub mod site_loss;
 pub mod sites;
 pub mod status;
+pub mod unmerged;
 pub mod verification;
 pub mod witness_logs;

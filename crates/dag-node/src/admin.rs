@@ -18,6 +18,7 @@ mod listing;
 mod reindex;
 mod repair;
 pub mod restore;
+mod unmerged;
 
 use std::sync::Arc;
 
@@ -525,6 +526,30 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::ForgetBackupResponse>, Status> {
         let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
         respond(self.leader.forget_backup(request.into_inner(), caller, deadline).await)
+    }
+
+    async fn list_unmerged_changes(
+        &self,
+        request: Request<api::ListUnmergedChangesRequest>,
+    ) -> Result<Response<api::ListUnmergedChangesResponse>, Status> {
+        let deadline = self.deadline(&request);
+        respond(self.node.list_unmerged_changes(request.into_inner(), deadline).await)
+    }
+
+    async fn release_old_copies(
+        &self,
+        request: Request<api::ReleaseOldCopiesRequest>,
+    ) -> Result<Response<api::ReleaseOldCopiesResponse>, Status> {
+        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
+        respond(self.leader.release_old_copies(request.into_inner(), caller, deadline).await)
+    }
+
+    async fn join_mailboxes(
+        &self,
+        request: Request<api::JoinMailboxesRequest>,
+    ) -> Result<Response<api::JoinMailboxesResponse>, Status> {
+        let caller = Caller::of(&request);
+        respond(self.node.join_mailboxes(request.into_inner(), &caller).await)
     }
 
     async fn raise_dag_version(

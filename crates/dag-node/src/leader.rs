@@ -34,6 +34,7 @@ mod raise_version;
 mod rebuild;
 mod reform;
 mod rehearsal;
+mod release;
 mod remove_node;
 mod restore;
 mod salvage;

@@ -2,15 +2,17 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`directory`], `register`, `reconcile` | keeps the directory of addresses in step with the databases |
+//! | [`directory`], `register`, `reconcile`, `follow` | keeps the directory of addresses in step with the databases |
 //! | [`relocation`] | moves a mailbox to another database |
 //! | [`merge`] | brings back the mail of a site that was lost |
+//! | `join` | adds the mail of one mailbox to another |
+//! | `holds` | records litigation holds in the directory, and puts them back after a restore |
 //! | [`restore`] | receives mailboxes from a backup, and holds their mail meanwhile |
 //! | [`search`] | finds the messages of a folder that match a query |
 //! | `jump` | raises UIDs and MODSEQs above those of an abandoned branch |
 //! | `sweep` | removes what has expired |
 //! | `autoexpunge` | empties Junk and Trash by age |
-//! | `accounts` | merges the accounts of a site that was lost, and removes those of expired mailboxes |
+//! | `accounts` | stamps changes of the directory, and removes the accounts of expired mailboxes |
 //! | `future_time` | corrects a database whose time is in the future |
 //! | [`anywhere`] | reaches a database on whichever node has its active copy |
 //! | [`dry_run`] | evaluates the commands of a plan without proposing them |
@@ -20,7 +22,10 @@ pub mod anywhere;
 pub(crate) mod autoexpunge;
 pub mod directory;
 pub mod dry_run;
+mod follow;
 pub(crate) mod future_time;
+pub(crate) mod holds;
+mod join;
 pub(crate) mod jump;
 pub mod merge;
 pub(crate) mod reconcile;

@@ -14,7 +14,7 @@ use crate::copies::{
 };
 use crate::leader;
 use crate::mailboxes::{
-    accounts, autoexpunge, future_time, jump, merge, reconcile, relocation, sweep,
+    accounts, autoexpunge, future_time, holds, jump, merge, reconcile, relocation, sweep,
 };
 use crate::node::Node;
 
@@ -52,6 +52,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(future_time::run(here()));
     node.spawn(relocation::run(here()));
     node.spawn(reconcile::run(here()));
+    node.spawn(holds::run(here()));
     node.spawn(jump::run(here()));
     node.spawn(seeds::keep_house(here()));
     node.spawn(notes::tell::<SnapshotEvent>(here()));

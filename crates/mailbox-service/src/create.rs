@@ -15,7 +15,7 @@ use dag_node::request::admission::Kind;
 use dag_node::request::status;
 use dag_types::{DatabaseId, MailboxId, Role};
 use directory::{
-    Command, Confirm, Order, Outcome as DirectoryOutcome, Reservation, Reserve,
+    Confirm, Order, Outcome as DirectoryOutcome, Reservation, Reserve,
     Response as DirectoryResponse,
 };
 use mailbox::command::CreateMailbox;
@@ -67,6 +67,13 @@ impl MailboxServer {
         let (request_id, database) = (step.request_id.clone(), DatabaseId(step.database_id));
         let mut made = self.make_wherever(step, deadline).await?;
         made.replayed = self.confirm(&request_id, mailbox, deadline).await?;
+        let settings = made.mailbox.as_ref().and_then(|it| it.settings.as_ref());
+        if settings.is_some_and(|it| it.litigation_hold) {
+            self.anywhere
+                .record_holds(&[mailbox], true, deadline)
+                .await
+                .map_err(|it| incomplete(&it))?;
+        }
         let database = self.node.database(database);
         made.database_name = database.map(|record| record.name).unwrap_or_default();
         Ok(made)
@@ -202,8 +209,7 @@ impl MailboxServer {
         order: Order,
         deadline: Instant,
     ) -> Result<DirectoryOutcome, Problem> {
-        let at_ms = self.node.directory_stamp().0;
-        let command = Command { at_ms, order: Some(order) }.encode_to_vec();
+        let command = self.node.directory_command(order).encode_to_vec();
         let _permit = self.node.admit(DIRECTORY, Kind::Write, command.len() as u64)?;
         let answer = match self.anywhere.dry_run() {
             Some(dry_run) => {

@@ -252,6 +252,7 @@ impl MailboxServer {
     ) -> Result<Carried, Problem> {
         let bytes = bytes.unwrap_or_else(|| command.encoded_len() as u64);
         let _permit = self.node.admit(database, Kind::of(&command), bytes)?;
+        self.node.check_holds_for(database, command.operation.as_ref())?;
         for content in command.operation.iter().flat_map(Operation::contents) {
             if !content.staged && self.node.bad_bodies.contains(database, &content.blake3) {
                 Box::pin(self.put_back(database, &content.clone().stage_any_size())).await?;

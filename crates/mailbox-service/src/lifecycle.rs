@@ -60,7 +60,11 @@ impl MailboxServer {
             return Err(unexpected(record.database()));
         };
         let kept_until_ms = deleted.kept_until_ms;
-        let retire = Order::Retire(Retire { mailbox: record.mailbox.clone(), kept_until_ms });
+        let retire = Order::Retire(Retire {
+            mailbox: record.mailbox.clone(),
+            kept_until_ms,
+            only_if_deleted: false,
+        });
         self.anywhere.directory(retire, deadline).await.map(|_| Millis(kept_until_ms))
     }
 
@@ -94,7 +98,11 @@ impl MailboxServer {
             }
             changed => changed?,
         };
-        let retire = Order::Retire(Retire { mailbox: record.mailbox.clone(), kept_until_ms: 0 });
+        let retire = Order::Retire(Retire {
+            mailbox: record.mailbox.clone(),
+            kept_until_ms: 0,
+            only_if_deleted: false,
+        });
         if !record.is_live() {
             self.anywhere.directory(retire, deadline).await?;
         }

@@ -40,6 +40,14 @@ impl MailboxServer {
         let Outcome::MailboxUpdated(updated) = outcome else {
             return Err(unexpected(place.database));
         };
+        if let Some(wanted) =
+            settings_change.litigation_hold.filter(|_| self.anywhere.dry_run().is_none())
+        {
+            // A replayed request has changed nothing, and a later one may have undone it.
+            let is_held = if replayed { before.litigation_hold } else { wanted };
+            let recorded = self.anywhere.record_holds(&[place.mailbox], is_held, deadline).await;
+            recorded.map_err(|problem| unrecorded(&problem))?;
+        }
         Ok(api::UpdateMailboxResponse {
             settings: Some(api_settings(&updated.settings)),
             settings_modseq: updated.modseq,
@@ -59,6 +67,15 @@ impl MailboxServer {
         let Seen { value, token, staleness } = read.await?;
         Ok(api::GetQuotaResponse { quotas: quotas(&value), token, staleness })
     }
+}
+
+fn unrecorded(problem: &Problem) -> Problem {
+    let text = format!(
+        "the settings were changed, but the directory has not recorded the state of the hold, so \
+         a restore could undo it; repeat the call: {}",
+        problem.message
+    );
+    Problem::new(Reason::OutcomeUnknown, text)
 }
 
 fn quotas(mailbox: &query::Mailbox) -> Vec<api::Quota> {

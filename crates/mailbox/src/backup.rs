@@ -239,6 +239,13 @@ pub fn sum<V: MailboxView>(view: &V, mailbox: MailboxId) -> Result<(RowSum, u64)
     }
 }
 
+/// The record of a mailbox, on litigation hold.
+pub fn on_hold(mailbox: MailboxId, record: &[u8]) -> Result<Bytes, Damage> {
+    let mut record: MailboxRecord = decode(&keys::mailbox(mailbox), record)?;
+    record.settings.get_or_insert_default().litigation_hold = true;
+    Ok(record.encode_to_vec().into())
+}
+
 /// The record of a mailbox that arrives in a database, marked so that the sweep spares its live folders. The database
 /// may have held a later state of the mailbox, in which they were deleted.
 pub fn guarded(mailbox: MailboxId, record: &[u8]) -> Result<Bytes, Damage> {

@@ -34,7 +34,7 @@ pub use folders::{
     rights_table,
 };
 pub use items::{Item, list_items};
-pub use merge::{MergeCount, OldMailbox, history, is_sealed};
+pub use merge::{MergeCount, OldMailbox, count_received, history, is_sealed};
 pub use messages::{
     Email, Message, MessageFilter, find_delivery, get_email, get_message, get_messages,
     list_keywords, list_messages, uid_ranges,

@@ -14,6 +14,9 @@ use super::command::{
 };
 use super::record::{AUDIT, AuditRow, COUNTERS, Counters, number_key};
 
+/// The action of a change of the DAG's settings.
+pub(super) const SET_SETTINGS: &str = "set settings";
+
 const NOTED: u8 = 0x25;
 
 /// Rows that are kept; the oldest goes when one more comes.
@@ -151,7 +154,7 @@ fn audited(order: &Order) -> (&'static str, String) {
         Order::SetPreference(order) => ("set preference", format!("database {}", order.database)),
         Order::DrainNode(order) => ("drain", format!("node {}", order.node)),
         Order::UndrainNode(order) => ("undrain", format!("node {}", order.node)),
-        Order::SetSettings(_) => ("set settings", "dag".into()),
+        Order::SetSettings(_) => (SET_SETTINGS, "dag".into()),
         Order::OpenGate(order) => ("open gate", format!("node {}", order.node)),
         Order::RecordMove(order) => {
             let RecordMove { database, from, to, .. } = order;
@@ -220,6 +223,7 @@ fn audited(order: &Order) -> (&'static str, String) {
         ),
         Order::ConfirmLink(_) => ("confirm link", "lineage".into()),
         Order::EndMerge(order) => ("merge old copies", format!("node {}", order.node)),
+        Order::ReleaseOldCopies(_) => ("release old copies", "dag".into()),
         Order::StartSite(order) => ("start site", format!("site {}", order.site)),
         Order::SettleVoters(order) => ("settle voters", format!("database {}", order.database)),
         Order::RemoveDatabase(order) => ("remove database", format!("database {}", order.database)),

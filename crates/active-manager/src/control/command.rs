@@ -12,7 +12,7 @@ use super::audit::NoteEvents;
 use super::backup::{ForgetBackup, NoteBackup};
 use super::definition::{Definition, NodeDefinition};
 use super::drift::{Acceptance, ForgottenGateway, Revocation};
-use super::merge::MergeResult;
+use super::merge::{MergeResult, ReleaseOldCopies};
 use super::operation::OperationKind;
 use super::record::{DatabaseRecord, Survive};
 use super::rehearsal::{BeginRehearsal, RehearsalRecord};
@@ -44,7 +44,7 @@ pub struct Command {
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
                 43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92, 100, 101, 110, \
                 120, 121, \
-                130, 131, 132, 137, 138, 142"
+                130, 131, 132, 137, 138, 142, 152"
     )]
     pub order: Option<Order>,
 }
@@ -178,6 +178,9 @@ pub enum Order {
     /// A node has merged its old copies.
     #[prost(message, tag = "74")]
     EndMerge(EndMerge),
+    /// Old copies with mail that could not be merged may go to the trash. From DAG version 4.
+    #[prost(message, tag = "152")]
+    ReleaseOldCopies(ReleaseOldCopies),
     /// Says which loss databases shall outlast.
     #[prost(message, tag = "80")]
     SetSurvive(SetSurvive),

@@ -128,7 +128,7 @@ fn addresses(found: &mut Differences, before: &NodeRecord, after: &NodeRecord) {
     found.add("admin", &before.admin_address, &after.admin_address);
 }
 
-fn settings(found: &mut Differences, before: &Settings, after: &Settings) {
+pub(super) fn settings(found: &mut Differences, before: &Settings, after: &Settings) {
     let hooks = |settings: &Settings| {
         let hook = |hook: &Hook| format!("{} {} {} ms", hook.event, hook.program, hook.timeout_ms);
         format!("[{}]", settings.hooks.iter().map(hook).collect::<Vec<_>>().join(", "))

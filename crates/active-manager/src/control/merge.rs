@@ -11,7 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::change::{Change, Fault, read};
+use dag_types::change::{Change, Fault, read, read_table};
 use dag_types::{DagVersion, DatabaseId, Generation, NodeId, StateView};
 
 use super::LinkKind;
@@ -76,11 +76,47 @@ pub struct MergeResult {
     /// Copies that could not be read, and why.
     #[prost(string, repeated, tag = "5")]
     pub unreadable: Vec<String>,
+    /// The node stopped while it merged, so `messages` and `changes` may be too low. From DAG version 4, like the
+    /// fields below.
+    #[prost(bool, tag = "6")]
+    pub was_interrupted: bool,
+    /// The directory lists the changes that were not taken over.
+    #[prost(bool, tag = "7")]
+    pub has_report: bool,
+    /// The copies with mail that could not be merged. They stay out of the trash until they are released.
+    #[prost(message, repeated, tag = "8")]
+    pub kept: Vec<KeptCopy>,
+    /// An operator has released them, and dismissed the report.
+    #[prost(bool, tag = "9")]
+    pub is_released: bool,
 }
+
+/// An old copy with mail that could not be merged.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct KeptCopy {
+    /// Its database.
+    #[prost(uint64, tag = "1")]
+    pub database: u64,
+    /// Its generation.
+    #[prost(uint32, tag = "2")]
+    pub generation: u32,
+    /// The messages that are known to be missing; 0 if a mailbox could not be read.
+    #[prost(uint64, tag = "3")]
+    pub missing: u64,
+}
+
+/// See [`Order::ReleaseOldCopies`](super::Order::ReleaseOldCopies). It concerns the nodes that have finished merging.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ReleaseOldCopies {}
 
 impl MergeResult {
     /// Mailboxes that one result names.
     pub const LISTED: usize = 1_000;
+
+    /// Whether it waits for an operator.
+    pub fn awaits_release(&self) -> bool {
+        !self.is_released && (self.has_report || !self.kept.is_empty())
+    }
 }
 
 /// Changes of a mailbox that were not taken over.
@@ -124,6 +160,20 @@ impl ControlState {
             && !is_source
             && self.pending_merge(node).is_some()
             && self.database(database).is_none_or(|record| record.generation() != generation)
+    }
+
+    /// The old copies that a node keeps because mail of them is missing.
+    pub fn kept_copies(&self, node: NodeId) -> &[KeptCopy] {
+        let result =
+            self.merges.iter().find(|merge| merge.node == node.0).and_then(|it| it.result.as_ref());
+        result.filter(|result| !result.is_released).map_or(&[], |result| &result.kept)
+    }
+
+    /// When a database continued without the site whose old copies are merged. None if that is not known, as after a
+    /// fork, in which it may have served beside that site for any time before.
+    pub fn continued_ms(&self, database: DatabaseId) -> Option<u64> {
+        let first = self.open_losses(database).iter().map(|loss| loss.until_ms).min();
+        first.filter(|_| !self.ignores_eras())
     }
 
     /// The epoch of the last activation before which the other site had provably stopped. Every change after it is
@@ -184,4 +234,18 @@ pub(super) fn end<V: StateView>(
             Verdict::changed()
         }
     })
+}
+
+pub(super) fn release<V: StateView>(
+    change: &mut Change<'_, V>,
+) -> Result<Verdict, Fault<V::Error>> {
+    let mut verdict = Verdict::was_so();
+    for mut merge in read_table::<V, MergeRecord>(change.before(), MERGES, "a merge")? {
+        if let Some(result) = merge.result.as_mut().filter(|result| result.awaits_release()) {
+            result.is_released = true;
+            change.put(number_key(MERGES, merge.node), &merge);
+            verdict = Verdict::changed();
+        }
+    }
+    Ok(verdict)
 }

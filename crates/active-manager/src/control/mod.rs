@@ -15,6 +15,7 @@
 //! | [`rehearsal`] | the reports of rehearsals |
 //! | [`seed`] | copies that are being built |
 //! | [`merge`] | what a site's loss left missing, and who may still hold it |
+//! | [`lost_settings`] | the settings that only a lost site has changed |
 //! | [`record`] | what is stored, and under which key |
 //! | [`definition`] | what a DAG is created from, and everything that can be wrong with it |
 //! | [`state`] | all records read at once, for decisions and for status |
@@ -31,6 +32,7 @@ pub mod describe;
 pub mod drift;
 pub mod fence;
 pub mod foreign_jumps;
+pub mod lost_settings;
 pub mod merge;
 pub mod operation;
 pub mod record;
@@ -54,7 +56,7 @@ pub use apply::takeover::{FormControl, form_control};
 pub use apply::{apply, digest};
 pub use command::{Command, CreateDag, CreateDatabase, Order, RegisterBoot};
 pub use definition::{Definition, FoundingReplica};
-pub use merge::{Conflicts, LossRecord, MergeRecord, MergeResult};
+pub use merge::{Conflicts, KeptCopy, LossRecord, MergeRecord, MergeResult};
 pub use operation::{Operation, OperationKind, OperationState, StepRecord};
 pub use record::{
     AuditRow, DagRecord, DatabaseRecord, LineageLink, LinkKind, NodeRecord, ReplicaRecord,

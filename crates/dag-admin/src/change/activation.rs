@@ -201,6 +201,7 @@ impl Activated {
             .chain(unsalvaged)
             .chain(waiting)
             .chain(self.may_lack_mail().then(|| recovery.into()))
+            .chain(self.may_lack_mail().then(|| crate::plan::RIGHTS_RETURN.into()))
             .chain(accounts)
             .collect()
     }

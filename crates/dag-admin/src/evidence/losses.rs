@@ -10,10 +10,16 @@ use super::{Period, Time};
 
 pub(super) fn of(status: &GetStatusResponse, homes: &Homes, period: Period) -> Vec<Loss> {
     let has_failed = status.merges.iter().any(|it| it.abandoned || !it.unreadable.is_empty());
-    let closed = if has_failed { Merge::Incomplete } else { Merge::Finished };
+    let closed = |database: &str| {
+        let mut kept = status.merges.iter().flat_map(|merge| &merge.kept_copies);
+        let lacks_mail = has_failed || kept.any(|copy| copy.database_name == database);
+        if lacks_mail { Merge::Incomplete } else { Merge::Finished }
+    };
     let open = status.open_losses.iter().map(|loss| (loss, Merge::Pending));
     let mut losses = BTreeSet::new();
-    for (loss, merge) in open.chain(status.closed_losses.iter().map(|loss| (loss, closed))) {
+    for (loss, merge) in
+        open.chain(status.closed_losses.iter().map(|loss| (loss, closed(&loss.database_name))))
+    {
         let gap = Period::between(loss.after_ms / 1_000, loss.until_ms.div_ceil(1_000));
         let is_concerned = homes.stays.keys().any(|(database, stay)| {
             homes.names.get(database) == Some(&loss.database_name)
@@ -29,7 +35,7 @@ pub(super) fn of(status: &GetStatusResponse, homes: &Homes, period: Period) -> V
 
 #[cfg(test)]
 mod tests {
-    use dag_api::admin::v1::{MergeStatus, OpenLoss};
+    use dag_api::admin::v1::{KeptOldCopy, MergeStatus, OpenLoss};
 
     use super::*;
     use crate::evidence::homes::tests::homes;
@@ -48,6 +54,12 @@ mod tests {
         assert_eq!(found(&status), expected(Merge::Pending));
         status.closed_losses = std::mem::take(&mut status.open_losses);
         assert_eq!(found(&status), expected(Merge::Finished));
+        for (name, merge) in [("DB2", Merge::Finished), ("DB1", Merge::Incomplete)] {
+            let kept_copies = vec![KeptOldCopy { database_name: name.into(), missing_messages: 1 }];
+            status.merges = vec![MergeStatus { kept_copies, ..MergeStatus::default() }];
+            assert_eq!(found(&status), expected(merge));
+        }
+        status.merges.clear();
         status.merges.push(MergeStatus { abandoned: true, ..MergeStatus::default() });
         assert_eq!(found(&status), expected(Merge::Incomplete));
     }

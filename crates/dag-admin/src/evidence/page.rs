@@ -99,7 +99,7 @@ impl Loss {
             Merge::Pending => "Recovery has not finished. This mail may still be missing.",
             Merge::Finished => "Recovery has finished: the surviving old copies have been merged.",
             Merge::Incomplete => {
-                "Recovery has ended without one of the old copies. This mail may be lost permanently."
+                "Recovery has ended without some mail of the old copies. This mail may be lost permanently."
             }
         }
     }

@@ -165,7 +165,7 @@ pub(super) struct Loss {
 pub(super) enum Merge {
     Pending,
     Finished,
-    /// A copy was unreadable, or its node was removed or replaced first.
+    /// A copy was unreadable or has mail that could not be merged, or its node was removed or replaced first.
     Incomplete,
 }
 

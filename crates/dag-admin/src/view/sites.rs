@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dag_api::admin::v1::{
-    CopyStatus, DatabaseCopy, GateState, GetStatusResponse, MergeStatus, NodeStatus, OpenLoss,
-    SiteStatus, Warning,
+    CopyStatus, DatabaseCopy, GateState, GetStatusResponse, KeptOldCopy, MergeStatus, NodeStatus,
+    OpenLoss, SiteStatus, Warning,
 };
 use serde::Serialize;
 
 use super::site_loss::Loss;
 use crate::names::Names;
 use crate::time::moment;
+use crate::words;
 
 /// How a site stands.
 #[derive(Debug, Serialize)]
@@ -66,6 +67,46 @@ pub struct Merged {
     pub conflicts: BTreeMap<String, u64>,
     pub unlisted_mailboxes: u64,
     pub unreadable: Vec<String>,
+    /// A node stopped while it merged, so `messages` and `changes` may be too low.
+    pub interrupted: bool,
+    /// `dagctl site unmerged` lists what was not taken over.
+    pub has_report: bool,
+    pub kept_copies: Vec<KeptLine>,
+}
+
+/// An old copy that is kept, because it has mail that could not be merged.
+#[derive(Debug, Serialize)]
+pub struct KeptLine {
+    pub database: String,
+    pub node: String,
+    /// Null: a mailbox of the copy could not be read.
+    pub missing_messages: Option<u64>,
+}
+
+impl KeptLine {
+    fn all_of(merge: &MergeStatus, node: &str) -> Vec<Self> {
+        let line = |copy: &KeptOldCopy| Self {
+            database: copy.database_name.clone(),
+            node: node.to_owned(),
+            missing_messages: Some(copy.missing_messages).filter(|count| *count > 0),
+        };
+        merge.kept_copies.iter().filter(|_| !merge.released).map(line).collect()
+    }
+
+    pub fn words(&self) -> String {
+        let mail = self.missing_messages.map_or_else(|| "unreadable mail".into(), words::messages);
+        format!("{} on {}, with {mail} that could not be merged", self.database, self.node)
+    }
+}
+
+/// The old copies that all nodes keep.
+pub fn kept_copies(status: &GetStatusResponse) -> Vec<KeptLine> {
+    let names = Names::of(status);
+    status
+        .merges
+        .iter()
+        .flat_map(|merge| KeptLine::all_of(merge, &names.name(merge.node_id)))
+        .collect()
 }
 
 impl Merged {
@@ -80,6 +121,9 @@ impl Merged {
             *known = found.changes.max(*known);
         }
         self.unreadable.extend(merge.unreadable.iter().map(|why| format!("{node}: {why}")));
+        self.interrupted |= merge.interrupted;
+        self.has_report |= merge.has_report && !merge.released;
+        self.kept_copies.extend(KeptLine::all_of(merge, &node));
         self.pending.extend(merge.pending.then_some(node));
     }
 }

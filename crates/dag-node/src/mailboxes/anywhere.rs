@@ -50,6 +50,10 @@ impl Anywhere {
         Self { node: self.node.clone(), dry_run: Some(Arc::default()) }
     }
 
+    pub(super) fn node(&self) -> &Arc<Node> {
+        &self.node
+    }
+
     /// Where the commands go if this is a plan.
     pub fn dry_run(&self) -> Option<&DryRun> {
         self.dry_run.as_deref()
@@ -108,8 +112,7 @@ impl Anywhere {
         deadline: Instant,
     ) -> Result<Result<directory::Outcome, directory::Rejection>, Problem> {
         let database = DatabaseId::DIRECTORY;
-        let command =
-            directory::Command { at_ms: self.node.directory_stamp().0, order: Some(order) };
+        let command = self.node.directory_command(order);
         let answer = self.propose(database, command.encode_to_vec().into(), deadline).await?;
         let response = directory::Response::decode(answer.reply).ok();
         let answer = response.and_then(|response| match response.outcome? {
@@ -136,8 +139,7 @@ impl Anywhere {
         let database = DatabaseId::DIRECTORY;
         // There is no such mailbox: nothing changes, and the entry is the youngest.
         let order = directory::Order::Forget(directory::Forget::default());
-        let command =
-            directory::Command { at_ms: self.node.directory_stamp().0, order: Some(order) };
+        let command = self.node.directory_command(order);
         let marked = self.propose(database, command.encode_to_vec().into(), deadline).await?;
         let group = self.node.group(database)?;
         while group.status().applied.is_none_or(|at| at.index < marked.log_index) {

@@ -60,6 +60,7 @@ fn period(ages: AgeLimits) -> Option<Duration> {
 /// Returns `None` if the pass was interrupted, and has to be repeated.
 async fn pass(node: &Arc<Node>, group: &Group, ages: AgeLimits) -> Option<()> {
     let now = Some(node.expiry_horizon()).filter(|horizon| *horizon > Millis(0))?;
+    node.check_holds(group.spec().database).ok()?;
     let mut after = None;
     loop {
         group.serving().ok()?;

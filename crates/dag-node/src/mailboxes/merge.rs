@@ -7,48 +7,42 @@
 //!  the result, in this node's answers ──► the control leader notes it
 //! ```
 //! A mailbox that was moving to another database is merged last, because its target has the newer rows.
-//! The directory is merged first, so that changed passwords apply soon, and again at the end if it has accounts of
-//! mailboxes that only the merge creates.
+//! The directory is merged first, so that changed passwords apply soon, and again at the end if it has mailboxes that
+//! only the merge creates.
 //!
-//! Nothing is written down on the way: after a start it begins again, and what was merged is known to the database.
+//! Only counts are written down on the way: after a start it begins again, and what was merged is known to the database.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod entries;
+mod mail;
+mod progress;
+mod settings;
+
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use active_manager::control::command::EndMerge;
-use active_manager::control::{Conflicts, ControlState, MergeResult, OperationKind};
+use active_manager::control::{ControlState, OperationKind};
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, MailboxId, ReplicaId};
+use dag_types::{DagVersion, DatabaseId};
 use futures::{StreamExt as _, stream};
-use mailbox::command::{
-    BRANCHES_CONVERGE, CreateMailbox, JumpMailbox, PROPERTIES_MERGE, ReadHistories, id_bytes,
-};
-use mailbox::query::{self, MergeCount, OldMailbox};
-use mailbox::response::{EmailMerged, History, Presence};
-use mailbox::salvage::Fidelity;
-use mailbox::{Operation, Outcome};
-use tokio::time::Instant;
+use mailbox::query::MergeCount;
+use storage::state::StateRead;
+use storage::state::gaps::GapView;
 
-use crate::mailboxes::accounts;
+use self::entries::OldDirectory;
+use self::mail::OldCopy;
+use self::progress::{MergeError, Progress};
 use crate::mailboxes::anywhere::Anywhere;
-use crate::mailboxes::register::Place;
 use crate::node::Node;
-use crate::request::status;
 use crate::store::closed::CopyFolder;
 use crate::store::machine::{ReadFault, View};
 use crate::store::readable::ReadFailure;
-use dag_types::DagVersion;
-use storage::state::StateRead;
-use storage::state::gaps::GapView;
 
 const LOOK: Duration = Duration::from_secs(1);
 /// After an attempt that did not get through.
 const AGAIN: Duration = Duration::from_secs(5);
-/// How long one command may take.
-const STEP: Duration = Duration::from_secs(10);
-/// Mailboxes of one question, and those that are merged side by side.
-const PAGE: usize = 500;
+/// Mailboxes that are merged side by side.
 const AT_A_TIME: usize = 8;
 /// Where an old copy is read, beside it.
 const FOLDER: &str = "merge";
@@ -68,63 +62,6 @@ impl Merges {
     }
 }
 
-/// Why a copy or a mailbox was not merged.
-#[derive(Debug, thiserror::Error)]
-enum MergeError {
-    /// It is tried again.
-    #[error(transparent)]
-    Passing(#[from] Problem),
-    /// It never will be.
-    #[error("{0}")]
-    Unreadable(String),
-}
-
-impl From<ReadFault> for MergeError {
-    fn from(fault: ReadFault) -> Self {
-        Self::Unreadable(fault.to_string())
-    }
-}
-
-/// What came back so far.
-#[derive(Default)]
-struct Progress {
-    /// A later round may follow a loss of what was merged in this one.
-    round: u64,
-    done: BTreeSet<CopyFolder>,
-    result: MergeResult,
-    conflicts: BTreeMap<MailboxId, u64>,
-    /// Each counts as one more conflict of its mailbox.
-    account_conflicts: BTreeSet<MailboxId>,
-    unreadable: BTreeMap<CopyFolder, String>,
-}
-
-impl Progress {
-    fn count(&mut self, mailbox: MailboxId, count: MergeCount) {
-        self.result.messages += count.messages;
-        self.result.changes += count.changes;
-        if count.conflicts > 0 {
-            self.conflicts.insert(mailbox, count.conflicts);
-        }
-    }
-
-    fn result(&self) -> MergeResult {
-        let listed = |(id, changes): (&MailboxId, &u64)| Conflicts {
-            mailbox: id_bytes(*id),
-            changes: *changes,
-        };
-        let unreadable =
-            |(copy, why): (&CopyFolder, _)| format!("database {}: {why}", copy.database);
-        let mut conflicts = self.conflicts.clone();
-        self.account_conflicts.iter().for_each(|id| *conflicts.entry(*id).or_default() += 1);
-        MergeResult {
-            conflicts: conflicts.iter().take(MergeResult::LISTED).map(listed).collect(),
-            unlisted: conflicts.len().saturating_sub(MergeResult::LISTED) as u64,
-            unreadable: self.unreadable.iter().map(unreadable).collect(),
-            ..self.result.clone()
-        }
-    }
-}
-
 /// Merges whenever the control log waits for it, until the node is stopped. Blocks its thread at times.
 pub async fn run(node: Arc<Node>) {
     let mut progress = Progress::default();
@@ -137,15 +74,16 @@ pub async fn run(node: Arc<Node>) {
         if !is_due(&node, &state) {
             continue;
         }
-        if std::mem::replace(&mut progress.round, round) != round {
-            progress.done.clear();
-        }
+        progress.enter(&node, round);
         match node.stopping.run_until_cancelled(merge_all(&node, &state, &mut progress)).await {
             Some(true) => {
-                let (own, result) = (node.id().0, progress.result());
+                let (own, result) = (node.id().0, progress.end(&node));
                 *node.merges.lock() = Some(EndMerge { node: own, round, result });
             }
-            _ => drop(node.pause(AGAIN).await),
+            _ => {
+                progress.save(&node);
+                node.pause(AGAIN).await;
+            }
         }
     }
 }
@@ -166,6 +104,9 @@ async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progre
     let Ok(mut copies) = old_copies(node, state) else { return false };
     copies.retain(|copy| !progress.done.contains(copy));
     copies.sort_by_key(|copy| copy.database != DatabaseId::DIRECTORY);
+    let reads_entries = state.dag.version() >= DagVersion::PROPERTIES
+        && copies.first().is_some_and(|copy| copy.database == DatabaseId::DIRECTORY);
+    progress.lost = (!reads_entries).then(Default::default);
     let mut rounds: VecDeque<_> = copies.iter().map(|copy| (copy, Pass::Settled)).collect();
     while let Some((copy, pass)) = rounds.pop_front() {
         let db = copy.database;
@@ -203,11 +144,34 @@ async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progre
                 tracing::error!(%db, why, "an old copy cannot be read: mail that existed only in \
                                            that copy is lost");
                 progress.unreadable.insert(copy.clone(), why);
+                if db == DatabaseId::DIRECTORY {
+                    progress.lost.get_or_insert_default();
+                }
             }
         }
         progress.done.insert(copy.clone());
     }
     copies.iter().all(|copy| progress.done.contains(copy))
+        && report_settings(node, state, progress).await
+}
+
+/// Whether that is done. An old copy of the control group that cannot be read has no mail, and is only logged.
+async fn report_settings(node: &Arc<Node>, state: &ControlState, progress: &mut Progress) -> bool {
+    if progress.has_dag_changes.is_none() {
+        progress.has_dag_changes =
+            match settings::report_lost(&Anywhere::new(node.clone()), state, FOLDER).await {
+                Ok(has_any) => Some(has_any),
+                Err(MergeError::Passing(_)) => None,
+                Err(MergeError::Unreadable(why)) => {
+                    tracing::warn!(
+                        why,
+                        "cannot compare the DAG's settings with those of the lost site"
+                    );
+                    Some(false)
+                }
+            };
+    }
+    progress.has_dag_changes.is_some()
 }
 
 fn old_copies(node: &Node, state: &ControlState) -> std::io::Result<Vec<CopyFolder>> {
@@ -229,7 +193,7 @@ enum Pass {
     Settled,
     /// Those that were sealed for a move. They cannot be skipped, because the move may not have finished.
     Sealed,
-    /// In the directory: the accounts of mailboxes that it did not list in the first pass.
+    /// In the directory: the mailboxes that it did not list in the first pass, with their accounts.
     Unlisted,
 }
 
@@ -246,19 +210,22 @@ async fn merge_copy(
         ReadFailure::Unreadable(why) => MergeError::Unreadable(why),
     })?;
     let rows = node.store.engine().open_read_only(&folder).map_err(ReadFault::from)?;
-    let anywhere = Anywhere::new(node.clone());
+    let anywhere = &Anywhere::new(node.clone());
     if copy.database == DatabaseId::DIRECTORY {
-        return merge_directory(&anywhere, state, (View(&*rows), pass), progress).await;
+        let old = OldDirectory { view: View(&*rows), state, anywhere };
+        let has_unlisted = old.merge(progress).await?;
+        return Ok((pass == Pass::Settled && has_unlisted).then_some(Pass::Unlisted));
     }
     // A bad body is merged as a gap, which is then filled from the old copy of another node.
     let rows: Arc<dyn StateRead> =
         if node.dag_version() >= DagVersion::GAPS { Arc::new(GapView(rows)) } else { rows };
     let CopyFolder { database, replica, .. } = *copy;
-    let old = OldCopy { view: View(&*rows), database, replica, fidelity, node, state, anywhere };
+    let (view, lost) = (View(&*rows), progress.lost.clone());
+    let old = OldCopy { view, database, replica, fidelity, node, state, anywhere, lost };
     let mailboxes = old.compare().await?;
     let parted_ms = old.parted_ms(&mailboxes);
     let (mailboxes, others): (Vec<_>, Vec<_>) =
-        mailboxes.into_iter().partition(|it| it.pass == pass);
+        mailboxes.into_iter().partition(|it| it.is_sealed == (pass == Pass::Sealed));
     let next = (pass == Pass::Settled && !others.is_empty()).then_some(Pass::Sealed);
     let old = &old;
     let merging = stream::iter(mailboxes).map(|mailbox| async move {
@@ -269,7 +236,7 @@ async fn merge_copy(
     let (mut merging, mut unreadable) = (merging.buffer_unordered(AT_A_TIME), Ok(()));
     let mut passing = Ok(());
     while let Some((id, count, merged)) = merging.next().await {
-        progress.count(id, count);
+        progress.count(node, (copy, id), count);
         match merged {
             Ok(()) => {}
             Err(MergeError::Unreadable(_)) => unreadable = merged,
@@ -277,6 +244,10 @@ async fn merge_copy(
         }
     }
     passing?;
+    if unreadable.is_err() {
+        // An export may still get some of the mail that the merge could not.
+        progress.kept.entry(copy.clone()).or_default();
+    }
     match unreadable {
         // The sealed mailboxes may be readable, so this copy is not given up yet.
         Err(MergeError::Unreadable(why)) if next.is_some() => {
@@ -284,204 +255,5 @@ async fn merge_copy(
             Ok(next)
         }
         result => result.map(|()| next),
-    }
-}
-
-async fn merge_directory(
-    anywhere: &Anywhere,
-    state: &ControlState,
-    (old, pass): (View<'_>, Pass),
-    progress: &mut Progress,
-) -> Result<Option<Pass>, MergeError> {
-    let merged = accounts::merge(anywhere, state, old).await?;
-    let merged = merged.map_err(|fault| MergeError::Unreadable(fault.to_string()))?;
-    for mailbox in merged.conflicts.iter().filter_map(|id| MailboxId::from_slice(id)) {
-        progress.account_conflicts.insert(mailbox);
-    }
-    tracing::info!(
-        taken = merged.taken,
-        superseded = merged.conflicts.len(),
-        without_mailbox = merged.unlisted.len(),
-        "merged the accounts, domains and forwards of an old copy"
-    );
-    Ok((pass == Pass::Settled && !merged.unlisted.is_empty()).then_some(Pass::Unlisted))
-}
-
-/// A mailbox in the old copy, and in the database that serves.
-struct Compared {
-    id: MailboxId,
-    old: History,
-    now: History,
-    pass: Pass,
-}
-
-/// An old copy, open for reading.
-struct OldCopy<'a> {
-    view: View<'a>,
-    database: DatabaseId,
-    replica: ReplicaId,
-    fidelity: Fidelity,
-    node: &'a Node,
-    state: &'a ControlState,
-    anywhere: Anywhere,
-}
-
-impl OldCopy<'_> {
-    async fn compare(&self) -> Result<Vec<Compared>, MergeError> {
-        let (mut all, mut after) = (Vec::new(), None);
-        let losses = self.state.open_losses(self.database);
-        let continued_ms = losses.first().map_or(u64::MAX, |loss| loss.until_ms);
-        loop {
-            let page = query::list_mailboxes(&self.view, after, PAGE)?;
-            let ids: Vec<MailboxId> = page.items.iter().map(|mailbox| mailbox.id).collect();
-            for (id, now) in ids.iter().copied().zip(self.histories(self.database, &ids).await?) {
-                let pass =
-                    if query::is_sealed(&self.view, id)? { Pass::Sealed } else { Pass::Settled };
-                let old =
-                    self.fidelity.history(query::history(&self.view, id)?, &now, continued_ms);
-                all.push(Compared { id, old, now, pass });
-            }
-            after = page.next;
-            if after.is_none() {
-                all.retain(|mailbox| mailbox.old.presence() != Presence::Absent);
-                return Ok(all);
-            }
-        }
-    }
-
-    async fn histories(
-        &self,
-        database: DatabaseId,
-        ids: &[MailboxId],
-    ) -> Result<Vec<History>, Problem> {
-        // Only the lost site knew the database, or it was removed since.
-        if ids.is_empty() || (database == self.database && self.state.database(database).is_none())
-        {
-            return Ok(vec![History::default(); ids.len()]);
-        }
-        let mailbox_ids = ids.iter().copied().map(id_bytes).collect();
-        match self
-            .propose(database, ReadHistories { mailbox_ids, emails: Vec::new() }.into())
-            .await?
-        {
-            Outcome::Histories(found) if found.mailboxes.len() == ids.len() => Ok(found.mailboxes),
-            _ => Err(Problem::new(
-                Reason::Internal,
-                "the request for mailbox histories was rejected",
-            )),
-        }
-    }
-
-    /// A mailbox that was made before this stamp and is nowhere now was purged. A later one was lost.
-    fn parted_ms(&self, mailboxes: &[Compared]) -> u64 {
-        let both = mailboxes.iter().filter(|it| it.old.created_ms == it.now.created_ms);
-        let losses = both.filter_map(|it| it.old.first_difference(&it.now));
-        let recorded = || self.state.open_losses(self.database).first().map(|loss| loss.after_ms);
-        losses.map(|loss| loss.stamp_ms).min().or_else(recorded).unwrap_or(0)
-    }
-
-    async fn merge(
-        &self,
-        Compared { id, old, mut now, .. }: Compared,
-        parted_ms: u64,
-        count: &mut MergeCount,
-    ) -> Result<(), MergeError> {
-        let (mut into, mut database) = (id, self.database);
-        if now.presence() == Presence::Absent {
-            let is_lost = old.presence() == Presence::Live && old.created_ms >= parted_ms;
-            let Some(place) = self.find(id, is_lost).await? else {
-                count.conflicts = u64::from(is_lost);
-                return Ok(());
-            };
-            (into, database) = place;
-            now = self.histories(database, &[into]).await?.remove(0);
-            if now.presence() == Presence::Absent {
-                // The directory remembers a mailbox whose rows have expired, or it has just moved on.
-                let stays = self.find(id, is_lost).await? == Some(place);
-                let moved =
-                    Problem::new(Reason::MailboxMoved, "the mailbox has moved in the meantime");
-                return if stays { Ok(()) } else { Err(moved.into()) };
-            }
-        }
-        let Some(common) = old.common_past(&now) else { return Ok(()) };
-        let last_jump = |history: &History| history.losses.last().map_or(0, |loss| loss.end);
-        if common.modseq > 0 && last_jump(&old) > last_jump(&now) {
-            let modseq = query::get_mailbox(&self.view, id)?.map_or(0, |it| it.highest_modseq);
-            self.jump_above((into, database), modseq).await?;
-        }
-        let mut mailbox = OldMailbox::read(&self.view, (id, into), common)?;
-        if self.converges() {
-            mailbox = mailbox.with_expunges(&self.view)?;
-        }
-        if self.node.mailbox_commands() >= PROPERTIES_MERGE {
-            mailbox = mailbox.with_properties(&self.view, self.state.ignores_eras())?;
-        }
-        let deleted_there = (old.presence(), now.presence()) == (Presence::Deleted, Presence::Live);
-        mailbox.count.conflicts += u64::from(deleted_there);
-        loop {
-            *count = mailbox.count;
-            let Some(operation) = mailbox.next(&self.view)? else { return Ok(()) };
-            let outcome = match self.fidelity.permit(operation, self.replica) {
-                Some(operation) => self.propose(database, operation).await?,
-                None => Outcome::EmailMerged(EmailMerged::default()),
-            };
-            mailbox.answered(&self.view, &outcome)?;
-        }
-    }
-
-    fn converges(&self) -> bool {
-        self.node.mailbox_commands() >= BRANCHES_CONVERGE
-    }
-
-    /// Raises a mailbox's counters above a mod-sequence of this copy, and new UIDVALIDITYs above all of this copy.
-    async fn jump_above(&self, (into, database): Place, modseq: u64) -> Result<(), MergeError> {
-        if self.converges() {
-            let uid_validity = query::get_database(&self.view)?.last_uid_validity;
-            let (mailbox_id, random) = (id_bytes(into), self.node.random() as u32);
-            let jump = JumpMailbox { mailbox_id, modseq, uid_validity, random };
-            self.propose(database, jump.into()).await?;
-        }
-        Ok(())
-    }
-
-    /// Where a mailbox lives that its database does not have. One that `is_lost` is made again.
-    async fn find(&self, id: MailboxId, is_lost: bool) -> Result<Option<Place>, MergeError> {
-        let by = Instant::now() + STEP;
-        let mut place = self.anywhere.locate(id, by).await?;
-        let Some(old) = query::get_mailbox(&self.view, id)?.filter(|_| is_lost) else {
-            return Ok(place);
-        };
-        if place.is_none() {
-            let all = self.state.databases.iter().filter(|record| record.accepts_mailboxes());
-            let is_gone = self.state.database(self.database).is_none();
-            let ids = all.map(|record| record.id()).filter(|id| is_gone || *id == self.database);
-            place =
-                self.anywhere.register(id, &old.addresses, &ids.collect::<Vec<_>>(), by).await?;
-        }
-        if let Some((into, database)) = place {
-            self.jump_above((into, database), 0).await?;
-            let settings = Some(old.settings);
-            let create = CreateMailbox { settings, ..CreateMailbox::new(into, old.addresses) };
-            // Refused where it is there already.
-            self.propose(database, create.into()).await?;
-        }
-        Ok(place)
-    }
-
-    /// A refusal that will pass is an error, any other one an outcome.
-    async fn propose(
-        &self,
-        database: DatabaseId,
-        operation: Operation,
-    ) -> Result<Outcome, Problem> {
-        use mailbox::Reason::{BodyNotStaged, MailboxMoving, MailboxNotFound};
-        match self.anywhere.mailbox(database, operation, Instant::now() + STEP).await?.0 {
-            Outcome::Rejected(refused)
-                if [BodyNotStaged, MailboxMoving, MailboxNotFound].contains(&refused.reason()) =>
-            {
-                Err(status::mailbox(&refused, database))
-            }
-            outcome => Ok(outcome),
-        }
     }
 }

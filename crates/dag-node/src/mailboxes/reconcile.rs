@@ -8,12 +8,16 @@
 //! | --- | --- | --- |
 //! | lives here | not there | made, empty |
 //! | lives here | lacks an address | it gets it |
+//! | lives here | has another address | it loses it |
 //! | lives here | deleted | brought back |
+//! | purged | lives here | deleted |
 //! | deleted, unknown, or lives elsewhere | lives here | deleted, for as long as retention keeps it |
-//! | unknown, and the directory went on from an older state | lives here | entered there |
+//! | unknown, and the directory went on from an older state | lives here | entered there, under its own ID |
 //!
-//! What is under way differs for a moment as well, so deletions and their reversal are done only where they are seen twice. And
+//! What is under way differs for a moment as well, so removals and the reversal of a deletion are done only where they are seen twice. And
 //! nothing is deleted where the directory itself went on from an older state: it may not know who lives here.
+//!
+//! Holds cannot wait for this comparison, and are put back by [`super::holds`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,11 +26,11 @@ use std::time::Duration;
 use active_manager::control::{ControlState, DatabaseRecord};
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
-use directory::{MailboxRecord, moves};
+use directory::merge::OldEntry;
+use directory::{MailboxRecord, moves, stamps};
 use mailbox::command::{ChangeAddresses, CreateMailbox, DeleteMailbox, UndeleteMailbox};
 use mailbox::{Operation, Outcome, query};
 use replication::Group;
-use storage::state::StateError;
 use tokio::time::Instant;
 
 use crate::mailboxes::anywhere::Anywhere;
@@ -47,7 +51,9 @@ const PAGE: usize = 1_000;
 enum Difference {
     Missing { addresses: Vec<String> },
     Addresses { add: Vec<String> },
-    Unlisted { addresses: Vec<String> },
+    FormerAddresses { remove: Vec<String> },
+    Unlisted { addresses: Vec<String>, created_ms: u64 },
+    Purged,
     Deleted,
     Stranger,
 }
@@ -55,15 +61,16 @@ enum Difference {
 impl Difference {
     /// Whether it could be a change that is under way.
     fn is_doubtful(&self) -> bool {
-        matches!(self, Self::Deleted | Self::Stranger)
+        matches!(self, Self::FormerAddresses { .. } | Self::Purged | Self::Deleted | Self::Stranger)
     }
 }
 
-type Differences = BTreeMap<MailboxId, Difference>;
+type Differences = BTreeSet<(MailboxId, Difference)>;
 
 /// A mailbox as its database has it.
 struct Here {
     addresses: Vec<String>,
+    created_ms: u64,
     deleted: bool,
 }
 
@@ -150,14 +157,17 @@ async fn compare(
     let found = node.blocking(move || {
         let view = View(&*view);
         let here = all_here(&view).map_err(|fault| status::fault(&fault, database))?;
-        let unreadable = |fault: dag_types::change::Fault<StateError>| {
-            Problem::new(Reason::RecordCorrupt, fault.to_string()).database(DatabaseId::DIRECTORY)
-        };
+        let unreadable = |fault| status::directory_fault(&fault);
         let records = directory::query::all(&View(&*directory)).map_err(unreadable)?;
         let moving = moves::all(&View(&*directory)).map_err(unreadable)?;
         let moving = moving.iter().filter_map(|moving| MailboxId::from_slice(&moving.mailbox));
         let mut found = differences(database, &here, &records, &moving.collect());
-        found.extend(unlisted(&here, &records).filter(|_| may_lack));
+        for (id, difference) in unlisted(&here, &records) {
+            match stamps::of(&View(&*directory), &id.0).map_err(unreadable)?.was_purged() {
+                true => found.extend([(id, Difference::Purged)]),
+                false => found.extend(may_lack.then_some((id, difference))),
+            }
+        }
         Ok(found)
     });
     let found: Result<Differences, Problem> = found.await.ok_or_else(|| {
@@ -165,9 +175,9 @@ async fn compare(
     })?;
     let (doubtful, certain): (Differences, Differences) =
         found?.into_iter().partition(|(_, difference)| difference.is_doubtful());
-    let again = doubtful.iter().filter(|(mailbox, difference)| {
-        let seen = before.and_then(|before| before.get(*mailbox));
-        seen == Some(*difference) && (deletes || **difference != Difference::Stranger)
+    let again = doubtful.iter().filter(|found| {
+        before.is_some_and(|before| before.contains(found))
+            && (deletes || found.1 != Difference::Stranger)
     });
     for (mailbox, difference) in certain.iter().chain(again) {
         mend(anywhere, database, *mailbox, difference).await?;
@@ -182,7 +192,14 @@ fn all_here(view: &View<'_>) -> Result<BTreeMap<MailboxId, Here>, ReadFault> {
         for mailbox in page.items {
             let whole = query::get_mailbox(view, mailbox.id)?;
             let addresses = whole.map(|whole| whole.addresses).unwrap_or_default();
-            here.insert(mailbox.id, Here { addresses, deleted: mailbox.deleted.is_some() });
+            here.insert(
+                mailbox.id,
+                Here {
+                    addresses,
+                    created_ms: mailbox.created.0,
+                    deleted: mailbox.deleted.is_some(),
+                },
+            );
         }
         match page.next {
             Some(last) => after = Some(last),
@@ -213,6 +230,11 @@ fn differences(
             None => Difference::Missing { addresses },
             Some(Here { deleted: true, .. }) => Difference::Deleted,
             Some(mailbox) => {
+                let mut remove = mailbox.addresses.clone();
+                remove.retain(|address| !addresses.contains(address));
+                found.extend(
+                    (!remove.is_empty()).then_some((id, Difference::FormerAddresses { remove })),
+                );
                 let lacks = |address: &String| !mailbox.addresses.contains(address);
                 let add: Vec<String> = addresses.into_iter().filter(lacks).collect();
                 if add.is_empty() {
@@ -221,7 +243,7 @@ fn differences(
                 Difference::Addresses { add }
             }
         };
-        found.insert(id, difference);
+        found.insert((id, difference));
     }
     let strangers = here.iter().filter(|(id, mailbox)| !mailbox.deleted && !known.contains(id));
     found.extend(strangers.map(|(id, _)| (*id, Difference::Stranger)));
@@ -236,7 +258,9 @@ fn unlisted<'a>(
     let confirmed = records.iter().filter(|record| record.confirmed);
     let listed: BTreeSet<MailboxId> = confirmed.map(MailboxRecord::id).collect();
     let others = here.iter().filter(move |(id, mailbox)| !mailbox.deleted && !listed.contains(id));
-    others.map(|(id, mailbox)| (*id, Difference::Unlisted { addresses: mailbox.addresses.clone() }))
+    others.map(|(id, Here { addresses, created_ms, .. })| {
+        (*id, Difference::Unlisted { addresses: addresses.clone(), created_ms: *created_ms })
+    })
 }
 
 async fn mend(
@@ -250,12 +274,18 @@ async fn mend(
         Difference::Addresses { add } => {
             ChangeAddresses::new(mailbox, add.clone(), Vec::new()).into()
         }
-        Difference::Unlisted { addresses } => {
-            let by = Instant::now() + STEP;
-            return anywhere.register(mailbox, addresses, &[database], by).await.map(drop);
+        Difference::FormerAddresses { remove } => {
+            ChangeAddresses::new(mailbox, Vec::new(), remove.clone()).into()
+        }
+        Difference::Unlisted { addresses, created_ms } => {
+            let lost = OldEntry::unstamped(mailbox, addresses.clone(), *created_ms);
+            let entry = anywhere.register(&lost, &[database], Instant::now() + STEP).await?;
+            let differs =
+                entry.is_some_and(|it| it.addresses != *addresses || it.deleted_until_ms != 0);
+            return if differs { anywhere.follow(mailbox).await } else { Ok(()) };
         }
         Difference::Deleted => UndeleteMailbox::new(mailbox).into(),
-        Difference::Stranger => DeleteMailbox::new(mailbox).into(),
+        Difference::Stranger | Difference::Purged => DeleteMailbox::new(mailbox).into(),
     };
     let (outcome, _) = anywhere.mailbox(database, operation, Instant::now() + STEP).await?;
     match outcome {
@@ -294,7 +324,7 @@ mod tests {
     fn here(ids: &[u8]) -> BTreeMap<MailboxId, Here> {
         let here = |id: &u8| {
             let addresses = vec![format!("u{id}@example.org")];
-            (MailboxId([*id; 16]), Here { addresses, deleted: false })
+            (MailboxId([*id; 16]), Here { addresses, created_ms: 0, deleted: false })
         };
         ids.iter().map(here).collect()
     }
@@ -303,6 +333,7 @@ mod tests {
     fn a_restored_database_gets_what_was_made_since_and_loses_what_went() {
         let mut then = here(&[1, 2, 3, 4, 5, 7]);
         then.get_mut(&MailboxId([2; 16])).unwrap().deleted = true;
+        then.get_mut(&MailboxId([3; 16])).unwrap().addresses.push("gone@example.org".into());
         let mut now = vec![record(1, 16), record(2, 16), record(3, 16), record(4, 17)];
         now[2].other_addresses.push("Three@example.org".into());
         now.push(MailboxRecord { deleted_until_ms: 9, ..record(5, 16) });
@@ -312,11 +343,12 @@ mod tests {
         let expected = [
             (2, Difference::Deleted),
             (3, Difference::Addresses { add: vec!["three@example.org".into()] }),
+            (3, Difference::FormerAddresses { remove: vec!["gone@example.org".into()] }),
             (4, Difference::Stranger),
             (5, Difference::Stranger),
             (6, Difference::Missing { addresses: vec!["u6@example.org".into()] }),
         ];
         let expected = expected.map(|(id, difference)| (MailboxId([id; 16]), difference));
-        assert_eq!(found, BTreeMap::from(expected));
+        assert_eq!(found, BTreeSet::from(expected));
     }
 }

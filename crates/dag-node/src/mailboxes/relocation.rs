@@ -32,6 +32,7 @@ use mailbox::command::{
 };
 use mailbox::limits::SWEEP_ROWS;
 use mailbox::query::{self, ChangedRows, Shipment};
+use mailbox::records::MailboxSettings;
 use mailbox::{Operation, Outcome, keys};
 use replication::Group;
 use seeding::snapshot::SnapshotId;
@@ -264,12 +265,14 @@ impl<'a> Relocation<'a> {
         let directory = self.node.group(DatabaseId::DIRECTORY)?;
         let known = directory::query::by_id(&View(&*directory.view()), self.mailbox);
         let known = known.ok().flatten().unwrap_or_default();
-        let addresses = known.texts().map(|text| text.to_ascii_lowercase()).collect();
+        let addresses: Vec<String> = known.texts().map(|text| text.to_ascii_lowercase()).collect();
         match then.filter(|mailbox| mailbox.deleted.is_none()) {
             None => {
                 self.purge(self.to, 0).await?;
                 let create = CreateMailbox::new(self.mailbox, addresses);
-                let create = CreateMailbox { move_id: self.id, ..create };
+                let hold = MailboxSettings { litigation_hold: true, ..MailboxSettings::default() };
+                let settings = self.node.has_recorded_hold(self.mailbox)?.then_some(hold);
+                let create = CreateMailbox { move_id: self.id, settings, ..create };
                 match self.anywhere.mailbox(self.to, create.into(), by()).await? {
                     (Outcome::Rejected(refused), _)
                         if refused.reason() != mailbox::Reason::MailboxExists =>
@@ -283,8 +286,9 @@ impl<'a> Relocation<'a> {
                 let mut progress = Progress::begin(mailbox.messages);
                 self.send(None, rows, &mut progress).await?;
                 self.adopt(rows, self.id as u32 | 1).await?;
-                let receives = ChangeAddresses::new(self.mailbox, addresses, Vec::new());
-                self.change(self.to, receives).await?;
+                let mut former = mailbox.addresses;
+                former.retain(|address| !addresses.contains(address));
+                self.change(self.to, ChangeAddresses::new(self.mailbox, addresses, former)).await?;
             }
         }
         Ok(())
@@ -301,6 +305,12 @@ impl<'a> Relocation<'a> {
                 Some(guarded.map_err(|it| Problem::new(Reason::RecordCorrupt, it.to_string()))?)
             }
             record => record,
+        };
+        let record = match (record, &self.source) {
+            (Some(record), Source::Snapshot(_)) => {
+                Some(self.node.with_recorded_hold(self.mailbox, record)?)
+            }
+            (record, _) => record,
         };
         let database = query::get_database(&View(&**rows));
         let database = database.map_err(|fault| status::fault(&fault, self.from))?;

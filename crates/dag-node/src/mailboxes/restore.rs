@@ -22,13 +22,14 @@ use dag_api::{BadMessage, Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::{MailboxRecord, Order, Place, PlacedMailbox, placing, query};
 use mailbox::{Operation, Outcome};
-use storage::state::{StateError, StateRead};
+use storage::state::StateRead;
 use tokio::time::Instant;
 
 pub use awaited::Awaited;
 
 use crate::mailboxes::anywhere::Anywhere;
 use crate::node::Node;
+use crate::request::status::directory_fault;
 use crate::request::{deadline, status};
 use crate::store::machine::{ReadFault, View};
 
@@ -317,10 +318,6 @@ fn all_taken(entry: &Entry) -> Problem {
 fn mailbox_id(bytes: &Bytes) -> Result<MailboxId, BadMessage> {
     let id = MailboxId::from_slice(bytes).filter(|id| *id != MailboxId::NIL);
     id.ok_or(BadMessage { field: "mailbox_id", wanted: "16 bytes that are not all zero" })
-}
-
-fn directory_fault(fault: &dag_types::change::Fault<StateError>) -> Problem {
-    Problem::new(Reason::RecordCorrupt, fault.to_string()).database(DIRECTORY)
 }
 
 /// Turns a fault of this node's copy into a problem.

@@ -63,6 +63,7 @@ async fn sweep(node: &Node, group: &Group) {
 
 /// Proposes one sweep. Returns whether more is due, or `None` if it was not carried out.
 async fn sweep_once(node: &Node, group: &Group) -> Option<bool> {
+    node.check_holds(group.spec().database).ok()?;
     let (before_ms, stamp) = (node.expiry_horizon().0, node.confirmed_stamp()?);
     let keeps_delivery_ids = node.control().is_some_and(|state| state.awaits_merge());
     let sweep = Sweep { before_ms, limit: SWEEP_ROWS.max as u32, keeps_delivery_ids };

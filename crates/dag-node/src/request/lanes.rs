@@ -108,6 +108,12 @@ impl Node {
         command: Bytes,
         deadline: Instant,
     ) -> Result<Answer, Problem> {
+        // The command is decoded only in the rare case that it matters.
+        if self.check_holds(database).is_err()
+            && let Ok(decoded) = mailbox::Command::decode_from(command.clone())
+        {
+            self.check_holds_for(database, decoded.operation.as_ref())?;
+        }
         let Some(group) = self.group(database).ok().filter(|_| command.len() > LARGE_BYTES) else {
             return self.propose(database, "", command, deadline).await;
         };

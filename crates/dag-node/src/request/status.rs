@@ -197,6 +197,11 @@ pub fn control(rejection: &control::Rejection) -> Problem {
     }
 }
 
+/// This node's copy of the directory cannot be read.
+pub fn directory_fault(fault: &dag_types::change::Fault<storage::state::StateError>) -> Problem {
+    Problem::new(Reason::RecordCorrupt, fault.to_string()).database(DatabaseId::DIRECTORY)
+}
+
 /// What the directory refused.
 pub fn directory(rejection: &directory::Rejection) -> Problem {
     use directory::Rejection as Directory;

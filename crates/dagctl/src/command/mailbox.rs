@@ -2,6 +2,7 @@
 
 mod address_list;
 pub mod create;
+mod join;
 mod lifecycle;
 pub mod plan;
 mod restore;
@@ -111,6 +112,12 @@ pub enum MailboxCommand {
     },
     /// Move a mailbox to another database while it stays online
     Move(MoveArgs),
+    /// Add the mail of one mailbox to another of the same person, and delete the first
+    ///
+    /// Use this when the merge of a lost site has returned a second mailbox for one address. No
+    /// message is added twice, so an interrupted join can be run again. Folders keep their rights,
+    /// and a litigation hold applies to both mailboxes afterwards.
+    Join(join::JoinArgs),
     /// List all mailbox addresses
     List {
         /// List only the mailboxes in this database
@@ -173,6 +180,7 @@ pub async fn run(command: MailboxCommand, admin: &Admin, form: Form) -> Result {
             lifecycle::change_addresses(request, plan, admin, form).await
         }
         M::Restore(args) => restore::run(&args, admin, form).await,
+        M::Join(args) => join::run(args, admin, form).await,
         M::Move(args) => lifecycle::relocate(args, admin, form).await,
     }
 }

@@ -3,6 +3,7 @@
 pub mod recover;
 mod rehearse;
 mod site_status;
+mod unmerged;
 
 use std::time::Duration;
 
@@ -38,6 +39,13 @@ pub enum Site {
     Rehearsals(rehearse::RehearsalsArgs),
     /// Show the active site, what its loss would cost, and what was recovered from a lost site
     Status,
+    /// List the changes of a lost site that were not merged, with the commands that repeat them
+    Unmerged,
+    /// Dismiss the list of unmerged changes, and release the old copies that were kept
+    ///
+    /// A node keeps an old copy while it has mail that could not be merged. A released copy goes to
+    /// the trash, so export that mail first. Without --apply, the command only shows what it would do.
+    Release(unmerged::ReleaseArgs),
 }
 
 /// Which site serves, and what is accepted for it.
@@ -119,6 +127,8 @@ pub async fn run(command: Site, admin: &Admin, form: Form) -> Result {
         Site::Rehearse(args) => rehearse::run(args, admin, form).await,
         Site::Rehearsals(args) => rehearse::list(args, admin, form).await,
         Site::Status => site_status::run(admin, form).await,
+        Site::Unmerged => unmerged::list(admin, form).await,
+        Site::Release(args) => unmerged::release(args, admin, form).await,
     }
 }
 

@@ -59,6 +59,7 @@ fn plan(report: &Report) -> String {
         report.point_time,
         loss(report, "would be")
     );
+    page += &format!("{}\n", dag_admin::plan::RIGHTS_RETURN);
     page += &details(report, "Would be created empty", "Would be skipped");
     page + "\n" + &show_checks(&report.checks)
 }

@@ -41,7 +41,7 @@ impl<T: Clone> Batch<T> {
     ) -> Result<Self, Fault> {
         let slots = items.into_iter().map(|item| item.map(|item| (item, ItemResult::default())));
         let mut batch = Self { slots: slots.collect(), added_domains: BTreeSet::new() };
-        let command = Command { at_ms, order: Some(order(batch.select(|_| true))) };
+        let command = Command { at_ms, stamp: None, order: Some(order(batch.select(|_| true))) };
         match directory::apply(view, LogId::default(), &command)?.response.outcome {
             Some(Outcome::Items(results)) => batch.update(|_| true, results),
             _ => return Err(Fault::UnknownCommand),
@@ -118,8 +118,7 @@ impl MailboxServer {
         if count == 0 {
             return Ok(None);
         }
-        let at_ms = self.node.directory_stamp().0;
-        let command = Command { at_ms, order: Some(order(items)) }.encode_to_vec();
+        let command = self.node.directory_command(order(items)).encode_to_vec();
         // A single account can be disabled even when the disk is nearly full.
         let kind = if count == 1 { Kind::Relief } else { Kind::Write };
         let _permit = self.node.admit(DIRECTORY, kind, command.len() as u64)?;

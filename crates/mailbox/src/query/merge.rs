@@ -74,6 +74,19 @@ pub fn is_sealed<V: MailboxView>(view: &V, id: MailboxId) -> Result<bool, V::Err
     Ok(mailbox.is_some_and(|mailbox| mailbox.moving_to != 0))
 }
 
+/// How many emails of a mailbox were received after this time, recoverable ones included.
+pub fn count_received<V: MailboxView>(
+    view: &V,
+    id: MailboxId,
+    after_ms: u64,
+) -> Result<u64, V::Error> {
+    let (all, mut count) = (keys::of_mailbox(table::EMAIL, id), 0);
+    for_each(view, all.clone(), &all, |_, email: EmailRecord| {
+        count += u64::from(email.received_ms > after_ms)
+    })?;
+    Ok(count)
+}
+
 /// What came of merging a mailbox.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MergeCount {
@@ -103,6 +116,8 @@ pub struct OldMailbox {
     deleted_folders: (Vec<u32>, bool),
     /// It was put on hold after the common past, so the serving copy may have expunged what it has to keep.
     is_held: bool,
+    /// See [`Self::adding_only`].
+    adds_only: bool,
     /// The emails of the common past that the serving copy is asked for next.
     questioned: Vec<u64>,
     /// Emails that came or changed, with their last change.
@@ -139,6 +154,7 @@ impl OldMailbox {
             folders: Folders { ids, is_join: id != into, ..Folders::default() },
             deleted_folders: (Vec::new(), false),
             is_held: false,
+            adds_only: false,
             questioned: Vec::new(),
             emails: BTreeMap::new(),
             expunged_from: BTreeMap::new(),
@@ -293,6 +309,19 @@ impl OldMailbox {
         })?;
         self.expunges = commands.into_values().collect();
         Ok(self)
+    }
+
+    /// For a join: changes no message that the target has, and skips the emails before the one with the id `first`.
+    /// This comes last.
+    pub fn adding_only(mut self, first: u64) -> Self {
+        (self.adds_only, self.emails) = (true, self.emails.split_off(&first));
+        self.expunges.clear();
+        self
+    }
+
+    /// The id of the first email that is not merged yet.
+    pub fn next_email_id(&self) -> Option<u64> {
+        self.emails.keys().next().copied()
     }
 
     fn list(&mut self, unmerged: impl IntoIterator<Item = Unmerged>) {
@@ -461,7 +490,8 @@ impl OldMailbox {
                     == (message.created_modseq, email.received_ms);
             placements.push(OldPlacement {
                 folder,
-                uid: at.uid,
+                // What clients did to the lost UIDs of the target says nothing about another mailbox.
+                uid: if self.adds_only { 0 } else { at.uid },
                 is_common: message.created_modseq <= self.common.modseq,
                 flags: message.flags,
                 keywords: table.unwrap_or_default().names_of(message.keywords()),
@@ -480,7 +510,7 @@ impl OldMailbox {
             email: id,
             changed,
             placements,
-            is_untouched,
+            is_untouched: is_untouched || self.adds_only,
             blake3: email.blake3,
             delivery_id: email.delivery_id,
             sender: email.sender,
@@ -500,7 +530,7 @@ impl OldMailbox {
         let (chunks, content) = content(view, &keys::email(self.id, command.email))?;
         self.upload = chunks.into_iter().map(Operation::from).collect();
         let content = Some(content);
-        match self.arrival(view, &command)? {
+        match self.arrival(view, &command)?.filter(|_| !self.adds_only) {
             Some(arrival) => {
                 self.upload.push_back(MergeEmail { content, ..arrival }.into());
                 self.upload.push_back(MergeEmail { is_untouched: false, ..command }.into());

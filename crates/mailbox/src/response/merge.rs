@@ -90,6 +90,12 @@ impl History {
         self.recent_email > parting.map_or(0, |loss| loss.before.last_email)
     }
 
+    /// The stamp of the loss after which its database continued at this time. If there is none, no loss has this stamp.
+    pub fn parted_ms(&self, continued_ms: Option<u64>) -> u64 {
+        let stamps = self.losses.iter().map(|loss| loss.stamp_ms);
+        stamps.filter(|stamp| Some(*stamp) <= continued_ms).max().unwrap_or(u64::MAX)
+    }
+
     /// Where two copies of a mailbox parted. None: they never did, so the one that serves has everything.
     pub fn common_past(&self, other: &Self) -> Option<CommonPast> {
         match (self.created_ms, self.uid_validity) == (other.created_ms, other.uid_validity) {

@@ -37,6 +37,7 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("mail recover", "<ADDRESS> --all"),
     ("mail restore", "<ADDRESS> --from-snapshot <ID>"),
     ("mail trace", "--to <ADDRESS>"),
+    ("mailbox join", "nobody@example.org --into <ADDRESS>"),
     ("mailbox move", "<ADDRESS> --to DB2"),
     ("mailbox set-quota", "<ADDRESS> --storage 1GB"),
     ("node join", "b3 --address <[NODE/]HOST:PORT> --site beta"),

@@ -46,7 +46,8 @@ const SITES: [Fields; 2] = [
     (
         "/0/merged",
         "pending:array messages:number changes:number conflicts:object \
-         unlisted_mailboxes:number unreadable:array",
+         unlisted_mailboxes:number unreadable:array interrupted:bool has_report:bool \
+         kept_copies:array",
     ),
 ];
 const OPERATIONS: [Fields; 2] = [

@@ -82,6 +82,12 @@ const INDEPENDENT: &[&[Case]] = &[
         ("forward remove a@example.info", true),
         ("domain remove example.info", true),
     ],
+    &[
+        ("mailbox join ivy@example.org --into ivy@example.org", false),
+        ("mailbox join ivy@example.org --into nobody@example.org", false),
+        ("mailbox join ivy@example.org --into ann@example.org", true),
+    ],
+    &[("site release", true)],
     &[("user sync LIST", false), ("user sync USERS", true)],
     &[("mail recover ann@example.org --item 77", false)],
     &[("dag restore", false), ("mailbox restore ann@example.org --from-backup", false)],
@@ -194,8 +200,8 @@ const IN_ORDER: &[Case] = &[
 ];
 
 /// Without `--apply`, these only plan.
-const NEED_APPLY: [&str; 5] =
-    ["dag restore", "mailbox restore", "mailbox purge", "db restore", "db erase"];
+const NEED_APPLY: [&str; 6] =
+    ["site release", "dag restore", "mailbox restore", "mailbox purge", "db restore", "db erase"];
 /// Options that each run gets from the test, whatever the plan suggests.
 const GIVEN: [&str; 4] = ["--cluster", "--nodes", "--timeout", "-o"];
 
@@ -211,7 +217,8 @@ impl Trial {
         let mut stage = Stage::up().await?;
         let cluster = &stage.cluster;
         ask::json(cluster, "db create DB3 --copies a2,b1")?;
-        let names = ["ben", "cat", "dan", "eve", "gone"].map(|name| format!("{name}@example.org"));
+        let names =
+            ["ben", "cat", "dan", "eve", "gone", "ivy"].map(|name| format!("{name}@example.org"));
         ask::json(cluster, &format!("mailbox create {} --db DB2", names.join(" ")))?;
         ask::json(cluster, "mailbox delete gone@example.org")?;
         let snapshot = |options: &str| {

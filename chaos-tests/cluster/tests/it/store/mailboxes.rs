@@ -190,6 +190,7 @@ async fn database_lost() -> anyhow::Result<()> {
     let snapshot = ask::json(&cluster, "snapshot create DB1")?;
     let snapshot = snapshot["snapshot_id"].as_str().context("a snapshot has an id")?.to_owned();
     let lost = deliver("lost").await?;
+    cluster.dagctl(["mailbox", "set-quota", ANN, "--hold", "true"])?;
     cluster.dagctl(["mailbox", "create", "new@example.org", "--db", "DB1"])?;
     cluster.dagctl(["mailbox", "create", "ben@example.org", "--db", "DB2"])?;
     let ben = format!("mail restore {ANN} --from-snapshot {snapshot} --to ben@example.org");
@@ -204,6 +205,10 @@ async fn database_lost() -> anyhow::Result<()> {
     ensure!(code == 10 && words.contains("--apply"), "{code}: {words}");
     ask::json(&cluster, &format!("{restore} --apply --timeout 60"))?;
     let restored = async |new: &str| -> anyhow::Result<()> {
+        // The snapshot is older than the hold, and a deletion waits until that is back.
+        let deletion = dag_client::v1::DeleteMailboxRequest { mailbox: ANN.into() };
+        let refusal = format!("{:?}", mail.delete_mailbox(deletion).await);
+        ensure!(refusal.contains("HoldActive"), "{refusal}");
         let listed = mail::list_inbox(&mail, ANN).await?;
         let listed: Vec<u32> = listed.iter().map(|message| message.uid).collect();
         ensure!(listed == kept, "{listed:?} instead of {kept:?}");

@@ -1,7 +1,7 @@
 //! The sites, for people: which count, what a loss left missing, and what came back.
 
 use active_manager::control::{
-    Conflicts, ControlState, LossRecord, MergeRecord, SiteRecord, voters,
+    Conflicts, ControlState, KeptCopy, LossRecord, MergeRecord, SiteRecord, voters,
 };
 use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, MailboxId, NodeId};
@@ -54,6 +54,12 @@ impl Node {
             let address = record.map(|record| record.address).unwrap_or_default();
             api::MergeConflicts { mailbox_id: id.to_string(), address, changes: known.changes }
         };
+        let kept = |copy: &KeptCopy| api::KeptOldCopy {
+            database_name: state
+                .database(DatabaseId(copy.database))
+                .map_or_else(|| copy.database.to_string(), |it| it.name.clone()),
+            missing_messages: copy.missing,
+        };
         let pending = state.pending_merge(NodeId(merge.node)).is_some();
         api::MergeStatus {
             node_id: merge.node,
@@ -64,6 +70,10 @@ impl Node {
             conflicts: result.conflicts.iter().map(conflicts).collect(),
             unlisted_mailboxes: result.unlisted,
             unreadable: result.unreadable,
+            interrupted: result.was_interrupted,
+            has_report: result.has_report,
+            kept_copies: result.kept.iter().map(kept).collect(),
+            released: result.is_released,
         }
     }
 }

@@ -62,7 +62,7 @@ fn clear(node: &Node, database: DatabaseId, folder: &Path) -> Result<Option<Stri
                 let path = folder.join(name);
                 return Ok(Some(format!(
                     "the old copy {} is kept until its mail has been merged and its replacement \
-                     admitted; check `dagctl status`",
+                     admitted; check `dagctl status` and `dagctl site status`",
                     path.display()
                 )));
             }

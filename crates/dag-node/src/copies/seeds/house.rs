@@ -35,7 +35,7 @@ pub async fn keep_house(node: Arc<Node>) {
 }
 
 /// What decides which folders are of use: the copies, the seeds and the merge of this node.
-type Seen = (Vec<(DatabaseId, ReplicaId)>, Vec<(ReplicaId, i32)>, Option<u64>);
+type Seen = (Vec<(DatabaseId, ReplicaId)>, Vec<(ReplicaId, i32)>, Option<u64>, usize);
 
 fn seen(node: &Node, state: &ControlState) -> Seen {
     let copies = state
@@ -47,6 +47,7 @@ fn seen(node: &Node, state: &ControlState) -> Seen {
         copies.collect(),
         seeds.map(|seed| (seed.replica(), seed.phase)).collect(),
         state.pending_merge(node.id()),
+        state.kept_copies(node.id()).len(),
     )
 }
 

@@ -128,7 +128,7 @@ impl Restore {
         self.node.audit_done(caller, "restore from backup", &[self.audited(database, id)]).await;
         let adopt = AdoptMailbox {
             mailbox_id: id_bytes(id),
-            record: request.record,
+            record: self.node.with_recorded_hold(id, request.record)?,
             last_uid_validity: request.last_uid_validity.max(summary.counters.uid_validity),
             move_id: request.attempt,
             jump: 0,

@@ -83,6 +83,12 @@ pub(super) struct Forming {
 }
 
 impl Forming {
+    /// A line for the plan, unless nothing is lost.
+    pub(super) fn caveat(&self) -> String {
+        let goes_back = !self.formed && (self.verdict != "ZERO" || self.taken.is_some());
+        if goes_back { format!("\n{}", dag_admin::plan::RIGHTS_RETURN) } else { String::new() }
+    }
+
     /// Looks for sources that lose less than the copy.
     pub(super) fn compare(&mut self, status: &GetStatusResponse) {
         if self.verdict != "ZERO" {
@@ -102,7 +108,8 @@ impl Object for Forming {
 
     fn headline(&self) -> String {
         let Self { database, generation, verdict, verdict_reason, .. } = self;
-        let better = if self.formed { String::new() } else { lines(&self.better_sources) };
+        let better =
+            if self.formed { String::new() } else { self.caveat() + &lines(&self.better_sources) };
         let source = self.source.as_ref().map(SourceFindings::lines).unwrap_or_default();
         match (&self.taken, self.formed) {
             (Some(taken), true) => {

@@ -277,6 +277,7 @@ fn show(all: &All) -> String {
              advanced position that any copy last reported.",
         );
     }
+    text.extend(all.databases.iter().map(|line| line.change.object.caveat()).max());
     for line in &all.databases {
         text.push_str(&dag_admin::recoveries::lines(&line.change.object.better_sources));
     }

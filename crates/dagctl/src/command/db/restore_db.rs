@@ -184,7 +184,8 @@ fn page(restored: &Restored) -> String {
         }
         false => format!(
             "Nothing was changed. {waiting_mailboxes} mailboxes of {database} would be restored \
-             to {to} as they were at {taken}; all later messages and changes would be lost{}",
+             to {to} as they were at {taken}; all later messages and changes would be lost\n{}{}",
+            dag_admin::plan::RIGHTS_RETURN,
             lines(&restored.better_sources)
         ),
     }

@@ -2,7 +2,7 @@
 
 use dag_admin::verdict::outlook::Outlook;
 use dag_admin::view::rehearsals::in_progress;
-use dag_admin::view::sites::{Merged, SiteLine, line};
+use dag_admin::view::sites::{KeptLine, Merged, SiteLine, line};
 
 use crate::admin::Admin;
 use crate::failure::Result;
@@ -56,15 +56,7 @@ fn show(sites: &[SiteLine]) -> String {
             head,
             missing.iter().map(|it| format!("{}  {}", it.database, it.words())),
         ));
-        let Merged { messages, changes, conflicts, unreadable, .. } = merged;
-        if messages + changes > 0 {
-            lines.push(format!(
-                "Recovered {messages} messages and {changes} changes that only {site} had."
-            ));
-        }
-        let head = format!("Changes in {site} that were not merged:");
-        lines.extend(list(head, conflicts.iter().map(|(name, count)| conflict(name, *count))));
-        lines.extend(list("Old copies that could not be read:".into(), unreadable.iter().cloned()));
+        lines.extend(show_merged(site, merged));
         lines.extend(if_lost.as_ref().map(|loss| loss.words(site)));
         if *state == "FORKED" {
             lines.push(format!(
@@ -76,12 +68,40 @@ fn show(sites: &[SiteLine]) -> String {
     lines.join("\n")
 }
 
-/// `name` is an address, or the ID of a mailbox that the responding node's directory does not list.
-fn conflict(name: &str, count: u64) -> String {
-    if name.contains('@') {
-        return format!("{name}  {count}");
+fn show_merged(site: &str, merged: &Merged) -> Vec<String> {
+    let Merged {
+        messages, changes, conflicts, unlisted_mailboxes, unreadable, kept_copies, ..
+    } = merged;
+    let mut lines = Vec::new();
+    if merged.interrupted {
+        lines.push(format!(
+            "Recovered at least {messages} messages and {changes} changes that only {site} had. A \
+             node restarted during the merge, and may have counted too few."
+        ));
+    } else if messages + changes > 0 {
+        lines.push(format!(
+            "Recovered {messages} messages and {changes} changes that only {site} had."
+        ));
     }
-    format!("mailbox {name} (no address is known; it may have been purged)  {count}")
+    let head = format!("Changes in {site} that were not merged:");
+    lines.extend(list(head, conflicts.iter().map(|(name, count)| conflict(name, *count))));
+    if *unlisted_mailboxes > 0 {
+        lines.push(format!("  and those of {unlisted_mailboxes} further mailboxes"));
+    }
+    if merged.has_report {
+        lines.push(format!(
+            "To list the changes in {site} that were not merged: dagctl site unmerged"
+        ));
+    }
+    lines.extend(list("Old copies that could not be read:".into(), unreadable.iter().cloned()));
+    let head = "Old copies that are kept until you run `dagctl site release`:";
+    lines.extend(list(head.into(), kept_copies.iter().map(KeptLine::words)));
+    lines
+}
+
+/// `name` is an address, or a mailbox ID if the responding node knows none, as a witness never does.
+fn conflict(name: &str, count: u64) -> String {
+    if name.contains('@') { format!("{name}  {count}") } else { format!("mailbox {name}  {count}") }
 }
 
 /// The first items under a heading; none where there are no items.

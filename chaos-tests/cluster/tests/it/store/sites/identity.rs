@@ -1,0 +1,232 @@
+//! The merge gives mail only to its owner, discards none, and lists what it leaves out:
+//! `docs/runbooks/merge-finished.md`.
+
+use anyhow::{Context as _, ensure};
+use cluster::mail::{self, deliver_one, purge};
+use cluster::sites::{ALPHA, BETA, expect_whole, fill};
+use cluster::{ask, wait};
+use dag_client::Client;
+use dag_client::v1::UidSet;
+use serde_json::Value;
+use testkit::scratch::{Scratch, ScratchCluster};
+
+use crate::store::accounts::{hash, login, password, set};
+
+fn at(name: &str) -> String {
+    format!("{name}@example.org")
+}
+
+/// Runs commands in which `@` stands for the domain.
+fn run(cluster: &ScratchCluster, commands: &[&str]) -> anyhow::Result<()> {
+    let run = |line: &&str| ask::json(cluster, &line.replace('@', "@example.org")).map(drop);
+    commands.iter().try_for_each(run)
+}
+
+/// Adds users who all have this password.
+async fn add(client: &Client, hash: &str, names: &[&str]) -> anyhow::Result<()> {
+    set(client, names.iter().map(|name| password(&at(name), hash)).collect::<Vec<_>>()).await
+}
+
+/// Delivers a message with this subject to each of them.
+async fn send(client: &Client, subject: &str, names: &[&str]) -> anyhow::Result<()> {
+    for name in names {
+        let content = format!("Subject: {subject}\r\n\r\n");
+        deliver_one(client, format!("{subject}-{name}"), &at(name), content).await?;
+    }
+    Ok(())
+}
+
+/// Fails unless an address has this password, and these subjects in its INBOX.
+async fn expect(
+    client: &Client,
+    address: &str,
+    password: &str,
+    subjects: &[&str],
+) -> anyhow::Result<()> {
+    let (inbox, mut found) = (client.inbox(address).await?.folder_id, Vec::new());
+    for message in client.list_all(address, &inbox).await? {
+        let content = client.fetch(address, &inbox, message.uid).await?.content;
+        found.push(str::from_utf8(&content)?.trim_start_matches("Subject: ").trim().to_owned());
+    }
+    ensure!(found == subjects, "{address} has {found:?} instead of {subjects:?}");
+    ensure!(password.is_empty() || hash(client, address).await? == password, "{address}");
+    Ok(())
+}
+
+/// The entry of `dagctl site unmerged` with this kind, whose text or address is the given one.
+fn entry<'a>(list: &'a Value, kind: &str, about: &str) -> anyhow::Result<&'a Value> {
+    let is_it = |it: &&Value| it["kind"] == kind && (it["text"] == about || it["address"] == about);
+    ask::items(list).find(is_it).with_context(|| format!("no {kind} for {about}: {list:#}"))
+}
+
+fn field<'a>(entry: &'a Value, name: &str) -> anyhow::Result<&'a str> {
+    entry[name].as_str().with_context(|| format!("no {name}: {entry:#}"))
+}
+
+/// Runs the command that an entry suggests.
+fn repeat(cluster: &ScratchCluster, entry: &Value) -> anyhow::Result<Value> {
+    ask::json(
+        cluster,
+        field(entry, "command")?.trim_start_matches("dagctl ").trim_end_matches(" --plan"),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Result<()> {
+    let mut cluster = Scratch::shape("two-site").formed().await?;
+    fill(&cluster)?;
+    let alpha = ALPHA.client(&cluster)?;
+    let names = ["a", "boss", "x", "held", "paused", "left", "right", "busy", "idle", "gone"];
+    add(&alpha, "common", &names).await?;
+    send(&alpha, "common", &names).await?;
+    run(
+        &cluster,
+        &[
+            "mailbox add-address left@ hr@",
+            "mailbox set-quota held@ --retention-days 0",
+            "dag set --expunge-trash 30d",
+        ],
+    )?;
+    for database in ["directory", "DB2"] {
+        ask::expect_equal(&cluster, database, 4)?;
+    }
+    expect_whole(&cluster)?;
+
+    cluster.kill_all(&BETA.names())?;
+    change_alpha(&cluster, &alpha).await?;
+    cluster.kill_all(&ALPHA.names())?;
+    cluster.restart(&BETA.names()).await?;
+    BETA.activate(&cluster, "--lost alpha")?;
+
+    let beta = BETA.client(&cluster)?;
+    add(&beta, "beta", &["twice", "again"]).await?;
+    send(&beta, "beta", &["twice", "busy"]).await?;
+    run(
+        &cluster,
+        &["mailbox add-address boss@ jo@", "mailbox delete paused@", "dag set --copy-queue-max 99"],
+    )?;
+    ["again", "gone"].into_iter().try_for_each(|name| purge(&cluster, &at(name)))?;
+
+    cluster.restart(&ALPHA.names()).await?;
+    let merged = BETA.wait_for_return(&cluster, ALPHA)?["merged"].clone();
+    let list = ask::json(&cluster, "site unmerged")?;
+    ensure!(merged["has_report"] == true && merged["interrupted"] == false, "{merged:#}");
+    let client = BETA.client(&cluster)?;
+    addresses_follow_their_mailboxes(&client).await?;
+    deleted_and_held_mail_is_kept(&cluster, &client, &list).await?;
+    strangers_are_parked_until_they_are_joined(&cluster, &client, &list).await?;
+
+    let settings = ask::items(&list).filter(|it| it["kind"] == "dag-setting");
+    ensure!(settings.count() == 1, "{list:#}");
+    ensure!(
+        repeat(&cluster, entry(&list, "dag-setting", "expunge-trash")?)?["expunge_trash_s"] == 0
+    );
+
+    ensure!(
+        ask::items(&list).any(|it| it["kind"] == "missing-message" && it["number"] == 1),
+        "{list:#}"
+    );
+    ensure!(merged["kept_copies"][0]["missing_messages"] == 1, "{merged:#}");
+    let database = field(&merged["kept_copies"][0], "database")?;
+    let folder =
+        cluster.node("a1")?.folder.join(if database == "DB1" { "copies/16" } else { "copies/17" });
+    let has_old_copy = || {
+        let names = std::fs::read_dir(&folder)?.flatten().map(|it| it.file_name());
+        anyhow::Ok(names.into_iter().any(|name| name.to_string_lossy().starts_with("gen-1-")))
+    };
+    expect_whole(&cluster)?;
+    ensure!(has_old_copy()?);
+    ask::json(&cluster, "site release --apply")?;
+    ensure!(ask::items(&ask::json(&cluster, "site unmerged")?).next().is_none());
+    wait::until(std::time::Duration::from_secs(90), || {
+        wait::expect(!has_old_copy()?, || "it is kept")
+    })?;
+    ask::expect_equal(&cluster, "directory", 4)
+}
+
+async fn change_alpha(cluster: &ScratchCluster, alpha: &Client) -> anyhow::Result<()> {
+    run(
+        cluster,
+        &[
+            "mailbox add-address a@ b@",
+            "mailbox remove-address b@ a@",
+            // The alias moves, and then the two swap their names.
+            "mailbox remove-address left@ hr@",
+            "mailbox add-address right@ hr@",
+            "mailbox add-address left@ spare@",
+            "mailbox remove-address spare@ left@",
+            "mailbox add-address hr@ left@",
+            "mailbox remove-address hr@ right@",
+            "mailbox add-address spare@ right@",
+            "mailbox remove-address right@ spare@",
+            "mailbox set-quota held@ --hold true",
+            "dag set --expunge-trash 0",
+        ],
+    )?;
+    ["x", "busy", "idle"].into_iter().try_for_each(|name| purge(cluster, &at(name)))?;
+    let new = ["a", "jo", "x", "twice", "again", "brief"];
+    add(alpha, "alpha", &new).await?;
+    send(alpha, "alpha", &new).await?;
+    send(alpha, "alpha", &["hr", "held", "paused", "gone"]).await?;
+    mail::expunge(alpha, &at("held"), UidSet::range(1, 2)).await?;
+    run(cluster, &["mailbox delete brief@"])
+}
+
+async fn addresses_follow_their_mailboxes(client: &Client) -> anyhow::Result<()> {
+    expect(client, &at("b"), "common", &["common"]).await?;
+    for new in ["a", "x"] {
+        expect(client, &at(new), "alpha", &["alpha"]).await?;
+    }
+    send(client, "later", &["hr", "right"]).await?;
+    expect(client, &at("left"), "common", &["common", "alpha", "later"]).await?;
+    expect(client, &at("right"), "common", &["common", "later"]).await?;
+    ensure!(client.mailbox(&at("right")).await?.addresses == [at("right")]);
+    Ok(())
+}
+
+async fn deleted_and_held_mail_is_kept(
+    cluster: &ScratchCluster,
+    client: &Client,
+    list: &Value,
+) -> anyhow::Result<()> {
+    ensure!(ask::json(cluster, "mailbox show held@example.org")?["litigation_hold"] == true);
+    let items = ask::json(cluster, "mail recoverable held@example.org")?;
+    ensure!(ask::items(&items).count() == 2, "{items:#}");
+    for name in ["paused", "brief", "busy", "idle", "again", "gone"] {
+        ensure!(login(client, &at(name)).await?.is_none(), "{name}");
+    }
+    entry(list, "purge", &at("busy"))?;
+    ask::refused(cluster, "mailbox undelete idle@example.org")?;
+    run(
+        cluster,
+        &["mailbox undelete paused@", "mailbox undelete brief@", "mailbox undelete busy@"],
+    )?;
+    expect(client, &at("paused"), "common", &["common", "alpha"]).await?;
+    expect(client, &at("brief"), "alpha", &["alpha"]).await?;
+    expect(client, &at("busy"), "", &["common", "beta"]).await?;
+    let again = entry(list, "purged-address", &at("again"))?;
+    repeat(cluster, again)?;
+    ensure!(login(client, &at("again")).await?.is_none());
+    expect(client, field(again, "address")?, "alpha", &["alpha"]).await
+}
+
+async fn strangers_are_parked_until_they_are_joined(
+    cluster: &ScratchCluster,
+    client: &Client,
+    list: &Value,
+) -> anyhow::Result<()> {
+    expect(client, &at("jo"), "common", &["common"]).await?;
+    expect(client, &at("twice"), "beta", &["beta"]).await?;
+    for name in ["jo", "twice"] {
+        let parked = field(entry(list, "address", &at(name))?, "address")?;
+        ensure!(parked.ends_with("@parked.holdfast.invalid"), "{parked}");
+        expect(client, parked, "alpha", &["alpha"]).await?;
+    }
+    let twice = entry(list, "address", &at("twice"))?;
+    for stored in [1, 0] {
+        ensure!(repeat(cluster, twice)?["stored"] == stored);
+    }
+    ensure!(login(client, field(twice, "address")?).await?.is_none());
+    ensure!(entry(&ask::json(cluster, "site unmerged")?, "address", &at("twice")).is_err());
+    expect(client, &at("twice"), "beta", &["beta", "alpha"]).await
+}

@@ -1,0 +1,121 @@
+//! Finds the DAG's settings that only a lost branch of the control log has changed.
+//!
+//! The two branches keep no common state, so a difference alone does not tell which of them has made it. The audit
+//! does: a setting counts if a row that only the old copy has names it.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use dag_types::StateView;
+use dag_types::change::Fault;
+
+use super::activation::{Hook, Settings};
+use super::audit::SET_SETTINGS;
+use super::record::AuditRow;
+use super::state::{ControlState, audit};
+
+/// More than the audit keeps.
+const ROWS_MAX: usize = 100_000;
+
+/// A setting as the lost branch has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LostSetting {
+    /// One that `dagctl dag set` changes.
+    Value {
+        /// Its option there, without the dashes.
+        option: &'static str,
+        /// A time is in milliseconds, and a truth value is 0 or 1.
+        value: u64,
+    },
+    /// A hook that it has added or changed, or with a timeout of 0 one that it has removed.
+    Hook(Hook),
+}
+
+/// Compares an old copy of the control group with the current one.
+pub fn find<V: StateView>(old: &V, current: &V) -> Result<Vec<LostSetting>, Fault<V::Error>> {
+    let (Some(lost), Some(now)) = (ControlState::read(old)?, ControlState::read(current)?) else {
+        return Ok(Vec::new());
+    };
+    let (mut rows, known) = (audit(old, 0, ROWS_MAX)?, audit(current, 0, ROWS_MAX)?);
+    rows.retain(|row| row.accepted && row.action == SET_SETTINGS && !known.contains(row));
+    Ok(differences(&lost.settings, &now.settings, &rows))
+}
+
+fn differences(lost: &Settings, now: &Settings, rows: &[AuditRow]) -> Vec<LostSetting> {
+    let was_changed =
+        |field: &str| rows.iter().any(|row| row.change.contains(&format!("{field}: ")));
+    let pairs = values(lost).into_iter().zip(values(now));
+    let changed = pairs.filter(|(lost, now)| lost != now && was_changed(lost.0));
+    let mut found: Vec<_> =
+        changed.map(|((_, option, value), _)| LostSetting::Value { option, value }).collect();
+    if was_changed("hooks") {
+        let is_kept = |it: &Hook| {
+            lost.hooks.iter().any(|own| (&own.event, &own.program) == (&it.event, &it.program))
+        };
+        let added = lost.hooks.iter().filter(|hook| !now.hooks.contains(hook)).cloned();
+        let removed = now.hooks.iter().filter(|hook| !is_kept(hook));
+        found.extend(
+            added
+                .chain(removed.map(|it| Hook { timeout_ms: 0, ..it.clone() }))
+                .map(LostSetting::Hook),
+        );
+    }
+    found
+}
+
+/// Each setting with its name in the audit, its option and its value.
+fn values(settings: &Settings) -> [(&'static str, &'static str, u64); 12] {
+    let &Settings {
+        move_block_ms,
+        nag_after_ms,
+        copy_queue_max,
+        replay_queue_max,
+        auto_balance,
+        site_failover_ms,
+        retention_ms,
+        expunge_junk_ms,
+        expunge_trash_ms,
+        hooks: _,
+        snapshot_every_ms: _,
+        snapshots_kept: _,
+        rehearsal_check_ms: _,
+    } = settings;
+    [
+        ("move_block_ms", "move-block", move_block_ms),
+        ("nag_after_ms", "nag-after", nag_after_ms),
+        ("copy_queue_max", "copy-queue-max", copy_queue_max),
+        ("replay_queue_max", "replay-queue-max", replay_queue_max),
+        ("auto_balance", "auto-balance", auto_balance.into()),
+        ("snapshot_every_ms", "snapshot-every", settings.snapshot_every()),
+        ("snapshots_kept", "snapshots-kept", settings.snapshot_keep().into()),
+        ("site_failover_ms", "site-failover", site_failover_ms),
+        ("retention_ms", "retention", retention_ms),
+        ("rehearsal_check_ms", "rehearsal-check", settings.rehearsal_check()),
+        ("expunge_junk_ms", "expunge-junk", expunge_junk_ms),
+        ("expunge_trash_ms", "expunge-trash", expunge_trash_ms),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::describe::{self, Differences};
+
+    #[test]
+    fn only_what_the_lost_branch_has_changed_is_listed() {
+        let hook = Hook { event: "gate-closed".into(), program: "pager".into(), timeout_ms: 9 };
+        let common =
+            Settings { expunge_trash_ms: 30, hooks: [hook.clone()].into(), ..Settings::DEFAULT };
+        let lost = Settings { expunge_trash_ms: 0, hooks: Vec::new(), ..common.clone() };
+        let now = Settings { copy_queue_max: 99, ..common.clone() };
+        let mut change = Differences::default();
+        describe::settings(&mut change, &common, &lost);
+        let rows = [AuditRow { change: change.line(), ..AuditRow::default() }];
+        let trash = LostSetting::Value { option: "expunge-trash", value: 0 };
+        assert_eq!(
+            differences(&lost, &now, &rows),
+            [trash, LostSetting::Hook(Hook { timeout_ms: 0, ..hook })]
+        );
+        assert_eq!(differences(&lost, &now, &[]), []);
+    }
+}

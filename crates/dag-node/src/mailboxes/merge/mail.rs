@@ -1,0 +1,262 @@
+//! Merges the mailboxes of an old copy of a mailbox database, each into the mailbox with the same ID.
+
+use std::collections::BTreeMap;
+
+use active_manager::control::ControlState;
+use dag_api::{Problem, Reason};
+use dag_types::{DagVersion, DatabaseId, MailboxId, ReplicaId};
+use directory::Altered;
+use directory::merge::OldEntry;
+use directory::report::{ChangeKind, UnmergedChange};
+use mailbox::Outcome;
+use mailbox::command::{BRANCHES_CONVERGE, CreateMailbox, JumpMailbox, PROPERTIES_MERGE, id_bytes};
+use mailbox::query::{self, MergeCount, OldMailbox};
+use mailbox::response::{EmailMerged, History, Presence, Unmerged, UnmergedKind};
+use mailbox::salvage::Fidelity;
+
+use super::progress::{MergeError, report};
+use crate::mailboxes::anywhere::Anywhere;
+use crate::mailboxes::follow::by;
+use crate::node::Node;
+use crate::store::machine::View;
+
+/// The mailboxes of one question.
+const PAGE: usize = 500;
+
+/// A mailbox in the old copy, and in the database that serves.
+pub(super) struct Compared {
+    pub id: MailboxId,
+    old: History,
+    now: History,
+    /// It was sealed for a move.
+    pub is_sealed: bool,
+}
+
+/// An old copy, open for reading.
+pub(super) struct OldCopy<'a> {
+    pub view: View<'a>,
+    pub database: DatabaseId,
+    pub replica: ReplicaId,
+    pub fidelity: Fidelity,
+    pub node: &'a Node,
+    pub state: &'a ControlState,
+    pub anywhere: &'a Anywhere,
+    /// See [`Progress::lost`](super::progress::Progress::lost).
+    pub lost: Option<BTreeMap<MailboxId, OldEntry>>,
+}
+
+impl OldCopy<'_> {
+    pub async fn compare(&self) -> Result<Vec<Compared>, MergeError> {
+        let (mut all, mut after) = (Vec::new(), None);
+        let losses = self.state.open_losses(self.database);
+        let continued_ms = losses.first().map_or(u64::MAX, |loss| loss.until_ms);
+        loop {
+            let page = query::list_mailboxes(&self.view, after, PAGE)?;
+            let ids: Vec<MailboxId> = page.items.iter().map(|mailbox| mailbox.id).collect();
+            // Only the lost site knew the database, or it was removed since.
+            let histories = match ids.is_empty() || self.state.database(self.database).is_none() {
+                true => vec![History::default(); ids.len()],
+                false => self.anywhere.histories(self.database, &ids).await?,
+            };
+            for (id, now) in ids.into_iter().zip(histories) {
+                let old =
+                    self.fidelity.history(query::history(&self.view, id)?, &now, continued_ms);
+                all.push(Compared { id, old, now, is_sealed: query::is_sealed(&self.view, id)? });
+            }
+            after = page.next;
+            if after.is_none() {
+                all.retain(|mailbox| mailbox.old.presence() != Presence::Absent);
+                return Ok(all);
+            }
+        }
+    }
+
+    /// The database's stamp when the two copies parted, or 0 if that is unknown.
+    pub fn parted_ms(&self, mailboxes: &[Compared]) -> u64 {
+        let both = mailboxes.iter().filter(|it| it.old.created_ms == it.now.created_ms);
+        let losses = both.filter_map(|it| it.old.first_difference(&it.now));
+        let recorded = || self.state.open_losses(self.database).first().map(|loss| loss.after_ms);
+        losses.map(|loss| loss.stamp_ms).min().or_else(recorded).unwrap_or(0)
+    }
+
+    pub async fn merge(
+        &self,
+        Compared { id, old, mut now, .. }: Compared,
+        parted_ms: u64,
+        count: &mut MergeCount,
+    ) -> Result<(), MergeError> {
+        let (mut database, is_news) = (self.database, old.is_on_hold && !now.is_on_hold);
+        let mut entry_conflicts = 0;
+        if now.presence() == Presence::Absent {
+            let Some(entry) = self.find(id, parted_ms, &mut entry_conflicts).await? else {
+                return self.report_missing(id, parted_ms, count).await;
+            };
+            database = DatabaseId(entry.database);
+            if self.state.database(database).is_some() {
+                now = self.anywhere.history(database, id).await?;
+            }
+            if now.presence() == Presence::Absent {
+                // The directory remembers a mailbox whose rows have expired, or it has just moved on.
+                if self.anywhere.locate(id, by()).await? == Some(entry) {
+                    return self.report_missing(id, parted_ms, count).await;
+                }
+                return Err(Problem::new(
+                    Reason::MailboxMoved,
+                    "the mailbox has moved in the meantime",
+                )
+                .into());
+            }
+        }
+        if self.has_properties() && old.presence() != now.presence() {
+            self.anywhere.follow(id).await?;
+        }
+        let Some(common) = old.common_past(&now) else { return Ok(()) };
+        let last_jump = |history: &History| history.losses.last().map_or(0, |loss| loss.end);
+        if common.modseq > 0 && last_jump(&old) > last_jump(&now) {
+            self.jump_above(id, database, old.highest_modseq).await?;
+        }
+        let mut mailbox = OldMailbox::read(&self.view, (id, id), common)?;
+        if self.node.mailbox_commands() >= BRANCHES_CONVERGE {
+            mailbox = mailbox.with_expunges(&self.view)?;
+        }
+        if self.has_properties() {
+            mailbox = mailbox.with_properties(&self.view, self.state.ignores_eras())?;
+        } else if (old.presence(), now.presence()) == (Presence::Deleted, Presence::Live) {
+            mailbox.count.conflicts += 1;
+        }
+        mailbox.count.conflicts += entry_conflicts;
+        loop {
+            *count = mailbox.count;
+            let Some(operation) = mailbox.next(&self.view)? else { break };
+            let outcome = match self.fidelity.permit(operation, self.replica) {
+                Some(operation) => self.anywhere.merge_step(database, operation).await?,
+                None => Outcome::EmailMerged(EmailMerged::default()),
+            };
+            mailbox.answered(&self.view, &outcome)?;
+        }
+        let changes: Vec<_> = mailbox.unmerged.into_iter().map(|it| entry(id, it)).collect();
+        report(self.anywhere, &changes).await?;
+        if is_news && self.has_properties() && self.anywhere.history(database, id).await?.is_on_hold
+        {
+            // A deleted mailbox no longer expires.
+            self.anywhere.follow(id).await?;
+            self.anywhere.record_holds(&[id], true, by()).await?;
+        }
+        Ok(())
+    }
+
+    fn has_properties(&self) -> bool {
+        self.node.mailbox_commands() >= PROPERTIES_MERGE
+    }
+
+    /// Raises a mailbox's counters above a mod-sequence of this copy, and new UIDVALIDITYs above all of this copy.
+    async fn jump_above(
+        &self,
+        id: MailboxId,
+        database: DatabaseId,
+        modseq: u64,
+    ) -> Result<(), MergeError> {
+        if self.node.mailbox_commands() >= BRANCHES_CONVERGE {
+            let uid_validity = query::get_database(&self.view)?.last_uid_validity;
+            let (mailbox_id, random) = (id_bytes(id), self.node.random() as u32);
+            let jump = JumpMailbox { mailbox_id, modseq, uid_validity, random };
+            self.anywhere.merge_step(database, jump.into()).await?;
+        }
+        Ok(())
+    }
+
+    /// The entry of a mailbox that its database does not have. One that was lost, and not purged, is created again.
+    /// If it does not return as it was, that is a conflict.
+    async fn find(
+        &self,
+        id: MailboxId,
+        parted_ms: u64,
+        conflicts: &mut u64,
+    ) -> Result<Option<Altered>, MergeError> {
+        let mut entry = self.anywhere.locate(id, by()).await?;
+        let Some(old) = query::get_mailbox(&self.view, id)? else { return Ok(entry) };
+        let waiting =
+            || Problem::new(Reason::Overloaded, "the old copy of the directory is not merged yet");
+        let listed = self.lost.as_ref().ok_or_else(waiting)?.get(&id);
+        // Without stamps there are no markers of purges, and only its age tells.
+        let is_lost =
+            old.created.0 >= parted_ms || listed.is_some_and(|it| !it.stamps.addresses.is_empty());
+        let is_deleted = old.deleted.is_some();
+        if !is_lost || (is_deleted && self.state.dag.version() < DagVersion::PROPERTIES) {
+            return Ok(entry);
+        }
+        let unlisted =
+            OldEntry { is_deleted, ..OldEntry::unstamped(id, old.addresses, old.created.0) };
+        let lost = listed.unwrap_or(&unlisted);
+        if entry.is_none() {
+            let all = self.state.databases.iter().filter(|record| record.accepts_mailboxes());
+            let is_gone = self.state.database(self.database).is_none();
+            let ids = all.map(|record| record.id()).filter(|id| is_gone || *id == self.database);
+            entry = self.anywhere.register(lost, &ids.collect::<Vec<_>>(), by()).await?;
+            let lacks = |entry: &Altered| {
+                let has =
+                    |text: &String| entry.addresses.iter().any(|it| it.eq_ignore_ascii_case(text));
+                !lost.addresses.iter().all(has)
+            };
+            // The second pass over the old copy of the directory counts the others.
+            *conflicts = u64::from(entry.as_ref().is_some_and(lacks) && listed.is_none());
+        }
+        if let Some(entry) =
+            entry.as_ref().filter(|it| self.state.database(DatabaseId(it.database)).is_some())
+        {
+            let database = DatabaseId(entry.database);
+            self.jump_above(id, database, 0).await?;
+            let create = CreateMailbox::new(id, entry.addresses.clone());
+            // Rejected where it is there already.
+            self.anywhere
+                .merge_step(
+                    database,
+                    CreateMailbox { settings: Some(old.settings), ..create }.into(),
+                )
+                .await?;
+            self.anywhere.follow(id).await?;
+        }
+        Ok(entry)
+    }
+
+    /// A mailbox is gone here. What only the old copy has received, or has on hold, is missing.
+    async fn report_missing(
+        &self,
+        id: MailboxId,
+        parted_ms: u64,
+        count: &mut MergeCount,
+    ) -> Result<(), MergeError> {
+        let is_held = query::history(&self.view, id)?.is_on_hold;
+        let number = query::count_received(&self.view, id, if is_held { 0 } else { parted_ms })?;
+        (count.missing, count.conflicts) = (number, number);
+        let missing =
+            UnmergedChange { number, ..UnmergedChange::new(id, ChangeKind::MissingMessage) };
+        Ok(report(self.anywhere, (number > 0).then_some(missing).as_slice()).await?)
+    }
+}
+
+fn entry(id: MailboxId, unmerged: Unmerged) -> UnmergedChange {
+    let kind = match unmerged.kind() {
+        UnmergedKind::Settings => ChangeKind::Settings,
+        UnmergedKind::QuotaBytes => ChangeKind::QuotaBytes,
+        UnmergedKind::QuotaMessages => ChangeKind::QuotaMessages,
+        UnmergedKind::QuotaFolders => ChangeKind::QuotaFolders,
+        UnmergedKind::QuotaItemsBytes => ChangeKind::QuotaRecoverable,
+        UnmergedKind::Retention => ChangeKind::Retention,
+        UnmergedKind::Hold => ChangeKind::Hold,
+        UnmergedKind::Owner => ChangeKind::Owner,
+        UnmergedKind::AppendLimit => ChangeKind::AppendLimit,
+        UnmergedKind::FolderName => ChangeKind::FolderName,
+        UnmergedKind::FolderUse => ChangeKind::FolderUse,
+        UnmergedKind::Subscription => ChangeKind::Subscription,
+        UnmergedKind::Right => ChangeKind::Right,
+        UnmergedKind::SubscribedName => ChangeKind::SubscribedName,
+        UnmergedKind::FolderChange => ChangeKind::FolderChange,
+        UnmergedKind::FolderDeletion => ChangeKind::FolderDeletion,
+        UnmergedKind::FolderCreation => ChangeKind::FolderCreation,
+        UnmergedKind::MessageChange => ChangeKind::MessageChange,
+        UnmergedKind::MissingMessage => ChangeKind::MissingMessage,
+    };
+    let Unmerged { kind: _, folder, number, text } = unmerged;
+    UnmergedChange { folder, number, text, ..UnmergedChange::new(id, kind) }
+}

@@ -1,0 +1,128 @@
+//! `dagctl site unmerged` and `dagctl site release`: what a merge has left to the operator.
+
+use std::time::Duration;
+
+use dag_admin::active::ActiveCopies;
+use dag_admin::connect::connect;
+use dag_admin::folders::path;
+use dag_admin::text;
+use dag_admin::view::sites::{KeptLine, kept_copies};
+use dag_admin::view::unmerged::{UnmergedLine, line};
+use dag_api::admin::v1::{ListUnmergedChangesRequest, ReleaseOldCopiesRequest, UnmergedChange};
+use dag_types::{DatabaseId, MailboxId};
+use serde::Serialize;
+
+use crate::admin::{Admin, Client};
+use crate::change::{ChangeArgs, Plan, show_plan_for, typed_command};
+use crate::failure::Result;
+use crate::output::Form;
+
+const ATTEMPT: Duration = Duration::from_secs(10);
+
+/// Whether the release is carried out.
+#[derive(Debug, clap::Args)]
+pub struct ReleaseArgs {
+    /// Perform the release
+    #[arg(long, conflicts_with = "plan")]
+    apply: bool,
+    #[command(flatten)]
+    how: ChangeArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct Released {
+    released_copies: Vec<KeptLine>,
+    dismissed_changes: u64,
+}
+
+/// Lists every change that a merge has not applied.
+pub async fn list(admin: &Admin, form: Form) -> Result {
+    let nodes = ActiveCopies::new(admin, &admin.get_status().await?)?;
+    let (what, directory) = ("Cannot list the unmerged changes.", DatabaseId::DIRECTORY.0);
+    let (mut request, mut changes) = (ListUnmergedChangesRequest::default(), Vec::new());
+    loop {
+        let page =
+            nodes.call(what, directory, ATTEMPT, &request, Client::list_unmerged_changes).await?;
+        changes.extend(page.changes);
+        if page.next_page_token.is_empty() {
+            return form.print(&lines(changes, admin).await?, |lines| show(lines));
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+/// Names the folders. After a mailbox that cannot be read, the others get IDs too, because each would wait as long.
+async fn lines(changes: Vec<UnmergedChange>, admin: &Admin) -> Result<Vec<UnmergedLine>> {
+    let has_folder = |change: &UnmergedChange| {
+        !change.folder_id.is_empty() && !change.deleted && !change.address.is_empty()
+    };
+    let mut client =
+        if changes.iter().any(has_folder) { Some(connect(admin).await?) } else { None };
+    let mut lines = Vec::new();
+    for of_mailbox in changes.chunk_by(|one, next| one.mailbox_id == next.mailbox_id) {
+        let mut folders = Vec::new();
+        if let (Some(reader), Ok(id)) = (&client, of_mailbox[0].mailbox_id.parse::<MailboxId>())
+            && of_mailbox.iter().any(has_folder)
+        {
+            match reader.folders(id).await {
+                Ok(found) => folders = found,
+                Err(_) => client = None,
+            }
+        }
+        for change in of_mailbox {
+            let folder = folders.iter().find(|folder| folder.folder_id == change.folder_id);
+            lines.push(line(change.clone(), folder.map(|folder| path(folder, &folders))));
+        }
+    }
+    Ok(lines)
+}
+
+fn show(lines: &[UnmergedLine]) -> String {
+    if lines.is_empty() {
+        return "No merge has left a change unapplied.".into();
+    }
+    let mut page = vec!["These changes of a lost site were not merged:".to_owned()];
+    for of_mailbox in lines.chunk_by(|one, next| one.mailbox_id == next.mailbox_id) {
+        page.push(String::new());
+        page.push(match (&of_mailbox[0].address, &of_mailbox[0].mailbox_id) {
+            (Some(address), _) => text::line(address),
+            (None, Some(id)) => format!("mailbox {id} (purged)"),
+            (None, None) => "The DAG".into(),
+        });
+        for line in of_mailbox {
+            page.push(text::line(&format!("  {}: {}", line.kind, line.description)));
+            page.extend(line.command.iter().map(|command| text::line(&format!("    {command}"))));
+        }
+    }
+    page.push("\nWhen you have dealt with them: dagctl site release".into());
+    page.join("\n")
+}
+
+/// Releases the old copies that were kept and dismisses the list, or says what that would do.
+pub async fn release(args: ReleaseArgs, admin: &Admin, form: Form) -> Result {
+    let released_copies = kept_copies(&admin.get_status().await?);
+    let request = ReleaseOldCopiesRequest { plan_only: !args.apply, reason: args.how.reason };
+    let what = "The old copies were not released.";
+    let answer = admin.change(what, ATTEMPT, &request, Client::release_old_copies).await;
+    if !args.apply {
+        let mut plan = Plan::new("The list of unmerged changes", "be dismissed", Vec::new());
+        let warning =
+            |kept: &KeptLine| format!("this old copy goes to the trash: {}", kept.words());
+        plan.warnings = released_copies.iter().map(warning).collect();
+        return show_plan_for(
+            &plan.judged(answer.map(|_| false))?,
+            &format!("{} --apply", typed_command()),
+            form,
+        );
+    }
+    form.print(
+        &Released { released_copies, dismissed_changes: answer?.dismissed_changes },
+        |released| {
+            let copies = released
+                .released_copies
+                .iter()
+                .map(|it| format!("\nReleased the old copy of {}.", it.words()));
+            format!("The list of unmerged changes is empty now.{}", copies.collect::<String>())
+        },
+    )
+}
