@@ -9,7 +9,10 @@ use credentials::{Password, passwd};
 use dag_admin::accounts::{folded, key};
 use directory::address::Address;
 
-use super::table::Table;
+use super::table::{Table, boolean, preamble};
+
+/// The lines in which a header is looked for.
+const PREAMBLE_LINES_MAX: usize = 20;
 
 /// How the lines are interpreted.
 #[derive(Debug, Default, clap::Args)]
@@ -85,7 +88,11 @@ impl Source {
         if bytes.starts_with(b"SQLite format 3\0") {
             return Err("it is an SQLite database; pass the output of a query instead".into());
         }
-        let lines = passwd::lines(bytes)?;
+        let decoded = is_utf16(bytes).then(|| from_utf16(bytes)).transpose()?;
+        let bytes = decoded.as_ref().map_or(bytes, String::as_bytes);
+        let start = passwd::lines(bytes)?.take(PREAMBLE_LINES_MAX);
+        let start: Vec<_> = start.map(|(_, line)| String::from_utf8_lossy(line)).collect();
+        let lines = passwd::lines(bytes)?.skip(preamble(&start, &args.ignore));
         if bytes.contains(&0) {
             return Err("it contains NUL bytes, so it is damaged or is not a text file".into());
         }
@@ -174,7 +181,9 @@ impl Source {
             name: line.name.to_owned(),
             password: line.stored.to_owned(),
             // `allow_nets=local` admits no client of a gateway.
-            is_disabled: line.is_disabled || line.networks.iter().any(Vec::is_empty),
+            is_disabled: is_inactive(text)?
+                || line.is_disabled
+                || line.networks.iter().any(Vec::is_empty),
             services: Vec::new(),
             networks,
         })
@@ -237,6 +246,33 @@ impl Entry {
             services: services.into_iter().collect(),
             networks: networks.into_iter().collect(),
         })
+    }
+}
+
+/// Whether the text starts with the byte order mark of UTF-16, as Excel's "Unicode Text" and PowerShell's output do.
+pub fn is_utf16(bytes: &[u8]) -> bool {
+    bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff")
+}
+
+fn from_utf16(bytes: &[u8]) -> Result<String, String> {
+    let unit = if bytes[0] == 0xff { u16::from_le_bytes } else { u16::from_be_bytes };
+    let (pairs, rest) = bytes.as_chunks();
+    let text = String::from_utf16(&pairs.iter().map(|pair| unit(*pair)).collect::<Vec<_>>());
+    let text = text.ok().filter(|_| rest.is_empty());
+    text.ok_or_else(|| "it starts as UTF-16, but is cut off or damaged; save it as UTF-8".into())
+}
+
+/// Whether a line with colons is an inactive row, as `psql -F:` prints it. A passwd file has a user ID in that place.
+fn is_inactive(line: &str) -> Result<bool, String> {
+    let cells: Vec<&str> = line.split(':').skip(2).take(5).map(str::trim).collect();
+    let is_false = |cell: &&str| boolean(cell) == Ok(false);
+    match cells[..] {
+        [active] => Ok(is_false(&active)),
+        // The fourth field makes 0 a user ID.
+        _ if !cells.iter().filter(|cell| **cell != "0").any(is_false) => Ok(false),
+        _ => Err("a truth value is in a field of a passwd file, where it has no effect; use the \
+                  columns address, password and active, or a header and another separator"
+            .into()),
     }
 }
 

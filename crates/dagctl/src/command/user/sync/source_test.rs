@@ -5,7 +5,12 @@ use super::source::{ReadArgs, Secret, Source};
 /// It contains commas, as every Argon2 hash does.
 const HASH: &str = "{ARGON2ID}$argon2id$v=19$m=65536,t=3,p=1$6xBTrc+Bwon6Ebp9W6c0yw$7nchavHLl5IxUY4NmTN2bHckJf/1u7C60I9oiRaWlNI";
 /// Each lists Ann, who is enabled, and Ben, who is disabled. `H` stands for the hash.
-const FILES: [&str; 15] = [
+const FILES: [&str; 20] = [
+    "ann@example.org:H:t\nben@example.org:H:f\n",
+    "ann:H:1\nben:H:0\n",
+    "sep=;\r\nann;H;VRAI\r\nben;H;FAUX\r\n",
+    "\u{feff}sep=;\nUsers, March;;\n;;\nuser;password;active\nann;H;wahr\nben;H;Falsch\n",
+    "Export: all users\n\nemail\tpassword\tactive\nann\tH\tИСТИНА\nben\tH\tЛОЖЬ\n",
     "user|password|active|\nann|H|1|\nben|H|0|\n",
     "ann@example.org:H\nben@example.org:H::::::nologin\n",
     "\u{feff}# users\r\n\r\n Ann@Example.ORG:H:1000:1000:Ann, A|B:/home/ann:: \r\nben:H::::::fail\r\n",
@@ -45,6 +50,25 @@ fn every_format_gives_the_same_users() {
 }
 
 #[test]
+fn utf_16_is_read_unless_it_is_cut_off() {
+    let text = "\u{feff}j\u{f6}rg\t{PLAIN}x\t0\r\n";
+    for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
+        let bytes: Vec<u8> = text.encode_utf16().flat_map(bytes_of).collect();
+        let source = Source::parse(&bytes, &args()).unwrap();
+        let [entry] = &source.entries[..] else { panic!("{source:?}") };
+        assert_eq!((&*entry.address, entry.is_disabled), ("j\u{f6}rg@example.org", true));
+        assert_eq!(source.truncation, None);
+        assert!(Source::parse(&bytes[..bytes.len() - 1], &args()).unwrap_err().contains("cut off"));
+    }
+}
+
+#[test]
+fn a_user_above_a_header_is_no_title() {
+    let source = parse("ann|H|1\nuser|password|active\nben|H|1\n").unwrap();
+    assert_eq!((source.entries.len(), source.problems.len()), (2, 1));
+}
+
+#[test]
 fn restrictions_locks_and_the_default_scheme_are_read() {
     let args = ReadArgs { default_scheme: Some("plain".into()), ..args() };
     let file = b"user|password|services|networks\nann|a:b|SMTP,imap|::1, 192.0.2.7/24\nben|{CRYPT}!x||\ncat|!x||\n";
@@ -66,6 +90,7 @@ fn an_invalid_line_is_explained_without_its_password_and_keeps_its_address() {
         ("ben:H", "ann:{PLAIN}secret::::::proxy=y", "`proxy`"),
         ("ben:H", "ann:{PLAIN}secret::::::user=other", "add-address"),
         ("ben:H", "ann:{PLAIN}secret::::::allow_nets=::1 allow_nets=::2", "twice"),
+        ("ben:H", "ann:{PLAIN}secret:Ann:f", "truth value"),
         ("ben|H|1", "ann|{PLAIN}secret|more|1", "4 columns"),
         ("ben|H|1", "ann|{PLAIN}secret", "2 columns"),
         ("ben|H|1", "ann|{PLAIN}secret|", "must be 1, 0"),

@@ -167,14 +167,40 @@ fn is_null(cell: &str) -> bool {
     ["", "NULL", "\\N"].contains(&cell)
 }
 
-fn boolean(cell: &str) -> Result<bool, String> {
-    match cell.to_ascii_lowercase().as_str() {
-        "1" | "t" | "true" | "y" | "yes" => Ok(true),
-        "0" | "f" | "false" | "n" | "no" => Ok(false),
-        _ => {
+/// Also reads the words that spreadsheets write for TRUE and FALSE in other languages.
+pub fn boolean(cell: &str) -> Result<bool, String> {
+    const TRUE: &str = "1 t true y yes ja oui wahr vrai verdadero verdadeiro vero waar sant sand sann \
+                        tosi prawda pravda igaz истина";
+    const FALSE: &str = "0 f false n no nein non falsch faux falso onwaar falskt falsk usann epätosi \
+                         fałsz nepravda hamis ложь";
+    let cell = cell.to_lowercase();
+    match [TRUE, FALSE].map(|words| words.split(' ').any(|word| word == cell)) {
+        [false, false] => {
             Err("the column `active` or `disabled` must be 1, 0, t, f, true, false, yes or no"
                 .into())
         }
+        [is_true, _] => Ok(is_true),
+    }
+}
+
+/// How many of these first lines precede the table: Excel's `sep=` line, and titles above a header. A line that could be
+/// a user is never among them.
+pub fn preamble(lines: &[impl AsRef<str>], ignored: &[String]) -> usize {
+    let content = |line| credentials::passwd::content(line).unwrap_or_default();
+    let lines: Vec<&str> = lines.iter().map(AsRef::as_ref).map(content).collect();
+    let hint = lines.first().map(|line| line.trim_matches('"').to_ascii_lowercase());
+    let has_hint = hint.is_some_and(|it| it.strip_prefix("sep=").is_some_and(|it| it.len() <= 1));
+    let header = lines.iter().enumerate().find_map(|(at, line)| {
+        let table = Table::detect(line, ignored).ok().flatten()?;
+        table.is_header(line).then_some((at, table))
+    });
+    let is_title = |table: &Table, line: &str| {
+        let cells = table.cells(line).unwrap_or_default();
+        !line.contains(['@', '{', '$']) && cells.iter().filter(|cell| !cell.is_empty()).count() <= 1
+    };
+    match header {
+        Some((at, table)) if lines[..at].iter().all(|line| is_title(&table, line)) => at,
+        _ => usize::from(has_hint),
     }
 }
 
