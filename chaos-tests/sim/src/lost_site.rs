@@ -525,8 +525,7 @@ impl Scene<'_> {
             changes: vec![change],
             ..SetAccounts::default()
         };
-        let order = Order::SetAccounts(order);
-        let command = node.directory_command(order);
+        let command = node.directory_command(Order::SetAccounts(order));
         let database_id = DatabaseId::DIRECTORY.0;
         let request =
             api::ProposeCommandRequest { database_id, command: command.encode_to_vec().into() };

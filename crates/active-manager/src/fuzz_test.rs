@@ -146,6 +146,7 @@ fn orders() -> Vec<Order> {
             ..Default::default()
         }),
         Order::ReleaseOldCopies(control::merge::ReleaseOldCopies {}),
+        Order::DeferAddresses(control::deferral::DeferAddresses { until_ms: NOW }),
         Order::ForgetBackup(ForgetBackup { repository: "r".into() }),
         Order::SetRestoring(crate::control::command::SetRestoring {
             restoring: true,

@@ -93,6 +93,7 @@ pub enum Code {
     MessageLost,
     BodiesUnrepaired,
     DiskFailing,
+    AddressesDeferred,
 }
 
 impl Code {
@@ -169,12 +170,13 @@ impl Code {
                 | Self::RehearsalFailed
                 | Self::StatusPageFailing
                 | Self::BodiesUnrepaired
+                | Self::AddressesDeferred
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 60] = [
+pub const CODES: [(Code, &str, &str); 61] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -477,6 +479,11 @@ pub const CODES: [(Code, &str, &str); 60] = [
         "run `dagctl node drain NODE`, and replace its disk as described in \
          docs/runbooks/disk-replaced.md",
     ),
+    (
+        Code::AddressesDeferred,
+        "ADDRESSES_DEFERRED",
+        "add the addresses that are missing, and then run `dagctl dag deferral --end`",
+    ),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -553,6 +560,7 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
     found.extend(distance::finding(state, reports));
     found.extend(backups::findings(state, reports));
     found.extend(restores::finding(state));
+    found.extend(restores::deferral(state, reports.at_ms));
     found.extend(crate::rehearsal::failures(state).map(|record| Finding {
         code: Code::RehearsalFailed,
         node: None,

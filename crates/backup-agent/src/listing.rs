@@ -25,7 +25,7 @@ fn is_restored(table: Table) -> bool {
         | Table::Feed
         | Table::Stamps
         | Table::PurgedAddresses
-        | Table::Report => false,
+        | Table::Report | Table::Releases => false,
     }
 }
 

@@ -12,8 +12,8 @@ use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
 use dag_client::ITEMS_MAX;
 use dag_client::v1::{
-    AccountChange, AppPassword, DomainChange, Effect, Expectation, ForwardChange, ItemResult,
-    TextList,
+    AccountChange, AppPassword, DomainChange, Effect, Expectation, Forward, ForwardChange,
+    ItemResult, TextList,
 };
 use directory::accounts::{AccountRecord, DomainRecord, ForwardRecord};
 use directory::table::Table;
@@ -50,7 +50,7 @@ impl SavedAccounts {
                 | Table::Feed
                 | Table::Stamps
                 | Table::PurgedAddresses
-                | Table::Report => {}
+                | Table::Report | Table::Releases => {}
             }
         }
         Ok(saved)
@@ -66,6 +66,14 @@ impl SavedAccounts {
         complete(&mut self.accounts, &origin.accounts);
         complete(&mut self.domains, &origin.domains);
         complete(&mut self.forwards, &origin.forwards);
+    }
+
+    /// The forwards that existed at the point.
+    pub(crate) fn forwards(&self) -> impl Iterator<Item = Forward> {
+        self.forwards.values().filter(|it| it.is_present()).map(|it| Forward {
+            source: it.source.clone(),
+            targets: it.targets.iter().map(|target| target.address.clone()).collect(),
+        })
     }
 
     fn account(&self, mailbox: &Saved) -> Option<&AccountRecord> {
@@ -98,26 +106,29 @@ impl SavedAccounts {
         mailboxes.filter(is_outdated).map(warning).collect()
     }
 
-    /// Restores the domains, the accounts of these mailboxes, and then the forwards. The directory must list the
+    /// Restores the domains, the accounts of these mailboxes, and then these forwards. The directory must list the
     /// mailboxes already. Returns a warning for each item that the DAG rejects.
     pub async fn restore_all<'a>(
         &self,
         mailboxes: impl Iterator<Item = &'a Saved>,
+        forwards: Vec<Forward>,
         admin: &Admin,
     ) -> Result<Vec<String>> {
         let client = Accounts::connect(admin).await?;
         let mut warnings = Vec::new();
         let domains = self.domains.values().filter(|domain| domain.is_present());
-        for batch in
-            batches(domains.map(|it| DomainChange { name: it.name.clone(), remove: false }))
-        {
+        for batch in batches(domains.map(|it| DomainChange {
+            name: it.name.clone(),
+            remove: false,
+            synced: it.is_synced,
+        })) {
             let results = client.set_domains(batch.clone(), false).await?;
             for (domain, result) in batch.iter().zip(&results) {
                 warnings.extend(warning(&format!("the domain {}", domain.name), result)?);
             }
         }
         warnings.extend(self.restore(mailboxes, admin).await?);
-        warnings.extend(self.restore_forwards(&client).await?);
+        warnings.extend(Self::restore_forwards(forwards, &client).await?);
         Ok(warnings)
     }
 
@@ -169,14 +180,10 @@ impl SavedAccounts {
     }
 
     /// A catch-all is a loop until the forward to which it leads exists, so rejected ones get another turn.
-    async fn restore_forwards(&self, client: &Accounts) -> Result<Vec<String>> {
-        let change = |forward: &ForwardRecord| ForwardChange {
-            source: forward.source.clone(),
-            targets: forward.targets.iter().map(|target| target.address.clone()).collect(),
-            expect: Expectation::New.into(),
-        };
-        let mut left: Vec<_> =
-            self.forwards.values().filter(|it| it.is_present()).map(change).collect();
+    async fn restore_forwards(forwards: Vec<Forward>, client: &Accounts) -> Result<Vec<String>> {
+        let expect = Expectation::New.into();
+        let change = |Forward { source, targets }| ForwardChange { source, targets, expect };
+        let mut left: Vec<_> = forwards.into_iter().map(change).collect();
         loop {
             let count = left.len();
             let mut warnings = Vec::new();

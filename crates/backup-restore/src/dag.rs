@@ -6,9 +6,10 @@
 //! 2. The DAG is formed with the flag `restoring`, so no message bounces.
 //! 3. Every live mailbox receives mail in the holding database, and gets its account. Domains and forwards follow.
 //! 4. Grants, settings and databases follow, and then the mailboxes.
-//! 5. The holding database is removed, the last mark is written, and the flag is cleared.
+//! 5. The holding database is removed, the last mark is written, and the flag is cleared. If addresses may be missing,
+//!    their deferral is set before that.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::Instant;
 
 use backup::Scope;
@@ -28,7 +29,7 @@ use dag_api::admin::v1::{
 use dag_types::{DagId, DagVersion};
 use futures::future::join_all;
 
-use crate::accounts::SavedAccounts;
+use crate::addresses::{LaterChanges, restorable_forwards};
 use crate::configuration::{create_database, restore_grants, restore_settings};
 use crate::holding;
 use crate::job::{Event, Task};
@@ -61,7 +62,9 @@ pub async fn restore(
     let pending: Vec<&Saved> =
         record.source.restorable().filter(|mailbox| !found.has(mailbox)).collect();
     *report = restore.plan(&dag.name, &found, &pending)?;
-    report.warnings.extend(later_changes(&record).await);
+    let later = LaterChanges::of(&record, DagVersion(found.version())).await;
+    report.warnings.extend(later.warnings.iter().cloned());
+    report.warnings.extend(restorable_forwards(&record.source).1);
     if !request.start(&record, true, report).await? {
         return Ok(());
     }
@@ -70,32 +73,7 @@ pub async fn restore(
         creation.await_leader(admin.patience(), true).await?;
     }
     let is_configured = pending.len() < record.source.restorable().count();
-    restore.fill(&pending, is_configured, report).await
-}
-
-/// A warning for each address that the repository's latest point has and the restored one lacks, and for each account
-/// that differs.
-async fn later_changes(Record { repository, source, .. }: &Record) -> Vec<String> {
-    let Some(latest) = repository.latest().filter(|it| it.number > source.number) else {
-        return Vec::new();
-    };
-    let latest = match repository.point(latest.number).await {
-        Ok(point) => point,
-        Err(error) => return vec![format!("the addresses added since are unknown: {error}")],
-    };
-    let live = source.restorable().filter(|mailbox| !mailbox.is_deleted);
-    let restored: HashSet<_> =
-        live.flat_map(|mailbox| &mailbox.addresses).map(|it| it.to_lowercase()).collect();
-    let later = latest.directory.values().filter(|it| it.is_live()).flat_map(|it| it.texts());
-    let warning = |address| {
-        format!("{address} was added after this point; mail for it bounces until you add it again")
-    };
-    let added = later.filter(|address| !restored.contains(&address.to_lowercase())).map(warning);
-    let accounts = match SavedAccounts::of(&latest) {
-        Ok(later) => source.accounts.outdated(&later, source.restorable()),
-        Err(_) => vec!["the accounts that were changed since are unknown".to_owned()],
-    };
-    added.chain(accounts).collect()
+    restore.fill(&pending, is_configured, &later, report).await
 }
 
 /// What the nodes of the definition are now.
@@ -172,11 +150,15 @@ impl Found {
         databases.map(|database| database.mailboxes).sum::<u64>().max(self.directory.len() as u64)
     }
 
-    fn checks(&self, record: &Record) -> Vec<CheckLine> {
-        let version = match &self.status {
+    /// The DAG version that it has, or would be created with.
+    fn version(&self) -> u32 {
+        match &self.status {
             Some(status) => status.dag_version,
             None => readable_by_all(&self.answers),
-        };
+        }
+    }
+
+    fn checks(&self, record: &Record) -> Vec<CheckLine> {
         let (mailboxes, limit) = (self.mailboxes(), "a DAG without mailboxes");
         let empty = match (self.is_restoring(), record.is_resumed()) {
             (true, true) => {
@@ -200,7 +182,7 @@ impl Found {
                 ..CheckLine::new("dag-empty", words::mailboxes(mailboxes), limit, mailboxes == 0)
             },
         };
-        vec![empty, record.source.version_check(version)]
+        vec![empty, record.source.version_check(self.version())]
     }
 }
 
@@ -254,7 +236,13 @@ impl Restore<'_> {
     }
 
     /// `is_configured`: an earlier run got beyond the settings, which an operator may have changed since.
-    async fn fill(&self, pending: &[&Saved], is_configured: bool, report: &mut Report) -> Result {
+    async fn fill(
+        &self,
+        pending: &[&Saved],
+        is_configured: bool,
+        later: &LaterChanges,
+        report: &mut Report,
+    ) -> Result {
         let (admin, source) = (self.admin, &self.record.source);
         let status = admin.get_status().await?;
         let service = Service::new(admin, &status)?;
@@ -287,6 +275,7 @@ impl Restore<'_> {
             return Ok(());
         }
         holding::remove(&service, &Scope::Dag).await?;
+        later.defer(admin).await?;
         self.record.finish().await?;
         service.announce(Phase::Finished).await
     }
@@ -312,9 +301,9 @@ impl Restore<'_> {
         }
         if !is_configured {
             let live = pending.iter().copied().filter(|mailbox| !mailbox.is_deleted);
-            report
-                .warnings
-                .extend(self.record.source.accounts.restore_all(live, self.admin).await?);
+            let source = &self.record.source;
+            let (forwards, _) = restorable_forwards(source);
+            report.warnings.extend(source.accounts.restore_all(live, forwards, self.admin).await?);
         }
         service.announce(Phase::Receiving).await?;
         let after = self.started.elapsed().as_millis() as u64;

@@ -61,6 +61,7 @@ pub async fn restore(
     let (purged, listed): (Vec<&Saved>, Vec<&Saved>) =
         pending.iter().partition(|mailbox| !dag.directory.contains_key(&mailbox.id));
     report.accounts = source.accounts.count(purged.iter().copied());
+    report.warnings.extend(crate::addresses::purged_forwards(source, purged.iter().copied()));
     match lost {
         Some(lost) if stranded > 0 => {
             report

@@ -15,6 +15,7 @@
 //! | `running` | a DAG that is in service during the restore |
 //! | `configuration` | databases, settings and grants |
 //! | [`accounts`] | accounts, domains and forwards |
+//! | `addresses` | the addresses and forwards that a restore does not bring back |
 //! | `holding` | the database that receives mail in the meantime |
 //! | [`job`] | many mailboxes in parallel, in the order of `queue` |
 //! | `transfer` | one mailbox, in the requests that `batches` forms |
@@ -34,6 +35,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod accounts;
+mod addresses;
 mod batches;
 mod comparison;
 mod configuration;

@@ -56,7 +56,9 @@ pub async fn restore(
     *report = Report::new(object, &record, placed);
     report.checks.extend(checks);
     let purged = pending.iter().filter(|(.., held)| held.is_none());
-    report.accounts = source.accounts.count(purged.map(|(mailbox, ..)| *mailbox));
+    let purged = purged.map(|(mailbox, ..)| *mailbox);
+    report.accounts = source.accounts.count(purged.clone());
+    report.warnings.extend(crate::addresses::purged_forwards(source, purged));
     report.checks.extend(dag.checks(source, pending.iter().map(|(_, to, _)| *to)));
     let deleted = pending.iter().filter(|(mailbox, _, held)| mailbox.is_deleted && held.is_none());
     report.warnings.extend(deleted.map(|(mailbox, ..)| {

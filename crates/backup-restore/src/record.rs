@@ -97,6 +97,11 @@ impl Record {
         self.earlier.as_ref().is_some_and(|mark| !mark.is_finished)
     }
 
+    /// Whether the repository's later objects are ignored, also because an earlier run did so.
+    pub fn has_trust_limit(&self) -> bool {
+        self.mark.trust_until.is_some()
+    }
+
     /// What is restored.
     pub fn scope(&self) -> &Scope {
         &self.mark.scope

@@ -1,7 +1,5 @@
 //! Calls for accounts, domains and forwards: whole lists, and changes with a result for each item.
 
-use std::collections::HashSet;
-
 use dag_api::Problem;
 use dag_client::v1::{
     Account, AccountChange, DomainChange, ExportAccountsRequest, Forward, ForwardChange,
@@ -83,15 +81,22 @@ impl Accounts {
 
     /// Returns the hosted domains, sorted by name.
     pub async fn domains(&self) -> Result<Vec<String>> {
+        Ok(self.domains_with_synced().await?.0)
+    }
+
+    /// The same, and those of them that only a sync has added.
+    pub async fn domains_with_synced(&self) -> Result<(Vec<String>, Vec<String>)> {
         let mut request = ListHostedDomainsRequest::default();
-        let mut domains = Vec::new();
+        let (mut domains, mut synced) = (Vec::new(), Vec::new());
         loop {
             let page = self.client.list_hosted_domains(request.clone()).await;
             let page = page.map_err(cannot("list the domains"))?;
             domains.extend(page.domains);
+            synced.extend(page.synced_domains);
             if page.next_page_token.is_empty() {
                 domains.sort();
-                return Ok(domains);
+                synced.sort();
+                return Ok((domains, synced));
             }
             request.page_token = page.next_page_token;
         }
@@ -138,25 +143,6 @@ impl Accounts {
         let response = self.client.set_forwards(request).await;
         let results = response.map_err(cannot("change the forwards"))?.results;
         expect_results(&results, count).map(|()| results)
-    }
-
-    /// A warning for each of these addresses whose forward keeps no copy in its mailbox.
-    pub async fn diversions(&self, addresses: &[&str]) -> Result<Vec<String>> {
-        let source = match addresses {
-            [] => return Ok(Vec::new()),
-            [one] => (*one).to_owned(),
-            _ => String::new(),
-        };
-        let forwards = self.forwards(ListForwardsRequest { source, ..Default::default() }).await?;
-        let keys: HashSet<String> = addresses.iter().map(|address| key(address)).collect();
-        let is_diversion = |forward: &&Forward| {
-            let source = key(&forward.source);
-            keys.contains(&source) && forward.targets.iter().all(|target| key(target) != source)
-        };
-        let warning = |Forward { source, .. }: &Forward| {
-            format!("the mail for {source} is forwarded, and its mailbox receives no copy")
-        };
-        Ok(forwards.iter().filter(is_diversion).map(warning).collect())
     }
 
     /// Where the mail for an address goes.

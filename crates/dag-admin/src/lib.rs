@@ -13,7 +13,7 @@
 //! | [`plan`], [`check`] | dry runs, and what they found |
 //! | [`change`] | plans and execution of switchover, drain, seed and site activation |
 //! | [`connect`], [`reader`], [`folders`] | a mail client for the same nodes; reading a mailbox; its folders by their paths |
-//! | [`accounts`] | calls for accounts, domains and forwards |
+//! | [`accounts`], [`addresses`] | calls for accounts, domains and forwards; what an address's owner should know about them |
 //! | [`snapshots`] | databases as they were, asked of every node |
 //! | [`databases`] | creating databases, and waiting until they are mounted |
 //! | [`operation`] | long operations, and following them |
@@ -33,6 +33,7 @@
 
 pub mod accounts;
 pub mod active;
+pub mod addresses;
 pub mod admin;
 pub mod change;
 pub mod check;

@@ -53,6 +53,11 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Whether the nodes would accept the change.
+    pub fn is_accepted(&self) -> bool {
+        self.rejection.is_none()
+    }
+
     /// A plan with the checks that the client can make.
     pub fn new(
         object: impl Into<String>,

@@ -520,6 +520,14 @@ impl DagAdminService for AdminService {
         respond(self.node.accept_time(request.into_inner().plan_only, &caller).await)
     }
 
+    async fn defer_addresses(
+        &self,
+        request: Request<api::DeferAddressesRequest>,
+    ) -> Result<Response<api::DeferAddressesResponse>, Status> {
+        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
+        respond(self.leader.defer_addresses(request.into_inner(), caller, deadline).await)
+    }
+
     async fn forget_backup(
         &self,
         request: Request<api::ForgetBackupRequest>,

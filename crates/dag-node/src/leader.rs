@@ -15,6 +15,7 @@ pub(crate) mod access;
 mod backups;
 mod balance;
 mod databases;
+mod deferral;
 mod drain;
 pub(crate) mod drift;
 mod fence;

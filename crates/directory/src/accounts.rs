@@ -11,15 +11,19 @@
 //! | `reservation` | finds or reserves the mailbox of an account |
 //! | `names` | changes domains and forwards |
 //! | [`routing`] | follows forwards, to resolve an address or to find a loop |
+//! | [`release`] | keeps the next owner of an address from inheriting anything |
+//! | [`baseline`] | what the source of a sync last said about an account |
 //! | [`feed`] | tells gateways which accounts have changed |
 //! | [`merge`] | takes over the later changes of a site that was lost |
 
+pub mod baseline;
 mod change;
 pub mod feed;
 pub mod merge;
 mod names;
 mod order;
 mod record;
+pub mod release;
 mod reservation;
 pub mod routing;
 
@@ -38,6 +42,8 @@ pub use record::{
 
 #[cfg(test)]
 mod merge_test;
+#[cfg(test)]
+mod release_test;
 #[cfg(test)]
 pub(crate) mod scene;
 #[cfg(test)]

@@ -52,6 +52,9 @@ pub fn apply<V: StateView>(
         Order::SetHolds(order) => holds::set(&mut change, order)?,
         Order::ConfirmHolds(order) => holds::confirm(&mut change, order)?,
     };
+    if command.stamp.is_some() && verdict.is_ok() {
+        accounts::release::apply(&mut change)?;
+    }
     if let Some(stamp) = command.stamp.filter(|_| !matches!(order, Order::MergeMailboxes(_))) {
         stamps::note(&mut change, stamp)?;
     }

@@ -17,7 +17,8 @@ pub struct Command {
     /// Milliseconds since 1970 where it was proposed; expiry only.
     #[prost(uint64, tag = "1")]
     pub at_ms: u64,
-    /// The [stamp](crate::stamps) of whatever it changes of mailboxes. From DAG version 4.
+    /// The [stamp](crate::stamps) of whatever it changes of mailboxes. From DAG version 4, every command has one, and
+    /// [releases](super::accounts::release) the addresses that leave their mailboxes.
     #[prost(message, optional, tag = "2")]
     pub stamp: Option<Stamp>,
     /// What.

@@ -37,6 +37,7 @@ fn an_entry_of_the_directory_that_can_be_read_never_stops_a_copy() {
         vec![reserve("r1", "ann@example.org"), confirm, reserve("r2", "bob@example.org"), place];
     orders.extend(crate::accounts::scene::samples(sixteen(5)));
     orders.extend(crate::merge::tests::samples(sixteen(5)));
+    orders.push(Order::Forget(crate::Forget { mailbox: sixteen(6) }));
     let mut state = State::default();
     let mut samples = Vec::new();
     for order in orders {

@@ -1,5 +1,6 @@
 //! The tables of the directory, and how each takes each path. A comment gives the key after the table's byte.
 
+use crate::accounts::release::ReleaseRecord;
 use crate::accounts::{AccountRecord, DomainRecord, ForwardRecord};
 use crate::record::{MailboxCount, MailboxKey, MailboxRecord, MoveRecord};
 use crate::report::UnmergedChange;
@@ -106,6 +107,15 @@ dag_types::kinds! {
             restore: Restore::Dropped("It describes a merge of this DAG."),
             export: Export::Own("`dagctl site unmerged`"),
             audit: Audit::Staff,
+        }
+        // hash of the folded address
+        Releases as RELEASES = 0x1b, "Former owners of addresses" {
+            key: Key::Shared, record: ReleaseRecord, since: 4,
+            expiry: Expiry::Never,
+            merge: Merge::Derived,
+            restore: Restore::Dropped("A restored DAG knows only the present owners."),
+            export: Export::Omitted("They belong to no mailbox."),
+            audit: Audit::Internal,
         }
     }
 }

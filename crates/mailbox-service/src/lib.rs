@@ -189,6 +189,7 @@ impl MailboxServer {
         let place = Place { database, mailbox: id };
         probe::note(place);
         self.check_home(place)?;
+        rights::check_actor(&self.node, id, &mailbox.actor)?;
         Ok(place)
     }
 

@@ -38,6 +38,10 @@ impl Wanted {
         matches!(self, Self::Address(forms) if forms.iter().any(is_it))
     }
 
+    fn is_catch_all(&self) -> bool {
+        matches!(self, Self::Address(forms) if forms.iter().any(|it| it.as_str().starts_with("*@")))
+    }
+
     /// The database, if its probe mailbox is wanted.
     fn probed_database(&self) -> Option<DatabaseId> {
         match self {
@@ -75,14 +79,18 @@ impl MailboxServer {
                 return Ok(located(node, place_of(&record), node.token(&group, applied)));
             }
         }
+        let deferral = restoring::deferral(node);
         let reading = node.read(DIRECTORY, deadline).await?;
         let found = find(&*reading.view, &wanted)?;
         reading.still()?;
         match found {
             Some(record) => Ok(located(node, place_of(&record), reading.token)),
             None => {
-                if !wanted.is_readiness_check() {
-                    restoring::check_not_restoring(node)?;
+                if !wanted.is_readiness_check()
+                    && let Some(deferral) = deferral?
+                    && (deferral.is_restore() || matches!(wanted, Wanted::Address(_)))
+                {
+                    return Err(restoring::deferred(deferral, wanted.is_catch_all()));
                 }
                 let text = "there is no such mailbox";
                 Err(Problem::new(Reason::MailboxNotFound, text).database(DIRECTORY))

@@ -1,10 +1,11 @@
-//! What clients are refused while mailboxes are restored from a backup.
+//! What clients are refused while mailboxes are restored from a backup, or the directory may be incomplete.
 //!
 //! A holding mailbox takes deliveries and nothing else, so that no client sees a mailbox without its old messages,
 //! or changes what is about to be replaced.
 
 use std::time::Duration;
 
+use active_manager::control::deferral::Deferral;
 use dag_api::{ADDRESS_NOT_RESTORED, Problem, Reason};
 use dag_node::node::Node;
 use dag_node::request::status;
@@ -42,17 +43,36 @@ pub(super) fn held(database: DatabaseId) -> Problem {
     Problem::new(Reason::MailboxRestoring, text).database(database).retry_after(RETRY_AFTER)
 }
 
+/// Why unknown addresses are deferred, if they are. Ask before reading the directory, because a restore or a merge that
+/// finishes in between may have brought the address.
+pub(super) fn deferral(node: &Node) -> Result<Option<Deferral>, Problem> {
+    Ok(node.control().ok_or_else(status::starting)?.deferral(node.wall().0))
+}
+
+/// The error for an unknown address. With its check, a gateway goes on to the address without its detail, and then to
+/// the domain's catch-all address. `is_last` says that it has nothing left to try.
+pub(super) fn deferred(deferral: Deferral, is_last: bool) -> Problem {
+    let (text, next, may_go_on) = match deferral {
+        Deferral::Filling | Deferral::Restoring => (
+            "the DAG is being restored from a backup and has no such mailbox yet; mailboxes can be \
+             created when the restore has finished",
+            "dagctl status",
+            deferral == Deferral::Restoring,
+        ),
+        Deferral::Unmerged(_) | Deferral::Until(_) => (
+            "the address is unknown, but the directory may be incomplete after a recovery",
+            "dagctl dag deferral",
+            !is_last,
+        ),
+    };
+    let problem = Problem::new(Reason::MailboxRestoring, text).database(DatabaseId::DIRECTORY);
+    let problem = problem.next(next);
+    if may_go_on { problem.check(ADDRESS_NOT_RESTORED) } else { problem }
+}
+
 /// Refuses to call a mailbox unknown, or to create one, while a restore may still bring it.
 pub(super) fn check_not_restoring(node: &Node) -> Result<(), Problem> {
-    let state = node.control().ok_or_else(status::starting)?;
-    if !state.dag.restoring {
-        return Ok(());
-    }
-    let text = "the DAG is being restored from a backup and has no such mailbox yet; mailboxes \
-                can be created when the restore has finished";
-    let problem = Problem::new(Reason::MailboxRestoring, text).database(DatabaseId::DIRECTORY);
-    let problem = problem.next("dagctl status");
-    Err(if state.dag.directory_complete { problem.check(ADDRESS_NOT_RESTORED) } else { problem })
+    deferral(node)?.filter(|it| it.is_restore()).map_or(Ok(()), |it| Err(deferred(it, true)))
 }
 
 /// Refuses a holding database, or the canary of a rehearsal, as the place for an ordinary mailbox.

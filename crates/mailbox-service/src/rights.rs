@@ -1,14 +1,18 @@
 //! Rights on shared folders (RFC 4314).
 
 use dag_api::mailbox::v1 as api;
-use dag_api::{BadMessage, Problem};
+use dag_api::{BadMessage, Problem, Reason};
+use dag_node::node::Node;
 use dag_node::request::text::need_folder_id;
+use dag_node::store::machine::View;
+use dag_types::{DatabaseId, MailboxId};
+use directory::accounts::release;
 use mailbox::command::{FlagAction, SetRights, id_bytes};
 use mailbox::{Outcome, query, rights};
 use tokio::time::Instant;
 
 use super::meta::check_rights;
-use super::{Carried, MailboxServer, Seen, check_live, no_folder, unexpected};
+use super::{Carried, MailboxServer, Seen, check_live, locate, no_folder, unexpected};
 
 impl MailboxServer {
     pub(super) async fn rights(
@@ -78,6 +82,33 @@ impl MailboxServer {
             replayed,
         })
     }
+}
+
+/// Rejects an actor that has an address of a former owner, whose rights it would otherwise inherit. Rights are stored
+/// in every database, so they cannot be removed together with the address. The address is harmless in its own mailbox.
+pub(super) fn check_actor(
+    node: &Node,
+    mailbox: MailboxId,
+    actor: &[String],
+) -> Result<(), Problem> {
+    let addresses = actor.iter().filter(|identifier| identifier.contains('@'));
+    for forms in addresses.filter_map(|identifier| locate::forms(identifier).ok()) {
+        let view = node.group(DatabaseId::DIRECTORY)?.view();
+        let owner = locate::by_address(&*view, &forms)?;
+        if owner.is_some_and(|(record, _)| record.id() == mailbox) {
+            continue;
+        }
+        for form in &forms {
+            let is_reused = release::has_former_owner(&View(&*view), form);
+            if is_reused.map_err(|fault| locate::directory_fault(&fault))? {
+                let text = "the actor has an address that belonged to another mailbox, so its \
+                            rights may be meant for somebody else; identify users by their \
+                            mailbox IDs";
+                return Err(Problem::new(Reason::AccessDenied, text).check("reused-address"));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn action(operation: api::RightsOperation) -> Result<FlagAction, BadMessage> {

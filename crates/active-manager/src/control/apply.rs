@@ -103,6 +103,7 @@ pub fn apply<V: StateView>(
         Order::NoteRehearsal(record) => super::rehearsal::note(&mut change, record)?,
         Order::BeginRehearsal(order) => super::rehearsal::begin(&mut change, command, order)?,
         Order::FenceDatabase(order) => super::fence::apply(&mut change, at, command, order)?,
+        Order::DeferAddresses(order) => super::deferral::apply(&mut change, order)?,
         Order::SetRestoring(order) => restoring::set(&mut change, order)?,
         other => activation::change(&mut change, at, command, other)?,
     };
@@ -222,6 +223,7 @@ fn put_dag<V: StateView>(
             version: order.version,
             restoring: order.restoring,
             directory_complete: false,
+            deferral: None,
         },
     );
     change.put(

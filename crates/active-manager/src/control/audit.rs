@@ -240,6 +240,8 @@ fn audited(order: &Order) -> (&'static str, String) {
             (true, true) => ("restore directory", "dag".into()),
             (false, _) => ("end restore", "dag".into()),
         },
+        Order::DeferAddresses(order) if order.until_ms == 0 => ("end deferral", "dag".into()),
+        Order::DeferAddresses(_) => ("defer addresses", "dag".into()),
         Order::SetAddresses(order) => ("set addresses", format!("node {}", order.node)),
         Order::AcceptDifference(order) => ("accept difference", format!("difference {}", order.id)),
         Order::RevokeAcceptance(order) => ("revoke acceptance", format!("difference {}", order.id)),

@@ -44,7 +44,7 @@ pub struct Command {
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
                 43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92, 100, 101, 110, \
                 120, 121, \
-                130, 131, 132, 137, 138, 142, 152"
+                130, 131, 132, 137, 138, 142, 152, 162"
     )]
     pub order: Option<Order>,
 }
@@ -199,6 +199,9 @@ pub enum Order {
     /// A restore from a backup starts, advances or ends. From DAG version 3.
     #[prost(message, tag = "110")]
     SetRestoring(SetRestoring),
+    /// Unknown addresses are deferred until a time, or no longer. From DAG version 4.
+    #[prost(message, tag = "162")]
+    DeferAddresses(super::deferral::DeferAddresses),
     /// One difference between machines is excused until a date. From DAG version 3.
     #[prost(message, tag = "130")]
     AcceptDifference(Acceptance),

@@ -16,6 +16,7 @@
 //! | [`seed`] | copies that are being built |
 //! | [`merge`] | what a site's loss left missing, and who may still hold it |
 //! | [`lost_settings`] | the settings that only a lost site has changed |
+//! | [`deferral`] | when mail for an unknown address is deferred |
 //! | [`record`] | what is stored, and under which key |
 //! | [`definition`] | what a DAG is created from, and everything that can be wrong with it |
 //! | [`state`] | all records read at once, for decisions and for status |
@@ -27,6 +28,7 @@ mod apply;
 pub mod audit;
 pub mod backup;
 pub mod command;
+pub mod deferral;
 pub mod definition;
 pub mod describe;
 pub mod drift;

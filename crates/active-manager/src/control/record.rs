@@ -101,6 +101,9 @@ pub struct DagRecord {
     /// The restore has entered all live mailboxes in the directory. Set only together with `restoring`.
     #[prost(bool, tag = "9")]
     pub directory_complete: bool,
+    /// Until when unknown addresses are deferred, if that was set. From DAG version 4.
+    #[prost(message, optional, tag = "20")]
+    pub deferral: Option<super::deferral::DeferralRecord>,
 }
 
 impl DagRecord {

@@ -1,10 +1,11 @@
-//! A restore from a backup that is running, or was left unfinished.
+//! A restore from a backup that is running or was left unfinished, and a directory that may be incomplete.
 
 use alloc::format;
 use alloc::string::String;
 
 use super::{Code, Finding};
 use crate::control::ControlState;
+use crate::control::deferral::Deferral;
 
 pub(super) fn finding(state: &ControlState) -> Option<Finding> {
     let holding = state.databases.iter().find(|record| record.holding);
@@ -20,4 +21,16 @@ pub(super) fn finding(state: &ControlState) -> Option<Finding> {
     }
     let database = holding.map(|record| record.id());
     Some(Finding { code: Code::RestoreUnfinished, node: None, database, message })
+}
+
+/// [`finding`] covers the deferral during a restore.
+pub(super) fn deferral(state: &ControlState, now_ms: u64) -> Option<Finding> {
+    let deferral = state.deferral(now_ms)?;
+    let hours = (deferral.until_ms()? - now_ms).div_ceil(3_600_000);
+    let end = match deferral {
+        Deferral::Unmerged(_) => "until the directory's old copies are merged, or ",
+        _ => "",
+    };
+    let message = format!("mail for unknown addresses is deferred {end}for up to {hours} h");
+    Some(Finding { code: Code::AddressesDeferred, node: None, database: None, message })
 }

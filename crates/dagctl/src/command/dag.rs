@@ -1,5 +1,6 @@
 //! `dagctl dag`: makes a DAG of nodes that belong to none.
 
+mod deferral;
 mod restore;
 mod time;
 mod version;
@@ -17,6 +18,7 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, Plan, show_plan};
+use crate::command::dag::deferral::DeferralArgs;
 use crate::command::dag::restore::RestoreArgs;
 use crate::command::dag::time::TimeArgs;
 use crate::command::dag::version::VersionArgs;
@@ -61,6 +63,11 @@ pub enum Dag {
     /// When most clocks jump, or the whole DAG was stopped, expiry catches up only gradually.
     /// Accept the time to end that delay.
     Time(TimeArgs),
+    /// Show whether mail for unknown addresses is deferred, or end or extend that
+    ///
+    /// After a recovery that may have lost addresses, such mail is deferred for three days instead
+    /// of being rejected. Add the addresses that are missing before you end the deferral.
+    Deferral(DeferralArgs),
     /// Resume service on the surviving nodes after the permanent loss of a majority
     ///
     /// One node with its data directory is enough. The most recent messages may be missing. Run the
@@ -341,6 +348,7 @@ pub async fn run(dag: Dag, target: &TargetArgs, deadline: &Deadline, form: Form)
         Dag::Create { from, plan } => (from, plan),
         Dag::Settings => return settings(&admin()?, form).await,
         Dag::Hook(command) => return hook(command, &admin()?, form).await,
+        Dag::Deferral(args) => return deferral::run(args, &admin()?, form).await,
         Dag::Time(args) => return time::run(args, &admin()?, form).await,
         Dag::Version(args) => return version::run(args, &admin()?, form).await,
         Dag::Recover(args) => return recover::run(args, &admin()?, form).await,

@@ -46,7 +46,8 @@ pub async fn run(command: DomainCommand, admin: &Admin, form: Form) -> Result {
     };
     let accounts = Accounts::connect(&admin.clone().because(args.how.reason)).await?;
     let warnings = if remove { stranded(&args.domains, admin).await? } else { Vec::new() };
-    let changes = args.domains.iter().map(|name| DomainChange { name: name.clone(), remove });
+    let changes =
+        args.domains.iter().map(|name| DomainChange { name: name.clone(), remove, synced: false });
     let results = accounts.set_domains(changes.collect(), args.how.plan).await?;
     let participle = if remove { "removed" } else { "added" };
     let outcome = Outcome { names: &args.domains, results: &results, participle };

@@ -54,8 +54,8 @@ pub struct InitArgs {
     /// The witness, a small machine that votes but holds no database copies
     #[arg(long, value_name = NODE, value_parser = node)]
     witness: Option<Machine>,
-    /// Add this first user, whose address must be in DOMAIN. The command prompts for the password,
-    /// or reads it from the first line of standard input
+    /// Add this first user, whose address must be in DOMAIN, and forward the postmaster's mail to
+    /// them. The command prompts for the password, or reads it from the first line of standard input
     #[arg(long, value_name = "ADDRESS", value_parser = crate::items::name)]
     user: Option<String>,
     #[command(flatten)]
@@ -294,7 +294,7 @@ async fn create(
     cluster::grant(layout.nodes.iter().chain(workstation), &admin).await?;
     cluster::furnish(layout, &admin).await?;
     match user {
-        Some(user) => user.add(&admin).await,
+        Some(user) => user.add(&layout.domain, &admin).await,
         None => Ok(()),
     }
 }

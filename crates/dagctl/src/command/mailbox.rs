@@ -3,6 +3,7 @@
 mod address_list;
 pub mod create;
 mod join;
+pub mod forwards;
 mod lifecycle;
 pub mod plan;
 mod restore;

@@ -6,8 +6,8 @@ mod password;
 mod show;
 mod sync;
 
-use dag_admin::accounts::{Accounts, Mode};
-use dag_client::v1::{AccountChange, Expectation, TextList};
+use dag_admin::accounts::{Accounts, Mode, key};
+use dag_client::v1::{AccountChange, Expectation, ForwardChange, TextList};
 use dag_types::DatabaseId;
 use directory::address::Address;
 use serde::Serialize;
@@ -15,13 +15,13 @@ use serde::Serialize;
 use self::app_password::AppPasswordCommand;
 use self::password::PasswordArgs;
 use self::sync::SyncArgs;
-use super::mailbox::{database_in, expect_database, name_in};
+use super::mailbox::{database_in, expect_database, forwards, name_in};
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, typed_command};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::items::{Outcome, name};
-use crate::output::{Form, warn};
+use crate::output::Form;
 use crate::suggestion::quoted;
 
 /// What can be done with accounts.
@@ -187,12 +187,20 @@ impl FirstUser {
         Ok(Self(AccountChange { user: address.into(), password_hash, ..Default::default() }))
     }
 
-    /// If an interrupted run has added the account, the password that was entered last applies.
-    pub async fn add(self, admin: &Admin) -> Result {
-        let names = [self.0.user.clone()];
+    /// Adds the account, and makes it the domain's postmaster. If an interrupted run has added the account, the password
+    /// that was entered last applies.
+    pub async fn add(self, domain: &str, admin: &Admin) -> Result {
+        let (user, source) = (self.0.user.clone(), format!("postmaster@{domain}"));
         let mode = Mode { dry_run: false, add_domains: false };
-        let response = Accounts::connect(admin).await?.set(vec![self.0], mode).await?;
-        Outcome { names: &names, results: &response.results, participle: "added" }.expect_success()
+        let accounts = Accounts::connect(admin).await?;
+        let mut names = vec![user.clone()];
+        let mut results = accounts.set(vec![self.0], mode).await?.results;
+        if results[0].failure.is_none() && key(&user) != key(&source) {
+            names.push(format!("The forward of {source}"));
+            let forward = ForwardChange { source, targets: vec![user], ..Default::default() };
+            results.extend(accounts.set_forwards(vec![forward], mode).await?);
+        }
+        Outcome { names: &names, results: &results, participle: "added" }.expect_success()
     }
 }
 
@@ -271,7 +279,6 @@ async fn add(args: AddArgs, admin: &Admin, form: Form) -> Result {
     let accounts = Accounts::connect(&admin.clone().because(how.reason)).await?;
     // A mistyped domain would make Postfix reject all mail to its real owner.
     let add_domains = args.add_domain || accounts.domains().await?.is_empty();
-    let diversions = accounts.diversions(&[&address]).await?;
     let change = AccountChange {
         user: address.clone(),
         expect: Expectation::New.into(),
@@ -283,10 +290,10 @@ async fn add(args: AddArgs, admin: &Admin, form: Form) -> Result {
         ..AccountChange::default()
     };
     let response = accounts.set(vec![change], Mode { dry_run: how.plan, add_domains }).await?;
-    if response.results[0].failure.is_none() {
-        diversions.iter().for_each(|warning| warn(&format!("warning: {warning}")));
-    }
     let names = [address.clone()];
+    if response.results[0].failure.is_none() {
+        forwards::show(forwards::of_new(&names, &[], true, admin).await);
+    }
     let outcome = Outcome { names: &names, results: &response.results, participle: "added" };
     let judged = if how.plan { outcome.show(true, form) } else { outcome.expect_success() };
     judged.map_err(|failure| match failure.check.as_deref() {

@@ -102,7 +102,7 @@ pub async fn furnish(layout: &Layout, admin: &Admin) -> Result {
         _ => await_mounted(&[DATABASE], admin).await?,
     };
     let what = format!("add the domain {}", layout.domain);
-    let changes = vec![DomainChange { name: layout.domain.clone(), remove: false }];
+    let changes = vec![DomainChange { name: layout.domain.clone(), ..Default::default() }];
     let request = SetDomainsRequest { changes, dry_run: false };
     let response = connect(admin).await?.set_domains(request).await.map_err(cannot(&what))?;
     match response.results.into_iter().find_map(|result| result.failure) {

@@ -8,8 +8,8 @@ use dag_types::change::{Change, Fault};
 use dag_types::{MailboxId, StateView};
 
 use super::order::{
-    APP_PASSWORDS_MAX, AccountChange, Effect, Expectation, ItemResult, ItemResults, Refusal,
-    SetAccounts,
+    APP_PASSWORDS_MAX, AccountChange, DomainChange, Effect, Expectation, ItemResult, ItemResults,
+    Refusal, SetAccounts,
 };
 use super::record::{
     ACCOUNTS, AccountRecord, AppPassword, Stamp, account, is_hosted, key, page, row,
@@ -142,7 +142,9 @@ fn set_account<V: StateView>(
         }
     };
     if lacks_domain {
-        names::set_domain(change, &item.domain, true, order.stamp)?;
+        let is_synced = order.marks_domains && !new.source_hash.is_empty();
+        let added = DomainChange { name: item.domain.clone(), remove: false, is_synced };
+        names::set_domain(change, &added, order.stamp)?;
         added_domains.push(item.domain.clone());
     }
     if effect != Effect::Unchanged {

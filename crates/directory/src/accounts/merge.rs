@@ -21,6 +21,7 @@ use super::record::{
     ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp,
     key, page, row,
 };
+use super::release::Departures;
 use crate::apply::Verdict;
 use crate::query;
 use crate::response::Outcome;
@@ -63,7 +64,7 @@ impl Reader {
                 }
                 // `crate::merge` reads these.
                 Table::Mailboxes | Table::Stamps | Table::PurgedAddresses => {}
-                Table::Addresses | Table::Counts | Table::Moves | Table::Feed | Table::Report => {}
+                Table::Addresses | Table::Counts | Table::Moves | Table::Feed | Table::Report | Table::Releases => {}
             }
             if next.is_none() {
                 self.tables.pop();
@@ -87,9 +88,11 @@ pub(crate) fn merge<V: StateView>(
         let at = |record: &DomainRecord| ranked(record.at);
         merged.taken += u64::from(take_later(change, (DOMAINS, &old.id), old, at)?);
     }
+    let departures = Departures::since(&*change, &order.owners)?;
     for old in &order.forwards {
+        let Some(old) = departures.adopt(&*change, old, &mut merged.conflicts)? else { continue };
         let at = |record: &ForwardRecord| ranked(record.at);
-        merged.taken += u64::from(take_later(change, (FORWARDS, &old.id), old, at)?);
+        merged.taken += u64::from(take_later(change, (FORWARDS, &old.id), &old, at)?);
     }
     for old in &order.accounts {
         merge_account(change, old, order, &mut merged)?;

@@ -7,7 +7,8 @@ use dag_types::StateView;
 use dag_types::change::{Change, Fault};
 
 use super::order::{
-    Effect, Expectation, ForwardChange, ItemResult, ItemResults, Refusal, SetDomains, SetForwards,
+    DomainChange, Effect, Expectation, ForwardChange, ItemResult, ItemResults, Refusal, SetDomains,
+    SetForwards,
 };
 use super::record::{
     DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp, is_hosted, key, name_id, row,
@@ -29,7 +30,7 @@ pub(crate) fn set_domains<V: StateView>(
         results.items.push(if item.name.is_empty() {
             Refusal::Invalid.into()
         } else {
-            set_domain(change, &item.name, !item.remove, order.stamp)?.into()
+            set_domain(change, item, order.stamp)?.into()
         });
     }
     Ok(Ok(Outcome::Items(results)))
@@ -37,18 +38,23 @@ pub(crate) fn set_domains<V: StateView>(
 
 pub(super) fn set_domain<V: StateView>(
     change: &mut Change<'_, V>,
-    name: &str,
-    is_wanted: bool,
+    item: &DomainChange,
     stamp: Stamp,
 ) -> Result<Effect, Fault<V::Error>> {
-    let id = name_id(name);
+    let id = name_id(&item.name);
     let old: DomainRecord = row(&*change, DOMAINS, &id)?.unwrap_or_default();
-    if old.is_present() == is_wanted {
-        return Ok(Effect::Unchanged);
+    let effect = match (old.is_present(), item.remove) {
+        (true, true) => Effect::Removed,
+        (false, false) => Effect::Created,
+        (true, false) if old.is_synced && !item.is_synced => Effect::Changed,
+        _ => return Ok(Effect::Unchanged),
+    };
+    let mut new = DomainRecord { id, at: stamp.after(old.at), ..DomainRecord::default() };
+    if !item.remove {
+        (new.name, new.is_synced) = (item.name.clone(), item.is_synced);
     }
-    let name = if is_wanted { name.into() } else { String::new() };
-    change.put(key(DOMAINS, &id), &DomainRecord { id, name, at: stamp.after(old.at) });
-    Ok(if is_wanted { Effect::Created } else { Effect::Removed })
+    change.put(key(DOMAINS, &new.id), &new);
+    Ok(effect)
 }
 
 pub(crate) fn set_forwards<V: StateView>(
@@ -107,7 +113,8 @@ fn set_forward<V: StateView>(
         return Ok(refused);
     }
     if lacks_domain {
-        set_domain(change, domain, true, order.stamp)?;
+        let added = DomainChange { name: domain.into(), ..DomainChange::default() };
+        set_domain(change, &added, order.stamp)?;
         added_domains.push(domain.into());
     }
     change.put(key(FORWARDS, &new.id), &new);

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::record::{AccountRecord, DomainRecord, ForwardRecord, Stamp, Target};
+use super::release::Owner;
 
 /// The most app passwords that an account can have.
 pub const APP_PASSWORDS_MAX: usize = 16;
@@ -36,6 +37,9 @@ pub struct SetAccounts {
     /// renews older stamps even if it changes no value, because the lost site may have granted that access.
     #[prost(message, required, tag = "6")]
     pub unmerged_before: Stamp,
+    /// A domain that is added for an account with a `source_hash` is marked as synced. From DAG version 4.
+    #[prost(bool, tag = "30")]
+    pub marks_domains: bool,
 }
 
 /// One item of [`SetAccounts`]. Absent fields keep their values.
@@ -145,6 +149,9 @@ pub struct DomainChange {
     /// Removes the domain. The proposer checks that it is unused, because that takes a scan of all accounts.
     #[prost(bool, tag = "2")]
     pub remove: bool,
+    /// See [`DomainRecord::is_synced`]. From DAG version 4.
+    #[prost(bool, tag = "3")]
+    pub is_synced: bool,
 }
 
 /// Sets or removes forwards.
@@ -287,6 +294,9 @@ pub struct MergeAccounts {
     /// Only times order the changes. After a fork, one site's era says nothing about when the other one served.
     #[prost(bool, tag = "5")]
     pub ignores_eras: bool,
+    /// Whose addresses the forwards named in the old copy. From DAG version 4.
+    #[prost(message, repeated, tag = "30")]
+    pub owners: Vec<Owner>,
 }
 
 /// The result of [`MergeAccounts`].

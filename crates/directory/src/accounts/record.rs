@@ -152,9 +152,12 @@ pub struct DomainRecord {
     /// In lower case and in Unicode form. Empty in a marker.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// When it was added or removed.
+    /// When it was added or removed, or an operator added it after a sync.
     #[prost(message, required, tag = "3")]
     pub at: Stamp,
+    /// Only a sync has added it. From DAG version 4.
+    #[prost(bool, tag = "4")]
+    pub is_synced: bool,
 }
 
 impl DomainRecord {

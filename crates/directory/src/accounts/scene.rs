@@ -76,7 +76,7 @@ pub(crate) fn samples(mailbox: Bytes) -> Vec<Order> {
     site.forward("@a.example", &[ANN]);
     let mut reader = Reader::default();
     let merges = core::iter::from_fn(|| reader.next_order(&site.state).unwrap());
-    let domains = vec![DomainChange { name: "b.example".into(), remove: false }];
+    let domains = vec![DomainChange { name: "b.example".into(), remove: false, is_synced: true }];
     let forwards = vec![forwarding("x@b.example", &["y@b.example", ANN])];
     let mut orders = vec![
         Order::SetAccounts(accounts_order(stamp, vec![by_id, password(BOB, "y"), made])),
@@ -125,7 +125,11 @@ impl Site {
     /// One order, which may leave reservations.
     pub fn step(&mut self, changes: Vec<AccountChange>) -> Vec<ItemResult> {
         let unmerged_before = self.unmerged_before;
-        let order = SetAccounts { unmerged_before, ..accounts_order(self.now, changes) };
+        let order = SetAccounts {
+            unmerged_before,
+            marks_domains: self.has_stamps,
+            ..accounts_order(self.now, changes)
+        };
         self.items(Order::SetAccounts(order))
     }
 
@@ -151,7 +155,7 @@ impl Site {
     }
 
     pub fn domain(&mut self, name: &str, remove: bool) -> Effect {
-        let changes = vec![DomainChange { name: name.into(), remove }];
+        let changes = vec![DomainChange { name: name.into(), remove, is_synced: false }];
         self.items(Order::SetDomains(SetDomains { stamp: self.now, changes }))[0].effect()
     }
 
@@ -176,7 +180,9 @@ impl Site {
         let mut total = Merged::default();
         let mut reader = Reader::default();
         while let Some(order) = reader.next_order(&old.state).unwrap() {
-            let order = Order::MergeAccounts(MergeAccounts { parted_ms, ..order });
+            let named = if self.has_stamps { &order.forwards[..] } else { &[] };
+            let owners = release::owners(&old.state, named).unwrap();
+            let order = Order::MergeAccounts(MergeAccounts { parted_ms, owners, ..order });
             let Outcome::Merged(merged) = self.order(order) else { panic!("not a merge") };
             total.taken += merged.taken;
             total.conflicts.extend(merged.conflicts);

@@ -126,11 +126,16 @@ async fn entry(gateway: &Gateway, key: &str) -> Result<Entry, Unavailable> {
     let is_domain = |it: &String| canonical(it) == domain;
     let creates_mailboxes = settings.lmtp.create_mailboxes_in.iter().any(is_domain);
     let is_configured = settings.postfix.domains.iter().chain(&settings.auth.domain).any(is_domain);
+    let is_deliverable = !found.targets.is_empty() || creates_mailboxes;
+    // The nodes defer only in the domains that the directory has.
+    if found.defers_unknown && is_configured && !is_deliverable && key.contains('@') {
+        return Err(unavailable("the address is unknown, and the directory may be incomplete"));
+    }
     let id = found.mailbox.map(|it| it.mailbox_id.parse()).transpose().map_err(unavailable)?;
     let mailbox = id.map(|id| Mailbox { id, address: found.mailbox_address });
     Ok(Entry {
         is_hosted: found.domain_hosted || is_configured || creates_mailboxes,
-        is_deliverable: !found.targets.is_empty() || creates_mailboxes,
+        is_deliverable,
         mailbox,
         forwards: if found.forwarded { found.targets } else { Vec::new() },
         owners: found.owners,

@@ -12,7 +12,7 @@ use dag_node::store::machine::View;
 use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::accounts::{
     self, ACCOUNTS, AccountChange, AccountRecord, DomainChange, Effect, Expectation, FORWARDS,
-    ForwardRecord, ItemResult, Refusal, SetAccounts, SetDomains, SetForwards, Stamp,
+    ForwardRecord, ItemResult, Refusal, SetAccounts, SetDomains, SetForwards, Stamp, baseline,
 };
 use directory::{Order, placing};
 use futures::future::join_all;
@@ -109,8 +109,14 @@ impl MailboxServer {
         end: Instant,
     ) -> Result<api::SetDomainsResponse, Problem> {
         self.check_batch(request.changes.len())?;
+        let marks_domains = self.node.has_dag_version(DagVersion::PROPERTIES);
         let parse = |change: &api::DomainChange| -> Result<_, Problem> {
-            Ok(DomainChange { name: input::domain(&change.name)?, remove: change.remove })
+            let is_synced = marks_domains && change.synced;
+            Ok(DomainChange {
+                name: input::domain(&change.name)?,
+                remove: change.remove,
+                is_synced,
+            })
         };
         let items: Vec<_> = request.changes.iter().map(parse).collect();
         let stamp = self.node.account_stamp();
@@ -196,9 +202,15 @@ impl MailboxServer {
         let losses = self.node.control().map(|state| state.open_losses(DIRECTORY));
         let went_on = losses.iter().flatten().map(|loss| Stamp { ms: loss.until_ms, ..stamp });
         let unmerged_before = went_on.max().unwrap_or_default();
-        let changes = Vec::new();
-        let empty =
-            SetAccounts { stamp, changes, add_domains, candidates, preferred, unmerged_before };
+        let empty = SetAccounts {
+            stamp,
+            changes: Vec::new(),
+            add_domains,
+            candidates,
+            preferred,
+            unmerged_before,
+            marks_domains: self.node.has_dag_version(DagVersion::PROPERTIES),
+        };
         move |changes| Order::SetAccounts(SetAccounts { changes, ..empty.clone() })
     }
 
@@ -351,6 +363,19 @@ fn locate(
     named: &mut BTreeSet<Vec<u8>>,
 ) -> Result<Result<AccountChange, Problem>, Fault> {
     let found = user.find(view)?;
+    let is_sync = item.source_hash.as_deref().and_then(baseline::Baseline::parse).is_some();
+    if let (User::Address(_), Some((mailbox, form))) = (user, &found)
+        && is_sync
+        && mailbox.is_live()
+        && !mailbox.address.eq_ignore_ascii_case(form)
+    {
+        let text = format!(
+            "the address is an alias of the mailbox {}; list that address instead, or remove the \
+             alias with `dagctl mailbox remove-address`",
+            mailbox.address
+        );
+        return Ok(Err(Problem::new(Reason::CheckFailed, text).check("alias")));
+    }
     let name = match user {
         User::Id(id) => {
             item.mailbox = Bytes::copy_from_slice(&id.0);
@@ -366,6 +391,11 @@ fn locate(
     if !named.insert(found.as_ref().map_or(name, |(record, _)| record.mailbox.to_vec())) {
         let text = "an earlier item of this request changes the same mailbox";
         return Ok(Err(input::invalid("duplicate", text)));
+    }
+    let is_operators_block = item.disabled == Some(true) && item.source_hash.is_none();
+    if let Some((record, _)) = found.as_ref().filter(|_| is_operators_block) {
+        let account = accounts::account(view, &record.mailbox)?;
+        item.source_hash = account.and_then(|it| baseline::with_operators_block(&it.source_hash));
     }
     let primary = found.as_ref().map_or(&item.address, |(record, _)| &record.address);
     item.domain = input::domain_of(primary);

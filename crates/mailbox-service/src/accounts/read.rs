@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use active_manager::control::deferral::Deferral;
 use bytes::Bytes;
 use dag_api::convert::timestamp;
 use dag_api::mailbox::v1 as api;
@@ -91,8 +92,13 @@ impl MailboxServer {
             accounts::page::<_, DomainRecord>(view, DOMAINS, &after, PAGE_MAX)
         };
         let Seen { value: (rows, next), token, .. } = self.read_directory(end, read).await?;
-        let domains = rows.into_iter().filter(DomainRecord::is_present).map(|it| it.name).collect();
-        Ok(api::ListHostedDomainsResponse { domains, next_page_token: page_token(next), token })
+        let present = || rows.iter().filter(|it| it.is_present());
+        Ok(api::ListHostedDomainsResponse {
+            domains: present().map(|it| it.name.clone()).collect(),
+            synced_domains: present().filter(|it| it.is_synced).map(|it| it.name.clone()).collect(),
+            next_page_token: page_token(next),
+            token,
+        })
     }
 
     pub(super) async fn forward_page(
@@ -185,8 +191,8 @@ impl MailboxServer {
         let is_domain = !text.contains('@');
         let domain = input::domain(text.rsplit_once('@').map_or(&text[..], |(_, domain)| domain));
         let address = input::address(&text).ok();
-        let restore = restoring::check_not_restoring(&self.node);
-        let is_complete = self.node.control().is_some_and(|state| state.dag.directory_complete);
+        let is_valid = address.is_some();
+        let deferral = restoring::deferral(&self.node);
         let read = move |view: &View<'_>| {
             let is_hosted =
                 domain.map_or(Ok(false), |domain| accounts::is_hosted(view, &domain))?;
@@ -203,14 +209,14 @@ impl MailboxServer {
             let text = format!("the forwards lead to more than {ADDRESSES_MAX} addresses");
             return Err(Problem::new(Reason::CheckFailed, text).check("forward-size"));
         }
-        // A restore may still bring the domain, the mailbox, or the mailbox of a target.
-        let is_certain = if is_complete {
-            !domain_hosted || is_domain || !targets.is_empty()
-        } else {
-            (is_domain && domain_hosted) || (mailbox.is_some() && !is_forwarded)
+        let deferral = deferral?;
+        let is_certain = match deferral {
+            // The restore may still bring the domain, the mailbox, or the mailbox's own forward.
+            Some(Deferral::Filling) => is_domain && domain_hosted,
+            _ => !domain_hosted || !is_valid || !targets.is_empty(),
         };
-        if !is_certain {
-            restore?;
+        if let Some(deferral) = deferral.filter(|_| !is_certain) {
+            return Err(restoring::deferred(deferral, true));
         }
         let reference = |mailbox: &MailboxRecord| api::MailboxRef {
             mailbox_id: mailbox.id().to_string(),
@@ -225,6 +231,7 @@ impl MailboxServer {
             forwarded: is_forwarded,
             owners,
             token,
+            defers_unknown: deferral.is_some(),
         })
     }
 }

@@ -247,6 +247,8 @@ async fn held_mailboxes_receive_mail_and_open_only_when_they_are_complete() -> a
     // Nothing bounces, and nothing creates a mailbox.
     await_recipient(&front, "nobody@example.org", "451")?;
     await_recipient(&front, "ann+lists@example.org", "451")?;
+    // A mailbox's own forward may still be missing.
+    ensure!(front.cluster.dagctl(["forward", "resolve", "ann@example.org"]).is_err());
     nodes.set_restoring(true, true).await?;
     await_recipient(&front, "nobody@example.org", "450")?;
     await_recipient(&front, "cat@example.org", "451")?;

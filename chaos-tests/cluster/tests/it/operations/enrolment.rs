@@ -302,6 +302,7 @@ async fn one_machine_is_set_up_despite_kills_and_grows() -> Result<()> {
     let authority = fleet.root("n1").join(MAIL_AUTHORITY);
     fleet.serves("n1", &authority)?;
     fleet.lints("n1", &["SINGLE_SITE", "NO_BACKUP"])?;
+    ensure!(fleet.run("n1", "forward resolve postmaster@example.org")?.contains(ANN));
     let mut keys = files(&fleet.root("n1").join("etc"));
     keys.retain(|file| {
         fs::read(file).is_ok_and(|it| memchr::memmem::find(&it, b"PRIVATE").is_some())

@@ -113,6 +113,8 @@ const INDEPENDENT: &[&[Case]] = &[
         ("dag hook remove gate-closed pager", true),
     ],
     &[("dag version --raise", true), ("dag time --accept", true), ("dag create", true)],
+    // Deferring would change what the other chains see.
+    &[("dag deferral --for 31d", false), ("dag deferral --end", true)],
     &[
         ("db create DB1", false),
         ("db create no.dots", false),

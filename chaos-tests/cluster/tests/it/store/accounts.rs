@@ -125,7 +125,8 @@ async fn spellings_are_one_and_items_fail_alone(client: &Client) -> anyhow::Resu
         let found = resolve(client, text).await?;
         ensure!(!found.domain_hosted && found.targets.is_empty(), "{text}");
     }
-    let changes = vec![DomainChange { name: "xn--exmple-cua.org".into(), remove: true }];
+    let changes =
+        vec![DomainChange { name: "xn--exmple-cua.org".into(), remove: true, synced: false }];
     let removal = client.set_domains(SetDomainsRequest { changes, dry_run: false }).await?;
     ensure!(format!("{removal:?}").contains("domain-in-use"), "{removal:?}");
     ensure!(client.set_accounts(request(vec![of(BOB); ITEMS_MAX + 1])).await.is_err());
@@ -259,6 +260,9 @@ async fn after_a_lost_site_the_later_change_is_kept() -> anyhow::Result<()> {
     let plan = BETA.activate(&cluster, "--lost alpha")?;
 
     ensure!(hash(&beta, ANNA).await? == "old" && login(&beta, NEW).await?.is_none());
+    let unknown = resolve(&beta, "unknown@example.org").await;
+    ensure!(format!("{unknown:?}").contains("may be incomplete"), "{unknown:?}");
+    ensure!(resolve(&beta, "far@example.net").await?.defers_unknown);
     let removed = AccountChange { remove: true, ..of(DAN) };
     set(&beta, [app_password(ANNA, "phone", "y"), password(BOB, "beta"), removed]).await?;
     set(&beta, [AccountChange { remove_app_passwords: vec!["unseen".into()], ..of(ANNA) }]).await?;

@@ -64,6 +64,14 @@ fn expect_inbox(front: &Front, subjects: &str) -> anyhow::Result<Vec<(u32, Strin
     })
 }
 
+fn expect_recipient(front: &Front, address: &str, code: &str) -> anyhow::Result<()> {
+    wait::until(CALM, || {
+        let codes =
+            Wire::lmtp(front.host)?.codes(&format!("MAIL FROM:<>\r\nRCPT TO:<{address}>"), 2)?;
+        wait::expect(codes.ends_with(code), || format!("{address}: {codes}"))
+    })
+}
+
 fn is_forked(status: &Value) -> bool {
     status["warnings"].to_string().contains("FORKED")
 }
@@ -121,6 +129,7 @@ async fn majority_lost() -> anyhow::Result<()> {
     ensure!(ask::json(&front.cluster, "dag recover")?["was_so"] == true);
     front.cluster.kill("n3")?;
     deliver(&front, "lost")?;
+    front.cluster.dagctl(["mailbox", "add-address", ANN, "lost@example.org"])?;
     let given = expect_inbox(&front, "common,lost")?[1].0;
     front.cluster.kill_all(&names("n1,n2"))?;
     front.cluster.restart(&names("n3")).await?;
@@ -140,6 +149,14 @@ async fn majority_lost() -> anyhow::Result<()> {
     deliver(&front, "restarted")?;
     replace(&front.cluster, "n1,n2")?;
     expect_redundant(&front.cluster, 3)?;
+
+    // No merge will bring the alias back, so its mail waits for the operator's decision.
+    expect_recipient(&front, "lost@example.org", "451")?;
+    expect_recipient(&front, "ann+detail@example.org", "250")?;
+    ensure!(ask::has_warning(&ask::status(&front.cluster)?, "ADDRESSES_DEFERRED"));
+    ensure!(ask::json(&front.cluster, "dag deferral --end")?["deferred"] == false);
+    expect_recipient(&front, "lost@example.org", "550")?;
+
     front.cluster.kill("n3")?;
     deliver(&front, "replaced")?;
     expect_inbox(&front, "common,after,restarted,replaced").map(drop)

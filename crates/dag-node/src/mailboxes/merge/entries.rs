@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::accounts::merge::Reader;
-use directory::accounts::{MergeAccounts, Merged};
+use directory::accounts::{MergeAccounts, Merged, release};
 use directory::merge::{EntryReader, OldEntry, Step};
 use directory::report::{ChangeKind, UnmergedChange};
 use directory::{Forget, Order, Outcome, query};
@@ -52,6 +52,8 @@ impl OldDirectory<'_> {
             false => Remainder::default(),
         };
         progress.lost.get_or_insert_default().extend(rest.unlisted.clone());
+        // A purge removes the forwards of its addresses, so it comes before those that were set after it.
+        let spared = each(&rest.purged, |id| self.purge_or_spare(id)).await;
         let mut accounts = self.merge_accounts(progress).await?;
         for id in
             ids(&accounts.unlisted).filter(|_| self.state.dag.version() < DagVersion::PROPERTIES)
@@ -61,7 +63,6 @@ impl OldDirectory<'_> {
             rest.unlisted.insert(id, OldEntry { database: record.database, ..entry });
         }
         let followed = each(&rest.changed, |id| self.follow(id)).await;
-        let spared = each(&rest.purged, |id| self.purge_or_spare(id)).await;
         let listed = each(rest.unlisted.keys(), |id| self.list_again(&rest.unlisted[&id])).await;
         if !listed.0.is_empty() {
             accounts = self.merge_accounts(progress).await?;
@@ -103,7 +104,11 @@ impl OldDirectory<'_> {
         let ignores_eras = self.state.ignores_eras();
         let (mut total, mut reader) = (Merged::default(), Reader::default());
         while let Some(order) = reader.next_order(&self.view)? {
-            let order = Order::MergeAccounts(MergeAccounts { parted_ms, ignores_eras, ..order });
+            let owners = match self.state.dag.version() >= DagVersion::PROPERTIES {
+                true => release::owners(&self.view, &order.forwards)?,
+                false => Vec::new(),
+            };
+            let order = Order::MergeAccounts(MergeAccounts { parted_ms, ignores_eras, owners, ..order });
             let Outcome::Merged(merged) = self.anywhere.directory(order, by()).await? else {
                 return Err(
                     Problem::new(Reason::Internal, "the merge of accounts has no result").into()

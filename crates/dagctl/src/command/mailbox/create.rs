@@ -18,7 +18,9 @@ use futures::stream::FuturesUnordered;
 use serde::Serialize;
 use tokio::sync::OnceCell;
 
-use super::{MailboxLine, address_list, database_in, expect_database, name_in, plan, show};
+use super::{
+    MailboxLine, address_list, database_in, expect_database, forwards, name_in, plan, show,
+};
 use crate::admin::Admin;
 use crate::change::{show_plan, typed_command};
 use crate::exit::Exit;
@@ -90,7 +92,7 @@ pub async fn run(args: CreateArgs, admin: &Admin, form: Form) -> Result {
     let client = connect(&admin.at_least(PATIENCE)).await?;
     match args.plan {
         true => plan_all(&wanted, &client, form).await,
-        false => create_all(&wanted, &client, &status, form).await,
+        false => create_all(&wanted, &client, &status, admin, form).await,
     }
 }
 
@@ -137,6 +139,7 @@ async fn create_each(
         }
     }
     form.print(&lines, |lines| show(lines))?;
+    forwards::show(forwards::of_new(addresses, &[], false, admin).await);
     form.say(format!("\nNext: dagctl mail import FILE-OR-DIRECTORY --to {}", addresses[0]));
     Ok(())
 }
@@ -155,7 +158,11 @@ async fn plan_each(
         return Err(Failure { reason, ..failure.why("the address is listed twice") });
     }
     let changes = addresses.iter().map(|it| (it.as_str(), request(it, database))).collect();
-    show_plan(&plan::judge(changes, "be created", admin).await?, form)
+    let mut plan = plan::judge(changes, "be created", admin).await?;
+    if plan.is_accepted() {
+        plan.warnings.extend(first_few(forwards::of_new(addresses, &[], false, admin).await));
+    }
+    show_plan(&plan, form)
 }
 
 fn read(file: &Path) -> Result<Vec<address_list::Entry>> {
@@ -293,6 +300,7 @@ async fn create_all(
     wanted: &[Wanted],
     client: &Client,
     status: &GetStatusResponse,
+    admin: &Admin,
     form: Form,
 ) -> Result {
     // A group is at most a quarter of what each database gets, so that they stay level.
@@ -314,6 +322,10 @@ async fn create_all(
     let existed = tally.done.iter().filter(|mailbox| mailbox.existed).count();
     let created = tally.done.len() - existed;
     form.print(&tally.done, |_| format!("Created {}; {existed} already existed.", count(created)))?;
+    if created > 0 {
+        let new = tally.done.iter().filter(|it| !it.existed).map(|it| it.mailbox.address.clone());
+        forwards::show(forwards::of_new(&new.collect::<Vec<_>>(), &[], false, admin).await);
+    }
     let left = count(wanted.len() - tally.done.len());
     match tally.failure(format!("{left} could not be created.")) {
         Some(failure) if failure.gave_up => Err(failure.next(typed_command())),

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{show_plan, show_plan_for, typed_command};
+use crate::command::mailbox::forwards::{self, Departure};
 use crate::command::mailbox::{database_id, database_name, plan};
 use crate::failure::{Failure, Result};
 use crate::output::Form;
@@ -117,16 +118,23 @@ pub async fn purge(mailbox: String, apply: bool, admin: &Admin, form: Form) -> R
     };
     if !apply {
         let purge = vec![(&*mailbox, Request::Purge(request))];
-        let plan = plan::judge(purge, "be permanently deleted", admin).await?.with("all its mail");
+        let mut plan =
+            plan::judge(purge, "be permanently deleted", admin).await?.with("all its mail");
+        if plan.is_accepted() {
+            plan.warnings.extend(Departure::plan(&[], Some(&mailbox), admin).await);
+        }
         return show_plan_for(&plan, &format!("{} --apply", typed_command()), form)
             .map_err(advised);
     }
+    let what = format!("purge mailbox {mailbox}");
+    let departure = Departure::before(&what, &[], Some(&mailbox), admin).await?;
     let purged = connect(admin).await?.purge_mailbox(request).await;
-    let purged = purged.map_err(cannot(format!("purge mailbox {mailbox}"))).map_err(advised)?;
+    let purged = purged.map_err(cannot(what)).map_err(advised)?;
     let line = Deleted { mailbox, mailbox_id: purged.mailbox_id, undelete_until: None };
     form.print(&line, |line| {
         format!("{} was permanently deleted; its addresses can be reused", line.mailbox)
     })?;
+    Departure::report(departure, admin).await;
     form.say(
         "\nIts content stays in the nodes' files until their erasure deadline at the latest (30 \
          days by default), and in existing snapshots.\nTo erase it now: dagctl db erase",
@@ -141,21 +149,38 @@ pub async fn change_addresses(
     admin: &Admin,
     form: Form,
 ) -> Result {
-    let mailbox = request.mailbox.clone();
+    let ChangeMailboxAddressesRequest { mailbox, add, remove } = request.clone();
     if is_plan {
-        let verb = match request.add.is_empty() {
-            true => format!("no longer receive mail for {}", request.remove.join(", ")),
-            false => format!("receive mail for {}", request.add.join(", ")),
+        let verb = match add.is_empty() {
+            true => format!("no longer receive mail for {}", remove.join(", ")),
+            false => format!("receive mail for {}", add.join(", ")),
         };
-        return plan::show((&mailbox, Request::ChangeAddresses(request)), &verb, admin, form).await;
+        let change = vec![(&*mailbox, Request::ChangeAddresses(request))];
+        let mut plan = plan::judge(change, &verb, admin).await?;
+        if plan.is_accepted() {
+            plan.warnings.extend(match add.is_empty() {
+                true => Departure::plan(&remove, None, admin).await,
+                false => forwards::of_new(&add, &[], false, admin).await,
+            });
+        }
+        return show_plan(&plan, form);
     }
-    let client = connect(admin).await?;
-    let changed = client.change_mailbox_addresses(request).await;
-    let changed = changed.map_err(cannot(format!("change the addresses of {mailbox}")))?;
+    let what = format!("change the addresses of {mailbox}");
+    let departure = match remove.is_empty() {
+        true => None,
+        false => Departure::before(&what, &remove, None, admin).await?,
+    };
+    let changed = connect(admin).await?.change_mailbox_addresses(request).await;
+    let changed = changed.map_err(cannot(what))?;
     let shown = Addresses { mailbox_id: changed.mailbox_id, addresses: changed.addresses };
     form.print(&shown, |shown| {
         format!("This mailbox receives mail for {}", shown.addresses.join(", "))
-    })
+    })?;
+    Departure::report(departure, admin).await;
+    if !add.is_empty() {
+        forwards::show(forwards::of_new(&add, &shown.addresses, false, admin).await);
+    }
+    Ok(())
 }
 
 /// Moves a mailbox, and waits for the end.

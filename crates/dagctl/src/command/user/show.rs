@@ -1,15 +1,17 @@
 //! `dagctl user show` and `dagctl user list`.
 
 use dag_admin::accounts::Accounts;
+use dag_admin::addresses::{AddressSet, alias_warning, diversions};
 use dag_api::admin::v1::GetStatusResponse;
-use dag_client::v1::{Account, AppPassword, ListAccountsRequest};
+use dag_client::v1::{Account, AppPassword, ListAccountsRequest, ListForwardsRequest};
 use dag_types::DatabaseId;
 use serde::Serialize;
 
 use crate::admin::Admin;
-use crate::command::mailbox::name_in;
+use crate::command::forward::ForwardLine;
+use crate::command::mailbox::{forwards, name_in};
 use crate::failure::Result;
-use crate::output::{Form, table, warn};
+use crate::output::{Form, table};
 use crate::time::time;
 
 /// An account without its hashes.
@@ -117,13 +119,36 @@ fn allowed(list: &[String]) -> String {
     if list.is_empty() { "all".to_owned() } else { list.join(",") }
 }
 
+/// An account with the forwards that name its addresses.
+#[derive(Serialize)]
+struct AccountPage {
+    #[serde(flatten)]
+    account: AccountLine,
+    forwards: Vec<ForwardLine>,
+}
+
+impl AccountPage {
+    fn page(&self) -> String {
+        let page = self.account.page();
+        if self.forwards.is_empty() {
+            return page;
+        }
+        format!("{}\n\n{}", page.trim_end(), ForwardLine::table("FORWARD", &self.forwards))
+    }
+}
+
 pub async fn one(address: &str, admin: &Admin, form: Form) -> Result {
     let accounts = Accounts::connect(admin).await?;
     let (account, status) = tokio::join!(accounts.get(address), admin.get_status());
-    let line = AccountLine::of(account?, &status?);
-    let diversions = accounts.diversions(&[&line.address]).await?;
-    form.print(&line, AccountLine::page)?;
-    diversions.iter().for_each(|warning| warn(&format!("warning: {warning}")));
+    let account = AccountLine::of(account?, &status?);
+    let all = accounts.forwards(ListForwardsRequest::default()).await?;
+    let names = [std::slice::from_ref(&account.address), &account.other_addresses].concat();
+    let own = AddressSet::of(&names);
+    let mut warnings = diversions(&all, &AddressSet::of([&account.address]));
+    warnings.extend(alias_warning(&all, &names));
+    let forwards = all.into_iter().filter(|it| own.is_named_by(it)).map(ForwardLine::of).collect();
+    form.print(&AccountPage { account, forwards }, AccountPage::page)?;
+    forwards::show(warnings);
     Ok(())
 }
 

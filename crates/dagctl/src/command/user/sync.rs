@@ -18,12 +18,13 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use dag_admin::accounts::{Accounts, Mode, is_retryable, rejection};
+use dag_admin::accounts::{Accounts, Mode, is_retryable, key, rejection};
+use dag_admin::addresses::arrivals;
 use dag_admin::check::refused;
-use dag_client::v1::{ExportAccountsRequest, ItemResult};
+use dag_client::v1::{ExportAccountsRequest, ItemResult, ListForwardsRequest};
 use futures::stream::{self, StreamExt as _};
 
-use self::difference::{Action, Difference, Policy, Step};
+use self::difference::{Difference, Policy, Step};
 use self::report::{InvalidLine, Rejected, Report};
 use self::source::{ReadArgs, Secret, Source};
 use crate::admin::Admin;
@@ -89,9 +90,11 @@ pub async fn run(args: &SyncArgs, admin: &Admin, form: Form) -> Result {
     report.unchanged = difference.unchanged;
     report.kept.clone_from(&difference.kept);
     report.warnings = warnings(&source, &difference);
-    let created = difference.steps.iter().filter(|step| step.action == Action::Create);
-    let created: Vec<&str> = created.map(|step| step.address.as_str()).collect();
-    report.warnings.extend(accounts.diversions(&created).await?);
+    let created = difference.created();
+    if !created.is_empty() {
+        let forwards = accounts.forwards(ListForwardsRequest::default()).await?;
+        report.warnings.extend(arrivals(&forwards, &created));
+    }
     args.check(&source, Some(&difference), &mut report, form)?;
 
     report.applied = !args.how.plan;
@@ -109,7 +112,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     // A device or a large binary file is recognised by its start.
     input.by_ref().take(1 << 16).read_to_end(&mut bytes)?;
-    if !bytes.contains(&0) {
+    if !bytes.contains(&0) || source::is_utf16(&bytes) {
         input.read_to_end(&mut bytes)?;
     }
     if input.limit() == 0 {
@@ -120,7 +123,10 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 fn warnings(source: &Source, difference: &Difference) -> Vec<String> {
     let ignored = source.ignored.iter().map(|field| format!("the field `{field}` has no effect"));
-    ignored.chain(difference.deleted.iter().map(|address| deleted(address))).collect()
+    let unhosted = difference.unhosted.iter().map(|address| {
+        format!("{address} is skipped, because it is inactive and its domain is not hosted")
+    });
+    ignored.chain(difference.deleted.iter().map(|it| deleted(it))).chain(unhosted).collect()
 }
 
 fn deleted(address: &str) -> String {
@@ -252,7 +258,12 @@ struct Transfer<'a> {
 impl Transfer<'_> {
     async fn compare(&self) -> Result<Difference> {
         let accounts = self.accounts.export(ExportAccountsRequest::default()).await?;
-        Ok(Difference::between(self.source, &accounts, &self.args.policy))
+        let mut difference = Difference::between(self.source, &accounts, &self.args.policy);
+        if !difference.created().is_empty() {
+            let hosted = self.accounts.domains().await?.iter().map(|it| key(it)).collect();
+            difference.skip_unhosted(hosted, &self.args.policy);
+        }
+        Ok(difference)
     }
 
     /// Sends the steps. Those that may succeed later are compared and sent again, while there is progress.
@@ -282,7 +293,8 @@ impl Transfer<'_> {
 
     /// Returns the steps that may succeed later, with their results.
     async fn send(&self, steps: Vec<Step>, report: &mut Report) -> Result<Vec<(Step, ItemResult)>> {
-        let mode = Mode { dry_run: self.args.how.plan, add_domains: true };
+        let mode =
+            Mode { dry_run: self.args.how.plan, add_domains: !self.args.policy.no_new_domains };
         let requests = steps.chunks(BATCH).map(|batch| async move {
             let changes = batch.iter().map(|step| step.change.clone()).collect();
             (batch, self.accounts.set(changes, mode).await)

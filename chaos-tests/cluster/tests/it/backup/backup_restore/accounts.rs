@@ -34,14 +34,29 @@ async fn accounts_return_with_the_dag_and_with_purged_mailboxes() -> anyhow::Res
     let at = latest_point(&backup, &old)?;
     let saved = shown(&old)?;
     ask::json(&old, &format!("user disable {BOB}"))?;
+    ask::json(&old, &format!("forward add later@example.org {BOB}"))?;
     backup.once()?;
     drop(old);
 
     let new = Scratch::shape("single-node").up().await?;
     let report = restore(&backup, &new, &format!("dag restore --at {at}"))?;
     let warnings = report["warnings"].as_array().context("a list")?;
-    ensure!(report["accounts"] == 4 && warnings.len() == 1, "{report:#}");
-    ensure!(warnings[0].to_string().contains("bob@example.org was changed"), "{report:#}");
+    ensure!(report["accounts"] == 4 && warnings.len() == 3, "{report:#}");
+    let expected = ["later@example.org to", "stays deferred", "bob@example.org was changed"];
+    ensure!(
+        warnings.iter().zip(expected).all(|(it, text)| it.to_string().contains(text)),
+        "{report:#}"
+    );
+    users::run(&new, "forward resolve later@example.org", "", 1, "may be incomplete")?;
+    users::run(
+        &new,
+        "forward add new@example.org later@example.org --plan",
+        "",
+        10,
+        "has no mailbox",
+    )?;
+    ask::json(&new, "dag deferral --end")?;
+    users::run(&new, "forward resolve later@example.org", "", 0, "is rejected")?;
     ensure!(shown(&new)? == saved, "restored: {:#?}\nsaved: {saved:#?}", shown(&new)?);
     let mail = client(&new, CALM)?;
     ensure!(!admits(&mail, CAT, "of cat").await?);

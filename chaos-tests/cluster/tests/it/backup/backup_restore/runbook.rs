@@ -35,7 +35,8 @@ async fn ransomware() -> anyhow::Result<()> {
     // An interrupted restore keeps its limit, even if the rerun omits it.
     let damage = Truncation::of(&backup, &bob.id)?;
     let command = format!("dag restore --trust-until {trusted} --first {ANN}");
-    run(&clean, &new, &command)?.expect(10, "would be restored")?;
+    let plan = run(&clean, &new, &command)?.expect(10, "would be restored")?;
+    ensure!(plan["warnings"].to_string().contains("nothing after --trust-until"), "{plan:#}");
     run(&clean, &new, &format!("{command} --apply"))?.expect(1, BOB)?;
     damage.repair()?;
     let report = restore(&clean, &new, "dag restore")?;
@@ -46,6 +47,8 @@ async fn ransomware() -> anyhow::Result<()> {
     ann.expect(&mail, &["new"]).await?;
     bob.expect(&mail, &[]).await?;
     expect_finished(&new, &["DB1", "DB2"])?;
+    ensure!(ask::json(&new, "dag deferral")?["deferred"] == true);
+    ensure!(ask::json(&new, "dag deferral --end")?["deferred"] == false);
 
     let fresh = Backup::init(&new)?;
     fresh.once()?;

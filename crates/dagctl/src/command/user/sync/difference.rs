@@ -1,14 +1,16 @@
 //! What a sync changes.
 //!
 //! Each account records what the source said at the last sync. A value is applied only if the source has changed it
-//! since, so that a password from webmail, or an operator's `user disable`, outlasts the next run.
+//! since, so that a password from webmail, or an operator's `user disable`, outlasts the next run. The
+//! sync lifts only the restrictions that it has set.
 
-use std::collections::HashMap;
-use std::fmt;
+use std::collections::{HashMap, HashSet};
 
 use credentials::Password;
 use dag_admin::accounts::key;
+use dag_admin::addresses::domain_key;
 use dag_client::v1::{Account, AccountChange, Expectation, TextList};
+use directory::accounts::baseline::{Baseline, Block};
 use serde::Serialize;
 
 use super::source::{Entry, Problem, Secret, Source};
@@ -37,6 +39,9 @@ pub struct Policy {
     /// Also undo what was changed in Holdfast since the last sync, including passwords
     #[arg(long)]
     pub overwrite: bool,
+    /// Add no hosted domain. New accounts in other domains are rejected
+    #[arg(long)]
+    pub no_new_domains: bool,
 }
 
 impl Policy {
@@ -47,45 +52,18 @@ impl Policy {
     }
 }
 
-/// What the source said about an account at the last sync. It is stored as the account's `source_hash`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Baseline {
-    is_disabled: bool,
-    services: String,
-    networks: String,
-    /// The digest of the source's hash, or the hash that was made of its clear text.
-    password: String,
+/// What an account that no sync has seen is compared with. A source can restrict it, but lifts no restriction.
+fn unrestricted() -> Baseline {
+    let none = || digest(&[]);
+    Baseline { block: Block::None, services: none(), networks: none(), password: none() }
 }
 
-impl Baseline {
-    const TAG: &str = "sync1";
-
-    /// What an account that no sync has seen is compared with. A source can restrict it, but lifts no restriction.
-    fn unrestricted() -> Self {
-        Self {
-            is_disabled: false,
-            services: digest(&[]),
-            networks: digest(&[]),
-            password: digest(&[]),
-        }
-    }
-
-    fn of(account: &Account) -> Option<Self> {
-        let words: Vec<&str> = account.source_hash.split(' ').collect();
-        let [Self::TAG, is_disabled, services, networks, password] = words[..] else { return None };
-        Some(Self {
-            is_disabled: is_disabled == "1",
-            services: services.into(),
-            networks: networks.into(),
-            password: password.into(),
-        })
-    }
-}
-
-impl fmt::Display for Baseline {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { is_disabled, services, networks, password } = self;
-        write!(f, "{} {} {services} {networks} {password}", Self::TAG, u8::from(*is_disabled))
+/// The block of an account whose row is inactive or missing.
+fn block(old: &Baseline, account: &Account) -> Block {
+    match old.block {
+        Block::None if account.disabled => Block::ByOperator,
+        Block::None => Block::BySync,
+        known => known,
     }
 }
 
@@ -137,7 +115,9 @@ pub struct Difference {
     pub enabled: usize,
     /// Listed addresses whose mailbox is deleted.
     pub deleted: Vec<String>,
-    /// Lines that name the mailbox of an earlier line by another address.
+    /// Inactive new addresses that would have been the only reason to host their domains.
+    pub unhosted: Vec<String>,
+    /// Lines that name a mailbox by an alias, or that of an earlier line.
     pub problems: Vec<Problem>,
 }
 
@@ -157,6 +137,11 @@ impl Difference {
                 pairs.push((entry, None));
                 continue;
             };
+            let account = &accounts[position];
+            if key(&account.address) != key(&entry.address) && !is_same_user(entry, account) {
+                difference.problems.push(alias(entry, &account.address));
+                continue;
+            }
             let first = *lines[position].get_or_insert(entry.line);
             if first != entry.line {
                 let text = format!("{} has the same mailbox as line {first}", entry.address);
@@ -168,7 +153,7 @@ impl Difference {
                 pairs.push((entry, Some(&accounts[position])));
             }
         }
-        for problem in &source.problems {
+        for problem in source.problems.iter().chain(&difference.problems) {
             if let Some(position) = problem.key.as_ref().and_then(|key| positions.get(key)) {
                 lines[*position].get_or_insert(problem.line);
             }
@@ -182,16 +167,72 @@ impl Difference {
         for (account, _) in
             unlisted.filter(|(it, _)| !it.mailbox_deleted && policy.covers(&it.address))
         {
-            let Some(baseline) = Baseline::of(account) else { continue };
+            let Some(baseline) = Baseline::parse(&account.source_hash) else { continue };
             difference.enabled += usize::from(!account.disabled);
-            difference.steps.extend(retire(account, baseline, policy));
+            let mut missing = policy.missing;
+            // The account would come back enabled with its row.
+            let is_blocked = account.disabled && block(&baseline, account) == Block::ByOperator;
+            if missing == Missing::Remove && is_blocked && !policy.overwrite {
+                missing = Missing::Disable;
+                difference
+                    .kept
+                    .push(Kept { address: account.address.clone(), fields: vec!["disabled"] });
+            }
+            difference.steps.extend(retire(account, baseline, missing, policy.overwrite));
         }
         difference
+    }
+
+    /// The addresses that get an account.
+    pub fn created(&self) -> Vec<&str> {
+        let created = self.steps.iter().filter(|step| step.action == Action::Create);
+        created.map(|step| step.address.as_str()).collect()
+    }
+
+    /// Drops the inactive new accounts that would add a domain. `hosted` has the keys of the hosted domains.
+    pub fn skip_unhosted(&mut self, mut hosted: HashSet<String>, policy: &Policy) {
+        let is_inactive = |step: &Step| step.change.disabled == Some(true);
+        let active = self.steps.iter().filter(|it| it.action == Action::Create && !is_inactive(it));
+        hosted.extend(active.filter(|_| !policy.no_new_domains).map(|it| domain_key(&it.address)));
+        let is_unhosted = |step: &mut Step| {
+            step.action == Action::Create
+                && is_inactive(step)
+                && !hosted.contains(&domain_key(&step.address))
+        };
+        self.unhosted = self.steps.extract_if(.., is_unhosted).map(|step| step.address).collect();
     }
 
     /// The number of accounts that would be disabled or removed.
     pub fn losses(&self) -> usize {
         self.steps.iter().filter(|it| matches!(it.action, Action::Disable | Action::Remove)).count()
+    }
+}
+
+fn alias(Entry { line, address, .. }: &Entry, primary: &str) -> Problem {
+    let text = format!(
+        "{address} is an alias of the mailbox {primary}; list that address instead, or remove the \
+         alias with `dagctl mailbox remove-address`"
+    );
+    Problem { line: *line, key: Some(key(address)), text }
+}
+
+/// Whether a row has the password that the account had in the source at the last sync, as it does after a rename.
+fn is_same_user(entry: &Entry, account: &Account) -> bool {
+    let old = Baseline::parse(&account.source_hash);
+    old.is_some_and(|old| password(entry, account, &old).1 == old.password)
+}
+
+/// The hash that a row gives the account, and what the baseline records of it.
+fn password(entry: &Entry, account: &Account, old: &Baseline) -> (String, String) {
+    match &entry.secret {
+        Secret::Locked => (account.password_hash.clone(), old.password.clone()),
+        Secret::Hash(hash) => (hash.clone(), digest(std::slice::from_ref(hash))),
+        Secret::Clear(clear) => {
+            let is_same = Password::parse(&old.password, "").is_ok_and(|it| it.matches(clear));
+            let hash =
+                if is_same { old.password.clone() } else { credentials::hash_imported(clear) };
+            (hash.clone(), hash)
+        }
     }
 }
 
@@ -219,19 +260,10 @@ fn compare(
 ) -> (Option<Step>, Option<Kept>) {
     let blank = Account::default();
     let current = account.unwrap_or(&blank);
-    let old = Baseline::of(current).unwrap_or_else(Baseline::unrestricted);
-    let (hash, password) = match &entry.secret {
-        Secret::Locked => (current.password_hash.clone(), old.password.clone()),
-        Secret::Hash(hash) => (hash.clone(), digest(std::slice::from_ref(hash))),
-        Secret::Clear(clear) => {
-            let is_same = Password::parse(&old.password, "").is_ok_and(|it| it.matches(clear));
-            let hash =
-                if is_same { old.password.clone() } else { credentials::hash_imported(clear) };
-            (hash.clone(), hash)
-        }
-    };
+    let old = Baseline::parse(&current.source_hash).unwrap_or_else(unrestricted);
+    let (hash, password) = password(entry, current, &old);
     let new = Baseline {
-        is_disabled: entry.is_disabled,
+        block: if entry.is_disabled { block(&old, current) } else { Block::None },
         services: digest(&entry.services),
         networks: digest(&entry.networks),
         password,
@@ -247,6 +279,12 @@ fn compare(
         applies
     };
     let list = |items: &[String]| TextList { items: items.to_vec() };
+    let (services, networks) = (normal(&current.services), normal(&current.networks));
+    // An empty list allows everything, so it replaces only a list that came from the source.
+    let may_replace = |listed: &[String], stored: &[String], baseline: &str| {
+        !listed.is_empty() || digest(stored) == baseline
+    };
+    let may_be_another_user = old.block != Block::None && new.password != old.password;
     let change = AccountChange {
         password_hash: applies(
             "password",
@@ -256,24 +294,26 @@ fn compare(
         .then_some(hash),
         disabled: applies(
             "disabled",
-            new.is_disabled != current.disabled,
-            new.is_disabled != old.is_disabled,
+            entry.is_disabled != current.disabled,
+            old.block == if entry.is_disabled { Block::None } else { Block::BySync },
         )
-        .then_some(new.is_disabled),
+        .then_some(entry.is_disabled),
         services: applies(
             "services",
-            !is_same_set(&entry.services, &current.services),
-            new.services != old.services,
+            entry.services != services,
+            new.services != old.services && may_replace(&entry.services, &services, &old.services),
         )
         .then(|| list(&entry.services)),
         networks: applies(
             "networks",
-            !is_same_set(&entry.networks, &current.networks),
-            new.networks != old.networks,
+            entry.networks != networks,
+            new.networks != old.networks && may_replace(&entry.networks, &networks, &old.networks),
         )
         .then(|| list(&entry.networks)),
+        replace_app_passwords: may_be_another_user && !current.app_passwords.is_empty(),
         ..recording(&entry.address, account, &new)
     };
+    fields.extend(change.replace_app_passwords.then_some("app_passwords"));
     let action = match account {
         None => Action::Create,
         Some(_) if change.disabled == Some(true) => Action::Disable,
@@ -292,14 +332,14 @@ fn compare(
 }
 
 /// A node may write a network in another form than the source does.
-fn is_same_set(listed: &[String], stored: &[String]) -> bool {
+fn normal(stored: &[String]) -> Vec<String> {
     let normal = |text: &String| {
         credentials::passwd::network(text).map_or(text.clone(), |it| it.trunc().to_string())
     };
     let mut stored: Vec<String> = stored.iter().map(normal).collect();
     stored.sort();
     stored.dedup();
-    stored == listed
+    stored
 }
 
 /// A change that stores the baseline. It fails if the account has changed since it was read.
@@ -314,10 +354,11 @@ fn recording(address: &str, account: Option<&Account>, baseline: &Baseline) -> A
     }
 }
 
-fn retire(account: &Account, old: Baseline, policy: &Policy) -> Option<Step> {
-    let is_settled = old.is_disabled && (account.disabled || !policy.overwrite);
-    let change = recording(&account.address, Some(account), &Baseline { is_disabled: true, ..old });
-    let (action, change) = match policy.missing {
+fn retire(account: &Account, old: Baseline, missing: Missing, overwrite: bool) -> Option<Step> {
+    let is_settled = old.block != Block::None && (account.disabled || !overwrite);
+    let new = Baseline { block: block(&old, account), ..old };
+    let change = recording(&account.address, Some(account), &new);
+    let (action, change) = match missing {
         Missing::Keep => return None,
         Missing::Remove => (Action::Remove, AccountChange { remove: true, ..change }),
         Missing::Disable if is_settled => return None,

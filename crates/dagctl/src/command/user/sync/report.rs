@@ -110,10 +110,14 @@ fn describe(step: &Step) -> String {
     let address = &step.address;
     let field = |field: &&'static str| match *field {
         "disabled" if step.change.disabled == Some(false) => "enabled",
+        "app_passwords" => "app passwords revoked",
         field => field,
     };
     match step.line {
         None => format!("{address}: not in the file"),
+        Some(_) if step.action == Action::Create && step.change.disabled == Some(true) => {
+            format!("{address}: disabled")
+        }
         Some(_) if step.action == Action::Create => address.clone(),
         Some(_) if step.fields.is_empty() => format!("{address}: only the record of the last sync"),
         Some(_) => {
