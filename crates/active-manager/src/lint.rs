@@ -80,6 +80,12 @@ pub enum Code {
     NodeNotHeard,
     DriftUnknown,
     FrontEndOversteps,
+    // `dagctl` finds the following ones, because not every role may see forwards and accounts.
+    AddressUnreachable,
+    ForwardTargetMissing,
+    AliasNotForwarded,
+    NoPostmaster,
+    DomainUnused,
 }
 
 impl Code {
@@ -95,7 +101,7 @@ impl Code {
 }
 
 /// Every code, its name, and what follows from it. `docs/reference/lint.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 44] = [
+pub const CODES: [(Code, &str, &str); 49] = [
     (
         Code::FewControlVoters,
         "FEW_CONTROL_VOTERS",
@@ -278,6 +284,27 @@ pub const CODES: [(Code, &str, &str); 44] = [
         Code::FrontEndOversteps,
         "FRONT_END_OVERSTEPS",
         "anyone who steals its key or compromises it can make the same calls",
+    ),
+    (Code::AddressUnreachable, "ADDRESS_UNREACHABLE", "Postfix rejects mail for these addresses"),
+    (
+        Code::ForwardTargetMissing,
+        "FORWARD_TARGET_MISSING",
+        "the intended recipient gets no mail, and a new mailbox with that address would get it",
+    ),
+    (
+        Code::AliasNotForwarded,
+        "ALIAS_NOT_FORWARDED",
+        "mail for these aliases stays in a mailbox that nobody may be reading",
+    ),
+    (
+        Code::NoPostmaster,
+        "NO_POSTMASTER",
+        "other providers cannot report problems, although RFC 5321 requires the address",
+    ),
+    (
+        Code::DomainUnused,
+        "DOMAIN_UNUSED",
+        "if the domain is somebody else's, your users' mail to it is rejected",
     ),
 ];
 

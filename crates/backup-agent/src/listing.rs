@@ -25,7 +25,8 @@ fn is_restored(table: Table) -> bool {
         | Table::Feed
         | Table::Stamps
         | Table::PurgedAddresses
-        | Table::Report | Table::Releases => false,
+        | Table::Report
+        | Table::Releases => false,
     }
 }
 

@@ -50,7 +50,8 @@ impl SavedAccounts {
                 | Table::Feed
                 | Table::Stamps
                 | Table::PurgedAddresses
-                | Table::Report | Table::Releases => {}
+                | Table::Report
+                | Table::Releases => {}
             }
         }
         Ok(saved)

@@ -37,6 +37,7 @@ pub mod probes_recovery;
 pub mod public_server;
 pub mod rehearsal;
 pub mod released_names;
+pub mod reused_addresses;
 pub mod runbooks;
 pub mod services;
 pub mod source_trees;

@@ -34,9 +34,4 @@ impl Node {
         let text = "this node does not know the DAG's current version yet; use another node";
         Err(Problem::new(Reason::NotActiveCopy, text).retry_after(status::SOON))
     }
-
-    /// Whether this node knows that the DAG has at least this version.
-    pub fn has_dag_version(&self, version: DagVersion) -> bool {
-        self.control().is_some_and(|state| state.dag.version() >= version)
-    }
 }

@@ -1,5 +1,6 @@
 //! `dagctl lint`: what is wrong with layout and settings while everything still works.
 
+mod addresses;
 mod change;
 mod drift;
 
@@ -45,6 +46,8 @@ struct Shown {
     findings: Vec<FindingLine>,
     /// Null if the node runs a release that does not compare machines.
     drift: Option<Drift>,
+    /// Null if the addresses, forwards and domains were checked. Otherwise it says why they were not.
+    addresses_unchecked: Option<String>,
 }
 
 /// One finding.
@@ -93,16 +96,21 @@ async fn report(admin: &Admin) -> Result<DriftReport> {
 
 /// Shows the findings; ends with code 3 where one is not allowed.
 async fn check(allow: &[String], admin: &Admin, form: Form) -> Result {
-    let names = Names::of(&admin.get_status().await?);
-    let answer = admin.ask("Cannot check the DAG.", &LintDagRequest {}, Client::lint_dag).await?;
+    let status = admin.get_status().await?;
+    let names = Names::of(&status);
+    let mut answer =
+        admin.ask("Cannot check the DAG.", &LintDagRequest {}, Client::lint_dag).await?;
     for allowed in allow {
         check_code(allowed, &answer.codes)?;
     }
+    let checked = addresses::check(&status, admin).await;
+    let addresses_unchecked = checked.map(|found| answer.findings.extend(found)).err();
     let shown = Shown {
         answered_by: names.name(answer.node_id),
         age_ms: answer.age.as_ref().map(|age| age.age_ms),
         findings: answer.findings.into_iter().map(|found| line(found, allow)).collect(),
         drift: answer.drift.map(Drift::from),
+        addresses_unchecked,
     };
     form.print(&shown, show)?;
     let count = shown.findings.iter().filter(|finding| !finding.allowed).count();
@@ -170,6 +178,9 @@ fn show(shown: &Shown) -> String {
     if let Some(note) = shown.drift.as_ref().map_or_else(unsupported, Drift::pending_note) {
         text.push_str(&format!("\n\n{note}"));
     }
+    if let Some(why) = &shown.addresses_unchecked {
+        text.push_str(&format!("\n\nAddresses, forwards and domains were not checked: {why}."));
+    }
     text
 }
 
@@ -197,8 +208,13 @@ mod tests {
             ..LintFinding::default()
         };
         let findings = vec![line(found.clone(), &[]), line(found, &["even_voters".into()])];
-        let text =
-            show(&Shown { answered_by: "n1".into(), age_ms: Some(5), findings, drift: None });
+        let text = show(&Shown {
+            answered_by: "n1".into(),
+            age_ms: Some(5),
+            findings,
+            drift: None,
+            addresses_unchecked: None,
+        });
         for part in ["2 findings", "EVEN_VOTERS  DB1: 2 voters", "EVEN_VOTERS (allowed)", "do:"] {
             assert!(text.contains(part), "{text}");
         }

@@ -2,8 +2,8 @@
 
 mod address_list;
 pub mod create;
-mod join;
 pub mod forwards;
+mod join;
 mod lifecycle;
 pub mod plan;
 mod restore;

@@ -64,7 +64,12 @@ impl Reader {
                 }
                 // `crate::merge` reads these.
                 Table::Mailboxes | Table::Stamps | Table::PurgedAddresses => {}
-                Table::Addresses | Table::Counts | Table::Moves | Table::Feed | Table::Report | Table::Releases => {}
+                Table::Addresses
+                | Table::Counts
+                | Table::Moves
+                | Table::Feed
+                | Table::Report
+                | Table::Releases => {}
             }
             if next.is_none() {
                 self.tables.pop();

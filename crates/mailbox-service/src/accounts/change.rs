@@ -109,7 +109,7 @@ impl MailboxServer {
         end: Instant,
     ) -> Result<api::SetDomainsResponse, Problem> {
         self.check_batch(request.changes.len())?;
-        let marks_domains = self.node.has_dag_version(DagVersion::PROPERTIES);
+        let marks_domains = self.node.dag_version() >= DagVersion::PROPERTIES;
         let parse = |change: &api::DomainChange| -> Result<_, Problem> {
             let is_synced = marks_domains && change.synced;
             Ok(DomainChange {
@@ -209,7 +209,7 @@ impl MailboxServer {
             candidates,
             preferred,
             unmerged_before,
-            marks_domains: self.node.has_dag_version(DagVersion::PROPERTIES),
+            marks_domains: self.node.dag_version() >= DagVersion::PROPERTIES,
         };
         move |changes| Order::SetAccounts(SetAccounts { changes, ..empty.clone() })
     }

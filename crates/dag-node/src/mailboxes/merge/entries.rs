@@ -108,7 +108,8 @@ impl OldDirectory<'_> {
                 true => release::owners(&self.view, &order.forwards)?,
                 false => Vec::new(),
             };
-            let order = Order::MergeAccounts(MergeAccounts { parted_ms, ignores_eras, owners, ..order });
+            let order =
+                Order::MergeAccounts(MergeAccounts { parted_ms, ignores_eras, owners, ..order });
             let Outcome::Merged(merged) = self.anywhere.directory(order, by()).await? else {
                 return Err(
                     Problem::new(Reason::Internal, "the merge of accounts has no result").into()
