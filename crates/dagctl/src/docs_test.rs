@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use clap::Parser as _;
 use clap::error::{ContextKind, ErrorKind};
 use dag_admin::dag_file::DagFile;
+use dag_types::kinds::{Audit, Declaration, Expiry, Export, Merge, Restore};
+use mailbox::properties::Property;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use testkit::sample::{Fallback, Key, Sample};
 
@@ -51,11 +53,70 @@ fn the_configuration_reference_is_current() {
     for name in ["holdfast", "dag", "front", "backup", "console", "public"] {
         let file = &format!("{name}.toml");
         let marker = format!("<!-- Generated from packaging/{file}. Edit that file instead. -->\n");
-        let start = page.find(&marker).expect(&marker) + marker.len();
-        let length = page[start..].find("<!-- End of generated text. -->").expect("an end marker");
-        page.replace_range(start..start + length, &tables(file));
+        replace_generated(&mut page, &marker, &tables(file));
     }
     assert_current("docs/reference/configuration.md", &page);
+}
+
+fn replace_generated(page: &mut String, marker: &str, text: &str) {
+    let start = page.find(marker).expect(marker) + marker.len();
+    let length = page[start..].find("<!-- End of generated text. -->").expect("an end marker");
+    page.replace_range(start..start + length, text);
+}
+
+#[test]
+fn the_data_reference_is_current() {
+    let tables = mailbox::keys::Table::ALL.map(mailbox::keys::Table::declaration);
+    let properties = Property::ALL.map(Property::declaration);
+    let directory = directory::table::Table::ALL.map(directory::table::Table::declaration);
+    let mut text = String::new();
+    for (title, kinds) in [
+        ("Tables of a mailbox database", &tables[..]),
+        ("Properties", &properties),
+        ("Tables of the directory", &directory),
+    ] {
+        text += &format!(
+            "\n## {title}\n\n| Kind | Since | Expires | Merge | Restore | Export | Changes recorded |\n"
+        );
+        text += "| --- | --- | --- | --- | --- | --- | --- |\n";
+        text.extend(kinds.iter().map(row_of_kind));
+    }
+    let mut page = read("docs/reference/data.md");
+    let marker = "<!-- Generated from the declarations of the kinds. Edit those instead. -->\n";
+    replace_generated(&mut page, marker, &(text + "\n"));
+    assert_current("docs/reference/data.md", &page);
+}
+
+fn row_of_kind(kind: &Declaration) -> String {
+    let expiry = match kind.expiry {
+        Expiry::Never => "Never",
+        Expiry::After(when) => when,
+    };
+    let merge = match kind.merge {
+        Merge::LaterWins => "The later change wins.".into(),
+        Merge::Own(rule) => rule.into(),
+        Merge::Derived => "Derived".into(),
+        Merge::Dropped(why) => format!("Not merged. {why}"),
+    };
+    let restore = match kind.restore {
+        Restore::AsSaved => "As saved".into(),
+        Restore::Own(rule) => rule.into(),
+        Restore::Derived => "Derived".into(),
+        Restore::Dropped(why) => format!("Not restored. {why}"),
+    };
+    let export = match kind.export {
+        Export::Manifest => "The manifest".into(),
+        Export::Own(place) => place.into(),
+        Export::Derived => "Derived".into(),
+        Export::Omitted(why) => format!("Not exported. {why}"),
+    };
+    let audit = match kind.audit {
+        Audit::Internal => "None",
+        Audit::Staff => "Those of staff",
+        Audit::Everybody => "Those of staff and users",
+    };
+    let Declaration { name, since, .. } = kind;
+    format!("| {name} | {since} | {expiry} | {merge} | {restore} | {export} | {audit} |\n")
 }
 
 fn sample(file: &str) -> Sample {
