@@ -333,8 +333,8 @@ pub const CODES: [(Code, &str, &str); 61] = [
     (
         Code::WitnessNotVoting,
         "WITNESS_NOT_VOTING",
-        "restore the other server and free disk space on the witness, which then resumes voting \
-         automatically; `dagctl events` shows the cause",
+        "the witness resumes voting automatically once both servers are running and its disk has \
+         room; `dagctl events` shows the cause",
     ),
     (
         Code::WitnessFilling,

@@ -177,7 +177,7 @@ pub fn plan_salvage(
         merges = can_merge && (others_may_help || !away.is_empty());
         reason.push_str(match (others_may_help, can_merge) {
             (false, _) => "",
-            (true, true) => "; what another copy still has of this is merged afterwards",
+            (true, true) => "; the messages that another copy still has are merged afterwards",
             (true, false) => {
                 "; another copy may have what this one lacks, and `dagctl mail export \
                  --from-data-dir` can read it afterwards"
@@ -246,6 +246,10 @@ fn losses(database: &DatabaseRecord, it: &Remains, entries: u64) -> Vec<String> 
     let counted = counted.into_iter().filter(|(_, count)| *count > 0);
     let mut found: Vec<String> = counted.map(|(what, count)| format!("{what}: {count}")).collect();
     let flagged = [
+        (
+            it.lost_entries > 0,
+            "later flag changes, moves and expunges of newer messages are undone",
+        ),
         (it.rows_lost, "rows are missing or outdated, so earlier changes may be undone"),
         (it.tail_lost, "the end of its log is damaged, so the last changes may be missing"),
         (it.generation != database.generation(), "it has nothing of later generations"),

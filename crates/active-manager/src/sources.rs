@@ -179,6 +179,7 @@ impl Case<'_> {
                 let age = span(Millis(self.reports.at_ms).saturating_sub(time));
                 format!("{what}, which has all mail up to {age} ago")
             }
+            Loss::Unknown if source == Source::Nodes => format!("{what}, which may have more mail"),
             Loss::Unknown => format!("{what}, which may lose mail"),
             Loss::Unmeasured => format!("{what}, because its loss is unknown until then"),
         };

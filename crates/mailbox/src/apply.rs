@@ -28,6 +28,7 @@ mod numbers;
 mod probe;
 mod relocation;
 mod removal;
+mod replay;
 mod staging;
 mod stamps;
 mod subscription;
@@ -41,6 +42,7 @@ pub(crate) use access::modseq_of;
 pub(crate) use deliver::stored_at;
 pub use folder::name_beside;
 pub(crate) use folder::{INBOX, INBOX_NAME, ROOT, normalise_name};
+pub use replay::replay;
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -80,12 +82,19 @@ pub fn apply_part<V: MailboxView>(
     part: u32,
     command: &Command,
 ) -> Result<Applied, V::Error> {
-    let at = (at.index, part);
+    let transaction = Transaction::begin(view, Millis(command.proposed_at_ms))?;
+    apply_in(transaction, (at.index, part), command)
+}
+
+fn apply_in<V: MailboxView>(
+    mut transaction: Transaction<'_, V>,
+    at: (u64, u32),
+    command: &Command,
+) -> Result<Applied, V::Error> {
     let Some(operation) = &command.operation else {
         let detail = "it has no operation that this version knows".to_string();
         return Err(Fault::UnknownCommand { detail }.into());
     };
-    let mut transaction = Transaction::begin(view, Millis(command.proposed_at_ms))?;
     transaction.actor.clone_from(&command.actor);
     transaction.version = command.version;
     transaction.era = command.era;

@@ -74,19 +74,20 @@ pub fn jump<V: MailboxView>(
 }
 
 /// Notes in the mailboxes behind `done` what the rest of the old log has changed since their [`jump`], so that a
-/// merge does not take it for a conflicting change. Gives the same as [`jump`].
+/// merge does not take it for a conflicting change. The UID ranges of those commands are forgotten, because they may
+/// cover lost messages that the commands did not remove. Gives the same as [`jump`].
 pub fn mark_replayed<V: MailboxView>(
     view: &V,
     done: Option<MailboxId>,
 ) -> Result<(Vec<Write>, Option<MailboxId>), V::Error> {
     let mut transaction = Transaction::begin(view, Millis(0))?;
     let next = for_mailboxes(&mut transaction, done, |transaction, id, mailbox| {
-        let last = of_mailbox(transaction, id)?.pop();
-        if let Some((key, lost)) =
-            last.filter(|(key, _)| keys::last_u64(key) < mailbox.highest_modseq)
-        {
-            transaction
-                .update(&key, &LostNumbers { replayed_through: mailbox.highest_modseq, ..lost });
+        if let Some((key, mut lost)) = of_mailbox(transaction, id)?.pop() {
+            if keys::last_u64(&key) < mailbox.highest_modseq {
+                lost.replayed_through = mailbox.highest_modseq;
+            }
+            lost.removed.clear();
+            transaction.update(&key, &lost);
         }
         Ok(2)
     });

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use dag_types::{MailboxId, Millis, Write, probe};
 use prost::Message;
 
+pub use crate::apply::replay;
 use crate::backup::Checker;
 use crate::digest::{RowHasher, Sum};
 use crate::keys::{self, Due, table};

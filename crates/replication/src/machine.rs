@@ -38,6 +38,21 @@ pub trait Machine: Send + Sync + 'static {
         Err(MachineFault::new("this group takes one command an entry"))
     }
 
+    /// The same for a command that a salvage replays after [`Machine::jump`], when its numbers may no longer match.
+    fn apply_after_jump(
+        &self,
+        view: &dyn StateRead,
+        at: LogId,
+        part: u32,
+        command: &Bytes,
+    ) -> Result<Effect, MachineFault> {
+        if part == 0 {
+            self.apply(view, at, command)
+        } else {
+            self.apply_part(view, at, part, command)
+        }
+    }
+
     /// Announces the writes of the committed entries up to `last`, just before they are stored as one batch.
     fn storing(&self, _last: LogId, _writes: &[Write]) {}
 

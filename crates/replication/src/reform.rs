@@ -111,7 +111,8 @@ pub fn level_salvaged(
         if let Some(random) = random.take_if(|_| !(is_exact && is_agreed)) {
             jump(machine, state, random)?;
         }
-        let effect = caught(|| effect_of(machine, state, &decode(entry)?, is_exact));
+        let effect =
+            caught(|| effect_of(machine, state, &decode(entry)?, is_exact, random.is_none()));
         let mut writes = effect.map_err(MachineFault::new).flatten().unwrap_or_else(|fault| {
             tracing::warn!(entry = %id, %fault, "a salvage skips an entry that cannot be applied");
             (lost, is_exact) = (lost + 1, false);

@@ -439,7 +439,7 @@ pub(crate) fn apply_batch(
     let whole = entries.iter().take(BATCH_ENTRIES).take_while(|it| !is_placeholder(it)).count();
     let entries = damaged.as_ref().map_or(&entries[..whole], |(it, _)| std::slice::from_ref(it));
     let view = Overlay::new(store, entries.iter().map(commands).sum());
-    let mut batch = Batch { checks_mount: true, machine, view, seen };
+    let mut batch = Batch { checks_mount: true, has_jumped: false, machine, view, seen };
     let (mut replies, mut starts, mut before) = (Vec::new(), Vec::new(), batch.seen.applied);
     for entry in entries {
         starts.extend(journal.and_then(|_| cursor(machine, &batch.view, before)));
@@ -493,6 +493,8 @@ fn store_batch(
 struct Batch<'a> {
     /// False only behind a part of a log that is lost, which may have held the mount.
     checks_mount: bool,
+    /// A salvage has let the counters jump; see [`Machine::apply_after_jump`].
+    has_jumped: bool,
     machine: Option<&'a dyn Machine>,
     view: Overlay<'a>,
     seen: Seen,
@@ -504,9 +506,10 @@ pub(crate) fn effect_of(
     store: &dyn StateStore,
     entry: &RaftEntry,
     checks_mount: bool,
+    has_jumped: bool,
 ) -> Result<Vec<Write>, MachineFault> {
     let (view, seen) = (Overlay::new(store, commands(entry)), Seen::read(store)?);
-    let mut batch = Batch { checks_mount, machine: Some(machine), view, seen };
+    let mut batch = Batch { checks_mount, has_jumped, machine: Some(machine), view, seen };
     batch.apply(entry)?;
     Ok(batch.view.into_writes())
 }
@@ -546,12 +549,18 @@ impl Batch<'_> {
                 Ok(Reply::StaleMount { mounted: self.seen.mounted })
             }
             Body::Command(command) => {
-                let effect = machine.apply(&self.view, at, &command);
+                let effect = match self.has_jumped {
+                    true => machine.apply_after_jump(&self.view, at, 0, &command),
+                    false => machine.apply(&self.view, at, &command),
+                };
                 Ok(Reply::Commands(vec![self.take(at, effect)?]))
             }
             Body::Round(commands) => {
                 let apply = |(part, command)| {
-                    let effect = machine.apply_part(&self.view, at, part, &command);
+                    let effect = match self.has_jumped {
+                        true => machine.apply_after_jump(&self.view, at, part, &command),
+                        false => machine.apply_part(&self.view, at, part, &command),
+                    };
                     self.take(at, effect)
                 };
                 parts().zip(commands).map(apply).collect::<Result<_, _>>().map(Reply::Commands)

@@ -58,6 +58,18 @@ impl Machine for MailboxMachine {
         Ok(Effect { writes: applied.writes, reply: applied.response.encode_to_bytes() })
     }
 
+    fn apply_after_jump(
+        &self,
+        view: &dyn StateRead,
+        at: LogId,
+        part: u32,
+        command: &Bytes,
+    ) -> Result<Effect, MachineFault> {
+        let command = mailbox::Command::decode_from(command.clone()).map_err(fault)?;
+        let applied = mailbox::salvage::replay(&View(view), at, part, command).map_err(fault)?;
+        Ok(Effect { writes: applied.writes, reply: applied.response.encode_to_bytes() })
+    }
+
     fn storing(&self, _last: LogId, writes: &[Write]) {
         self.watchers.touch(self.database, writes);
     }

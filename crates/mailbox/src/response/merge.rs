@@ -98,8 +98,11 @@ impl History {
 
     /// Where two copies of a mailbox parted. None: they never did, so the one that serves has everything.
     pub fn common_past(&self, other: &Self) -> Option<CommonPast> {
-        match (self.created_ms, self.uid_validity) == (other.created_ms, other.uid_validity) {
-            true => self.first_difference(other).map(|loss| loss.before),
+        let parting = self.first_difference(other).map(|loss| loss.before);
+        // A jump changes the UIDVALIDITY of an INBOX whose UIDs have no room for it.
+        let is_same = self.uid_validity == other.uid_validity || parting.is_some();
+        match self.created_ms == other.created_ms && is_same {
+            true => parting,
             false => Some(CommonPast::default()),
         }
     }

@@ -2,8 +2,8 @@
 
 use dag_types::Millis;
 use mailbox::command::{
-    CommonPast, CopyMessages, CreateMailbox, DeleteFolder, Deliver, FlagAction, JumpDatabase,
-    MoveMessages, PROPERTIES_MERGE, SettingsChange, StoreFlags, Sweep, id_bytes,
+    CommonPast, CopyMessages, CreateMailbox, DeleteFolder, Deliver, Expunge, FlagAction,
+    JumpDatabase, MoveMessages, PROPERTIES_MERGE, SettingsChange, StoreFlags, Sweep, id_bytes,
 };
 use mailbox::flags::{FLAGGED, SEEN};
 use mailbox::query::{self, MergeCount, OldMailbox};
@@ -402,4 +402,33 @@ fn a_retry_is_a_duplicate_although_the_lost_site_deleted_the_folder_of_the_deliv
         serving.deliver(deliver("filed", &[ANNA], "filed"))[0].code(),
         DeliverCode::Duplicate
     );
+}
+
+#[test]
+fn a_replayed_expunge_of_deleted_messages_does_not_take_a_lost_one() {
+    let (mut whole, mut salvaged) = parted();
+    act(&mut whole, deliver("lost", &[ANNA], "lost"));
+    for world in [&mut whole, &mut salvaged] {
+        act(world, Expunge { only_deleted: true, ..expunge(ANNA, &[(1, 5)]) });
+    }
+    let (writes, _) = mailbox::lost_numbers::mark_replayed(&salvaged.view, None).unwrap();
+    salvaged.view.write(writes);
+    assert_eq!(merge(&whole, &mut salvaged), (1, 0, 0));
+    assert_eq!(shown(&salvaged), shown(&whole));
+}
+
+#[test]
+fn a_replayed_append_is_stored_although_its_folder_has_another_number() {
+    let (mut whole, mut salvaged) = parted();
+    for operation in
+        [Operation::from(create_folder(ANNA, 0, "New")), append(ANNA, 3, "draft").into()]
+    {
+        let command = Command::new(whole.index.to_string(), Millis(whole.now_ms), operation);
+        whole.apply(&command);
+        let applied = mailbox::salvage::replay(&salvaged.view, Default::default(), 0, command);
+        salvaged.view.write(applied.unwrap().writes);
+    }
+    assert_eq!(shown(&salvaged)[4..], ["Recovered draft 0"]);
+    merge(&whole, &mut salvaged);
+    assert_eq!(shown(&salvaged).len(), 5);
 }

@@ -50,6 +50,15 @@ pub(in crate::apply) fn merge<V: MailboxView>(
     Ok(merged)
 }
 
+/// The folder itself, or the one for messages whose folder is gone.
+pub(in crate::apply) fn live_or_recovered<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    mailbox_id: &[u8],
+    folder: u32,
+) -> Result<u32, V> {
+    Merge::open(transaction, mailbox_id)?.live_or_recovered(folder)
+}
+
 impl<V: MailboxView> Merge<'_, '_, V> {
     pub(super) fn live_or_recovered(&mut self, folder: u32) -> Result<u32, V> {
         if self.has(&keys::folder(self.mailbox, folder))? {
