@@ -108,7 +108,7 @@ pub(super) fn adopt_rows<V: MailboxView>(
         transaction.update(&key, &mailbox);
     }
     for chunk in &command.bodies {
-        staging::stage(transaction, chunk)?;
+        staging::adopt(transaction, chunk)?;
     }
     for row in &command.rows {
         adopt(transaction, id, row)?;

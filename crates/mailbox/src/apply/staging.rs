@@ -59,6 +59,21 @@ pub(super) fn stage<V: MailboxView>(
     Ok(Staged { chunks })
 }
 
+/// Takes a chunk of a mailbox that arrives. A large body that the first release stored as one row cannot be replaced
+/// chunk by chunk, so the mailbox shares it as it is.
+pub(super) fn adopt<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    command: &StageChunk,
+) -> Result<Staged, Stop<V::Error>> {
+    if command.replaces && body_chunks(command.size) > 1 {
+        let body = transaction.get::<BodyRecord>(&keys::body_record(&check(command)?))?;
+        if body.is_some_and(|body| body.chunks == 0) {
+            return stage(transaction, &StageChunk { replaces: false, ..command.clone() });
+        }
+    }
+    stage(transaction, command)
+}
+
 fn due_ms<V: MailboxView>(transaction: &Transaction<'_, V>) -> u64 {
     transaction.now_ms().saturating_add(limits::STAGED_KEPT_MS)
 }

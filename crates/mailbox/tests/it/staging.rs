@@ -280,3 +280,23 @@ fn a_gap_counts_as_its_row_and_only_real_bytes_replace_it() {
         assert_digest(&world);
     }
 }
+
+#[test]
+fn an_arriving_mailbox_shares_a_large_body_that_is_stored_as_one_row() {
+    use mailbox::command::{AdoptRows, Deliver, id_bytes};
+    let (mut world, whole) = (anna_and_ben(), large(CHUNK + 500, 1));
+    let delivery = Deliver { content: whole.clone(), ..deliver("d", &[ANNA], "") };
+    world.apply(&Command { version: 1, ..Command::new("old", Millis(1), delivery.into()) });
+    assert_eq!(world.rows(table::BODY), 1);
+    let chunks = staged(whole.clone()).0.into_iter();
+    let bodies: Vec<_> = chunks.map(|chunk| StageChunk { replaces: true, ..chunk }).collect();
+    assert_eq!(
+        world.reason(bodies[0].clone()),
+        Reason::SizeMismatch,
+        "a repair must not seem to succeed"
+    );
+    let mailbox_id = id_bytes(dag_types::MailboxId([9; 16]));
+    let adopted = world.run(AdoptRows { mailbox_id, move_id: 1, bodies, ..AdoptRows::default() });
+    assert!(matches!(adopted, Outcome::Done(_)), "{adopted:?}");
+    assert_eq!(stored(&world, ANNA, 1), whole.body);
+}
