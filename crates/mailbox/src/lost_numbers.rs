@@ -21,6 +21,8 @@
 //! by the longest distance that the other branch can have covered, and [`JumpMailbox`] if an old copy of that branch
 //! shows that this was not enough.
 //!
+//! A folder whose UIDs are nearly exhausted has no room for the jump, and gets a new UIDVALIDITY instead.
+//!
 //! A jump counts as a change of every message, because any of them may differ from what a client has seen. The rows
 //! stay as they are, and reads report [`floor`] for messages with a lower mod-sequence.
 
@@ -30,7 +32,9 @@ use bytes::Bytes;
 use dag_types::{MailboxId, Millis, Mutant, Write};
 
 use crate::backup::Counters;
-use crate::command::{BRANCHES_CONVERGE, JumpDatabase, JumpMailbox, OLD_COPIES_MERGE, UidRange};
+use crate::command::{
+    BRANCHES_CONVERGE, JumpDatabase, JumpMailbox, OLD_COPIES_MERGE, PROPERTIES_MERGE, UidRange,
+};
 use crate::keys::{self, table};
 use crate::limits;
 use crate::records::{FolderRecord, JumpProgress, LostNumbers, LostUids, MailboxRecord};
@@ -76,6 +80,8 @@ pub fn jump<V: MailboxView>(
 /// Notes in the mailboxes behind `done` what the rest of the old log has changed since their [`jump`], so that a
 /// merge does not take it for a conflicting change. The UID ranges of those commands are forgotten, because they may
 /// cover lost messages that the commands did not remove. Gives the same as [`jump`].
+///
+/// Folders get a new UIDVALIDITY only now, because the replayed entries expect the old one.
 pub fn mark_replayed<V: MailboxView>(
     view: &V,
     done: Option<MailboxId>,
@@ -89,13 +95,36 @@ pub fn mark_replayed<V: MailboxView>(
             lost.removed.clear();
             transaction.update(&key, &lost);
         }
-        Ok(2)
+        Ok(2 + renew_exhausted_folders(transaction, id)?)
     });
     match next {
         Ok(next) => Ok((transaction.finish(), next)),
         Err(Stop::Fault(fault)) => Err(fault),
         Err(Stop::Rejected(_)) => unreachable!("nothing here can be refused"),
     }
+}
+
+/// Whether a folder with this UIDNEXT has too few UIDs left for a jump to pass those that were lost.
+pub fn lacks_room(uid_next: u32) -> bool {
+    (u32::MAX - uid_next) / 4 < FOREIGN_JUMP
+}
+
+/// Gives a new UIDVALIDITY to each folder of a mailbox that [`lacks_room`]. Returns the number of all its folders.
+fn renew_exhausted_folders<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    id: MailboxId,
+) -> Result<usize, Stop<V::Error>> {
+    let all = keys::of_mailbox(table::FOLDER, id);
+    let most = limits::FOLDERS_PER_MAILBOX.max as usize;
+    let folders = transaction.scan::<FolderRecord>(&all, &keys::end_of(&all), most)?;
+    let now = u32::try_from(transaction.now_ms() / 1_000).unwrap_or(0);
+    for (key, folder) in folders.iter().filter(|(_, folder)| lacks_room(folder.uid_next)) {
+        let last = &mut transaction.database.last_uid_validity;
+        let uid_validity = folder.uid_validity.max(*last).max(now).saturating_add(1);
+        *last = uid_validity;
+        transaction.update(key, &FolderRecord { uid_validity, taken_over: 0, ..folder.clone() });
+    }
+    Ok(folders.len())
 }
 
 /// Visits the whole mailboxes behind `done` until the rows that `visit` reports fill a batch. Gives the last of them;
@@ -150,7 +179,11 @@ pub(crate) fn jump_restored<V: MailboxView>(
 ) -> Result<Vec<Write>, V::Error> {
     let mut transaction = Transaction::begin(view, saved_at)?;
     let jumped = transaction.need(&keys::mailbox(id)).and_then(|mailbox| {
-        Jump(distance.max(JUMP)).mailbox_above(&mut transaction, id, mailbox, highest)
+        Jump(distance.max(JUMP)).mailbox_above(&mut transaction, id, mailbox, highest)?;
+        // This does not depend on the time of the restore, so that a rerun sends the same rows.
+        transaction.database.last_uid_validity =
+            uid_validity_of_restore(highest.uid_validity, distance, saved_at);
+        renew_exhausted_folders(&mut transaction, id)
     });
     match jumped {
         Ok(_) => Ok(transaction.finish()),
@@ -261,7 +294,11 @@ impl Jump {
         id: MailboxId,
         mailbox: MailboxRecord,
     ) -> Result<usize, Stop<V::Error>> {
-        self.mailbox_above(transaction, id, mailbox, &Counters::default())
+        let rows = self.mailbox_above(transaction, id, mailbox, &Counters::default())?;
+        if transaction.version >= PROPERTIES_MERGE {
+            renew_exhausted_folders(transaction, id)?;
+        }
+        Ok(rows)
     }
 
     /// Each counter jumps from its own value or from that in `highest`, whichever is greater.

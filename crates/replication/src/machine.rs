@@ -90,7 +90,7 @@ pub trait Machine: Send + Sync + 'static {
         Ok((Vec::new(), None))
     }
 
-    /// Notes what the rest of the old log has changed since [`Machine::jump`], in batches of the same kind.
+    /// Completes [`Machine::jump`] once the rest of the old log has been applied, in batches of the same kind.
     fn mark_replayed(
         &self,
         _view: &dyn StateRead,

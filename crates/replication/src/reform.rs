@@ -83,6 +83,7 @@ pub fn begin_with(
     random: u32,
 ) -> Result<Position, MachineFault> {
     jump(machine, state, random)?;
+    write_batches(state, |done| machine.mark_replayed(state, done))?;
     sole_member(state, copy)
 }
 

@@ -332,11 +332,11 @@ pub(super) fn adopt_mailbox<V: MailboxView>(
         expect(transaction, transaction.now_ms(), &Due::InboxMove(id))?;
     }
     transaction.update(&key, &mailbox);
-    if command.jump != 0 {
-        lost_numbers::jump_mailbox(transaction, id, mailbox, command.jump)?;
-    }
     let database = &mut transaction.database;
     database.mailboxes += 1;
     database.last_uid_validity = database.last_uid_validity.max(command.last_uid_validity);
+    if command.jump != 0 {
+        lost_numbers::jump_mailbox(transaction, id, mailbox, command.jump)?;
+    }
     Ok(Done {})
 }

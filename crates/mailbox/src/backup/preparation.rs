@@ -86,7 +86,8 @@ pub fn prepare(id: MailboxId, mut rows: Vec<Row>, how: &Preparation) -> Result<P
     let record = Bytes::from(record.encode_to_vec());
     let mut sum = RowSum::of(rows.iter().map(|(key, value)| (key, value)));
     sum.add(&key, &record);
-    let last_uid_validity = last_uid_validity(&highest, how);
+    let renewed = crate::query::get_database(&jumping)?.last_uid_validity;
+    let last_uid_validity = last_uid_validity(&highest, how).max(renewed);
     Ok(Prepared { record, rows, digest: sum.digest(), last_uid_validity, is_deleted, saved })
 }
 

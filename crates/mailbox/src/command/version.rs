@@ -203,6 +203,12 @@ impl Command {
             self.traced |=
                 matches!(operation, Some(Operation::MergeEmail(old)) if old.origin_ms != 0);
         }
+        let jumps =
+            matches!(operation, Some(Operation::JumpDatabase(_) | Operation::JumpMailbox(_)))
+                || matches!(operation, Some(Operation::AdoptMailbox(adopt)) if adopt.jump != 0);
+        if jumps && known() >= PROPERTIES_MERGE {
+            self.version = self.version.max(PROPERTIES_MERGE);
+        }
         let makes_folder = matches!(
             self.operation,
             Some(

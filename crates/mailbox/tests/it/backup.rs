@@ -279,6 +279,18 @@ fn a_restored_mailbox_keeps_its_numbers_and_assigns_none_that_a_later_state_had(
 
 /// Schedule 14: the results of the first restore never reached the repository.
 #[test]
+fn a_restored_folder_without_room_for_the_jump_gets_a_new_uid_validity() {
+    use crate::lost_numbers::{nearly_exhausted, validities};
+    let (saved, how) = (nearly_exhausted(), how(Counters::default()));
+    let world = restored(&saved, &how);
+    let ([inbox, imported], was) = (validities(&world), validities(&saved));
+    assert!(inbox == was[0] && imported > was[1]);
+    assert!(query::get_database(&world.view).unwrap().last_uid_validity >= imported);
+    let rerun = prepared(&saved, &Preparation { now_ms: 9 * DAY_MS, ..how.clone() });
+    assert_eq!(rerun.digest, prepared(&saved, &how).digest);
+}
+
+#[test]
 fn a_second_restore_jumps_beyond_the_first() {
     let saved = used();
     let first = backup::jump_distance(0, u32::MAX);

@@ -186,3 +186,45 @@ fn many_mailboxes_jump_in_several_batches_each_once() {
     assert_eq!(batches, 2);
     assert_eq!(world.rows(mailbox::keys::table::LOST_NUMBERS), 2 * usize::from(mailboxes));
 }
+
+/// Anna's second folder has taken over UIDs that end just below 2^32.
+pub fn nearly_exhausted() -> World {
+    let mut world = anna_and_ben();
+    world.run(create_folder(ANNA, 0, "Imported"));
+    let update = mailbox::command::UpdateFolder::new(id(ANNA), 2);
+    world.run(mailbox::command::UpdateFolder {
+        uid_validity: Some(7),
+        uid_next: Some(u32::MAX - 95),
+        ..update
+    });
+    assert_eq!(validities(&world)[1], 7);
+    world
+}
+
+/// Those of her INBOX and of that folder.
+pub fn validities(world: &World) -> [u32; 2] {
+    [INBOX, 2].map(|folder| world.folder(ANNA, folder).uid_validity)
+}
+
+#[test]
+fn a_folder_without_room_for_the_jump_gets_a_new_uid_validity() {
+    let before = nearly_exhausted();
+    let is_renewed = |world: &World| {
+        let ([inbox, imported], was) = (validities(world), validities(&before));
+        assert!(inbox == was[0] && u64::from(imported) <= counters(world)[2]);
+        imported > was[1]
+    };
+    let mut reformed = before.clone();
+    lose(&mut reformed, 7);
+    assert!(!is_renewed(&reformed), "the rest of the old log expects the old one");
+    let (writes, _) = mailbox::lost_numbers::mark_replayed(&reformed.view, None).unwrap();
+    reformed.view.write(writes);
+    assert!(is_renewed(&reformed));
+    for known in [11, 12] {
+        let mut chosen = before.clone();
+        let jump = JumpDatabase { foreign_jumps: 1, random: 0 };
+        chosen
+            .apply(&Command::new("jump", Millis(chosen.now_ms), jump.into()).by_rules_of(|| known));
+        assert_eq!(is_renewed(&chosen), known == 12, "released commands keep their rows");
+    }
+}
