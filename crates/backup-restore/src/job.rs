@@ -155,18 +155,32 @@ impl Job<'_> {
         holding::awaited(self.service, holding).await
     }
 
-    /// The repository's latest point, for the litigation holds that were set after the restored one.
-    async fn latest(&self, report: &mut Report) -> Result<Option<Point>> {
-        let latest = self.repository.latest().filter(|it| it.number != self.source.number);
-        let Some(latest) = latest else { return Ok(None) };
-        match self.repository.point(latest.number).await {
-            Ok(point) => Ok(Some(point)),
-            Err(error) if error.is_damage() => {
-                report.warnings.push(format!("{UNKNOWN_HOLD}: {error}"));
-                Ok(None)
-            }
-            Err(error) => Err(cannot_use("read the latest restore point")(error)),
+    /// The points that have the litigation holds which were set after the restored one: the latest trusted point, and
+    /// the latest of all. A false hold loses nothing, so it is believed even if an intruder may have set it.
+    async fn latest(&self, report: &mut Report) -> Result<Vec<(Repository, Point)>> {
+        let mut views = vec![Ok(self.repository.clone())];
+        if self.repository.trust_until().is_some() {
+            views.push(self.repository.with_untrusted().await);
         }
+        let mut points: Vec<(Repository, Point)> = Vec::new();
+        for view in views {
+            let known = points.last().map_or(self.source.number, |(_, point)| point.number);
+            let read = async {
+                let view = view?;
+                let Some(latest) = view.latest().filter(|it| it.number != known) else {
+                    return Ok(None);
+                };
+                view.point(latest.number).await.map(|point| Some((view, point)))
+            };
+            match read.await {
+                Ok(point) => points.extend(point),
+                Err(error @ backup::Error::Target(_)) => {
+                    return Err(cannot_use("read the latest restore point")(error));
+                }
+                Err(error) => report.warnings.push(format!("{UNKNOWN_HOLD}: {error}")),
+            }
+        }
+        Ok(points)
     }
 
     async fn retention_ms(&self) -> Result<u64> {

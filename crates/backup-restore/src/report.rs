@@ -10,6 +10,8 @@ use super::record::Record;
 use super::source::{Saved, State};
 use crate::saved::exact;
 
+const RIGHTS_RETURN: &str = "folders get the rights that they had at this point, so rights that were withdrawn since then return";
+
 /// The plan of a restore, to which its result is added.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
@@ -45,6 +47,8 @@ pub struct Report {
     pub damaged_messages: Vec<Note>,
     /// The problems that do not stop the restore.
     pub warnings: Vec<String>,
+    /// What every restore to an earlier time undoes, and the operator may have to repeat.
+    pub notes: Vec<String>,
     /// The checks that the restore has to pass.
     pub checks: Vec<CheckLine>,
     /// A node has rejected a mailbox, of which it may keep rows for a rerun.
@@ -133,6 +137,7 @@ impl Report {
             databases: databases.into_iter().map(line).collect(),
             empty,
             warnings,
+            notes: vec![RIGHTS_RETURN.to_owned()],
             checks: checks.clone(),
             resumed: record.is_resumed(),
             ..Self::default()

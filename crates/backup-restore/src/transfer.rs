@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::HashSet;
 
-use backup::{Body, Highest, MailboxRef, Point, SavedBodies, SavedMailbox, Scanned};
+use backup::{Body, Highest, MailboxRef, Point, Repository, SavedBodies, SavedMailbox, Scanned};
 use bytes::Bytes;
 use dag_admin::failure::Failure;
 use dag_api::admin::v1::{
@@ -40,8 +40,8 @@ const REQUESTS: usize = 4;
 pub(crate) struct Context<'a> {
     pub job: &'a Job<'a>,
     pub highest: Highest,
-    /// The repository's latest point, unless it is the restored one.
-    pub latest: Option<Point>,
+    /// The later points whose holds stay, each with the view of the repository that has it.
+    pub latest: Vec<(Repository, Point)>,
     /// The retention period of a mailbox that has no saved settings.
     pub retention_ms: u64,
     pub progress: &'a dyn Fn(Event<'_>),
@@ -221,14 +221,15 @@ impl<'a> Transfer<'a> {
     }
 
     async fn preparation(&self, restored: &mut Restored) -> Result<Preparation, Fault> {
-        let Context { job, highest, .. } = self.context;
-        let is_held = match self.is_held_now().await {
-            Err(Fault::Damaged(why)) => {
-                restored.warnings.push(format!("{UNKNOWN_HOLD}: {why}"));
-                false
+        let (Context { job, highest, latest, .. }, mut is_held) = (self.context, false);
+        for (repository, point) in latest {
+            match self.is_held_at(repository, point).await {
+                Err(Fault::Damaged(why)) => {
+                    restored.warnings.push(format!("{UNKNOWN_HOLD}: {why}"))
+                }
+                found => is_held |= found?,
             }
-            is_held => is_held?,
-        };
+        }
         Ok(Preparation {
             highest: highest.of(self.task.mailbox.id),
             distance: job.jump,
@@ -238,10 +239,9 @@ impl<'a> Transfer<'a> {
         })
     }
 
-    /// Whether the mailbox has changed since the restored state, and is on litigation hold at the latest point.
-    async fn is_held_now(&self) -> Result<bool, Fault> {
-        let (Context { job, latest, .. }, mailbox) = (self.context, self.task.mailbox);
-        let Some(latest) = latest else { return Ok(false) };
+    /// Whether the mailbox has changed since the restored state, and is on litigation hold at a later point.
+    async fn is_held_at(&self, repository: &Repository, latest: &Point) -> Result<bool, Fault> {
+        let mailbox = self.task.mailbox;
         let entry = latest.mailboxes.get(&MailboxRef::real(mailbox.id));
         let restored = mailbox.state.map(|state| state.entry.digest);
         let Some(entry) = entry.filter(|it| Some(it.digest) != restored) else { return Ok(false) };
@@ -254,7 +254,7 @@ impl<'a> Transfer<'a> {
                     MailboxRecord::decode(value).is_ok_and(|it| it.settings().litigation_hold);
             }
         };
-        job.repository.scan_mailbox(latest.number, entry, look).await?;
+        repository.scan_mailbox(latest.number, entry, look).await?;
         Ok(is_held)
     }
 

@@ -113,6 +113,11 @@ impl Repository {
         }
     }
 
+    /// Opens it again with the objects that `trust_until` hides. An intruder may have written those.
+    pub async fn with_untrusted(&self) -> Result<Self, Error> {
+        Self::open(self.shared.target.clone(), self.sealer.key.clone(), None).await
+    }
+
     fn of(shared: Arc<Shared>, key: Key, config: Config) -> Self {
         let sealer = Sealer { key, repository: config.id.clone(), object_bytes: OBJECT_BYTES };
         Self { shared, config: Arc::new(config), sealer: Arc::new(sealer) }

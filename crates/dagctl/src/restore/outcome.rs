@@ -115,6 +115,7 @@ fn details(report: &Report, empty: &str, skipped: &str) -> String {
         (skipped, lines(&report.skipped)),
         ("Restored without their content", lines(&report.damaged_messages)),
         ("Warnings", shortened(warnings)),
+        ("Notes", report.notes.clone()),
     ] {
         if !lines.is_empty() {
             page += &format!("\n{title}:\n  {}\n", lines.join("\n  "));
