@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 
 use backup::Repository;
 use dag_admin::folders::path;
+use dag_admin::manifest::{ItemEntry, Manifest, Settings, fetch_item};
 use dag_admin::snapshots::millis;
 use dag_client::Client;
 use dag_client::v1::{Folder, MessageMeta};
 use dag_types::MailboxId;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use mailbox::Fault;
 use mailbox::backup::held_messages;
+use mailbox::lost_numbers::lacks_room;
+use mailbox::map_view::MapView;
+use mailbox::{Fault, query};
 
 use crate::saved::rows::{self, Rows};
 use crate::source::Saved;
@@ -81,6 +84,7 @@ pub async fn compare(
         } else {
             saved = saved_folders(Rows { view: &view, id: mailbox.id })
                 .map_err(|fault| fault.to_string())?;
+            compare_manifests(&view, mailbox.id, client).await?;
         }
     }
     let unreadable =
@@ -100,6 +104,69 @@ pub async fn compare(
         }
     }
     difference(&saved, &restored, &held).map_or(Ok(compared), Err)
+}
+
+/// Compares everything besides the messages, and reads every recoverable item.
+async fn compare_manifests(view: &MapView, id: MailboxId, client: &Client) -> Result<(), String> {
+    let said = |failure: dag_admin::failure::Failure| {
+        format!("{} {}", failure.what, failure.why.join("; "))
+    };
+    let saved = Manifest::of_view(view, id).map_err(said)?;
+    let restored = Manifest::read(client, id).await.map_err(said)?;
+    let restored = restored.ok_or("the drill's holdfastd is older than dagctl")?;
+    // The drill's node removes what has expired since the restore point, as any other does.
+    let Settings { litigation_hold, retention_ms, quota_recoverable_bytes: quota, .. } =
+        restored.settings;
+    let is_over_quota =
+        quota > 0 && saved.recoverable.iter().map(|it| it.size).sum::<u64>() > quota;
+    let may_be_gone = |expunged_ms: u64| {
+        let now_ms = backup::millis(jiff::Timestamp::now());
+        !litigation_hold && (is_over_quota || expunged_ms.saturating_add(retention_ms) <= now_ms)
+    };
+    manifest_difference(&saved, &restored, may_be_gone).map_or(Ok(()), Err)?;
+    let check =
+        async |item: query::Item| match fetch_item(client, id, item.id).await.map_err(said)? {
+            Some(content) if blake3::hash(&content) == item.blake3[..] => Ok(()),
+            None if may_be_gone(item.deleted.0) => Ok(()),
+            _ => Err(format!("the recoverable item {} is missing or has another content", item.id)),
+        };
+    let items = query::list_items(view, id, None, usize::MAX).map_err(|it| it.to_string())?.items;
+    stream::iter(items).map(check).buffer_unordered(FETCHES).try_collect().await
+}
+
+/// A later hold stays, the addresses follow the directory, and the sweep of a deleted folder adds recoverable items.
+fn manifest_difference(
+    saved: &Manifest,
+    restored: &Manifest,
+    may_be_gone: impl Fn(u64) -> bool,
+) -> Option<String> {
+    let Manifest {
+        format: _,
+        mailbox_id: _,
+        addresses: _,
+        settings,
+        folders,
+        subscribed_names,
+        recoverable,
+    } = saved;
+    let litigation_hold = settings.litigation_hold || restored.settings.litigation_hold;
+    if restored.settings != (Settings { litigation_hold, ..settings.clone() }) {
+        return Some("it has other settings, or has lost its hold".to_owned());
+    }
+    if restored.subscribed_names != *subscribed_names {
+        return Some("it has other subscribed names".to_owned());
+    }
+    if let Some(folder) = folders.iter().find(|folder| !restored.folders.contains(folder)) {
+        let how = "is missing, or has other rights, another use or another subscription";
+        return Some(format!("the folder {} {how}", folder.path));
+    }
+    let items = &restored.recoverable;
+    let differs = |item: &&ItemEntry| match items.binary_search_by_key(&item.item, |it| it.item) {
+        Ok(at) => items[at] != **item,
+        Err(_) => !may_be_gone(item.expunged_ms),
+    };
+    let item = recoverable.iter().find(differs)?;
+    Some(format!("the recoverable item {} is missing, or has other flags or times", item.item))
 }
 
 /// The hashes and sizes are those of the content that was fetched.
@@ -139,7 +206,11 @@ fn difference(saved: &Folders, restored: &Folders, held: &[Vec<u8>]) -> Option<S
         let Some(restored) = restored.get(path) else {
             return Some(format!("the folder {path} is missing"));
         };
-        if restored.uid_validity != saved.uid_validity || restored.uid_next < saved.uid_next {
+        let is_valid = match lacks_room(restored.uid_next) {
+            true => restored.uid_validity > saved.uid_validity,
+            false => restored.uid_validity == saved.uid_validity,
+        };
+        if !is_valid || restored.uid_next < saved.uid_next {
             return Some(format!("the folder {path} has another UIDVALIDITY or a lower UIDNEXT"));
         }
         let differs = saved.messages.iter().find_map(|(uid, message)| {
@@ -173,6 +244,36 @@ mod tests {
             keywords: vec!["a".into()],
             internal_date_ms: 5,
         }
+    }
+
+    #[test]
+    fn a_manifest_may_only_gain_a_hold_and_lose_what_has_expired() {
+        let item = |item| ItemEntry { item, expunged_ms: item, ..ItemEntry::default() };
+        let saved = Manifest {
+            folders: vec![Default::default()],
+            subscribed_names: vec!["Old".into()],
+            recoverable: vec![item(1), item(2)],
+            ..Manifest::default()
+        };
+        let cases: [(fn(&mut Manifest), bool); 8] = [
+            (|it| it.settings.litigation_hold = true, false),
+            (|it| drop(it.recoverable.remove(0)), false),
+            (|it| drop(it.recoverable.remove(1)), true),
+            (|it| it.recoverable[0].uid = 5, true),
+            (|it| it.settings.quota_bytes = 1, true),
+            (|it| it.subscribed_names.clear(), true),
+            (|it| it.folders[0].subscribed = true, true),
+            (|it| drop(it.folders[0].rights.0.insert("bob".into(), "r".into())), true),
+        ];
+        for (number, (change, differs)) in cases.into_iter().enumerate() {
+            let mut restored = saved.clone();
+            change(&mut restored);
+            let found = manifest_difference(&saved, &restored, |expunged_ms| expunged_ms == 1);
+            assert_eq!(found.is_some(), differs, "{number}");
+        }
+        let mut held = saved.clone();
+        held.settings.litigation_hold = true;
+        assert!(manifest_difference(&held, &saved, |_| false).is_some());
     }
 
     #[test]

@@ -9,10 +9,11 @@ use backup::{Point, Repository, SavedMailbox};
 use bytes::Bytes;
 use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
+use dag_admin::manifest::Manifest;
 use dag_client::v1::{Folder, MessageMeta};
 use dag_types::MailboxId;
 use futures::{Stream, StreamExt as _};
-use mailbox::Fault;
+use mailbox::{Fault, keys};
 
 use crate::repository::cannot_use;
 use rows::Rows;
@@ -45,6 +46,20 @@ impl<'a> Saved<'a> {
     /// Its folders.
     pub fn folders(&self) -> Result<Vec<Folder>> {
         self.rows().folders().map_err(inconsistent(self.id()))
+    }
+
+    /// Its manifest.
+    pub fn manifest(&self) -> Result<Manifest> {
+        Manifest::of_view(&self.mailbox.view, self.id())
+    }
+
+    /// The verified content of a recoverable item, or why the repository has lost it.
+    pub async fn item(&self, number: u64) -> Result<Result<Bytes, String>> {
+        let item =
+            self.rows().item(&keys::item(self.id(), number)).map_err(inconsistent(self.id()))?;
+        let messages: Vec<MessageMeta> = item.into_iter().map(|(.., message)| message).collect();
+        let content = std::pin::pin!(self.contents(&messages)).next().await;
+        content.unwrap_or_else(|| Ok(Err("the backup does not have it".to_owned())))
     }
 
     /// The messages of one of its folders, ascending by UID.

@@ -1,8 +1,12 @@
 //! The folders of a mailbox by their paths, made where they are not there.
 
+mod guard;
+
 use dag_client::Client;
-use dag_client::v1::{CreateFolderRequest, Folder, SpecialUse};
+use dag_client::v1::{CreateFolderRequest, Folder, SetSubscriptionRequest, SpecialUse};
 use unicode_normalization::UnicodeNormalization as _;
+
+use self::guard::Guard;
 
 /// The folders of one mailbox.
 pub struct Folders<'a> {
@@ -11,12 +15,16 @@ pub struct Folders<'a> {
     all: Vec<Folder>,
     /// How many were made.
     pub made: u64,
+    /// Whether the owner is subscribed to those that are made.
+    pub subscribes: bool,
+    /// Without it, a new folder inherits the rights of its parent.
+    guard: Option<Guard>,
 }
 
 impl<'a> Folders<'a> {
     /// Those of a mailbox that is not there yet.
     pub fn none(client: &'a Client, address: &'a str) -> Self {
-        Self { client, address, all: Vec::new(), made: 0 }
+        Self { client, address, all: Vec::new(), made: 0, subscribes: false, guard: None }
     }
 
     /// Reads which there are.
@@ -71,21 +79,35 @@ impl<'a> Folders<'a> {
                 special_use: if is_last && !taken { special_use.into() } else { 0 },
                 ..CreateFolderRequest::default()
             };
-            match self.client.make_folder(self.address, request).await {
-                Ok(answer) => {
-                    above = answer.folder.unwrap_or_default();
+            match self.create(&wanted[..depth], request).await {
+                Ok(folder) => {
+                    above = folder;
                     self.all.push(above.clone());
                     self.made += 1;
+                    if self.subscribes {
+                        self.subscribe(&path(&above, &self.all), true).await?;
+                    }
                 }
                 // Somebody else was quicker.
                 Err(error) if is_there(&error) => {
                     self.all = self.client.folders(self.address).await?;
+                    if self.guard.is_some() {
+                        self.guard_rights().await?;
+                    }
                     above = self.find(&wanted[..depth]).cloned().ok_or(error)?;
                 }
                 Err(error) => return Err(error),
             }
         }
+        self.check_claim(wanted, &above)?;
         Ok(above)
+    }
+
+    /// Changes the subscription of a folder, or of a name without one.
+    pub async fn subscribe(&self, path: &str, subscribed: bool) -> Result<(), dag_client::Error> {
+        let request =
+            SetSubscriptionRequest { path: path.into(), subscribed, ..Default::default() };
+        self.client.set_subscription(self.address, request).await.map(drop)
     }
 }
 

@@ -14,6 +14,7 @@
 //! | [`change`] | plans and execution of switchover, drain, seed and site activation |
 //! | [`connect`], [`reader`], [`folders`] | a mail client for the same nodes; reading a mailbox; its folders by their paths |
 //! | [`accounts`], [`addresses`] | calls for accounts, domains and forwards; what an address's owner should know about them |
+//! | [`manifest`], [`rights`] | what a mailbox has besides its messages; the rights on one folder |
 //! | [`snapshots`] | databases as they were, asked of every node |
 //! | [`databases`] | creating databases, and waiting until they are mounted |
 //! | [`operation`] | long operations, and following them |
@@ -51,6 +52,7 @@ pub mod exit;
 pub mod failure;
 pub mod folders;
 pub mod identity;
+pub mod manifest;
 pub mod member;
 pub mod names;
 pub mod obstacles;
@@ -59,6 +61,7 @@ pub mod plan;
 pub mod reader;
 pub mod recorded;
 pub mod recoveries;
+pub mod rights;
 mod round;
 pub mod snapshots;
 pub mod target;

@@ -10,11 +10,12 @@ use dag_api::limits::{MESSAGE_BYTES_MAX, PAGE_MAX, WIRE_BYTES_MAX};
 use dag_api::mailbox::v1::{Folder, Mailbox, MessageMeta};
 use dag_client::{Fetched, PersonChannel};
 use futures::future::join_all;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::manifest::Manifest;
 use crate::member::{Member, Stub, is_retryable, retry};
 use crate::names::suggestion;
 
@@ -214,6 +215,25 @@ impl Reader {
         Ok((answer.mailbox.unwrap_or_default(), answer.folders))
     }
 
+    /// The manifest of a mailbox. It is `None` if the node runs a release that has no manifests.
+    pub async fn manifest(&self, mailbox_id: &str) -> Result<Option<Manifest>> {
+        let read = async |client: &mut Client,
+                          request: Request<api::ReadSnapshotManifestRequest>| {
+            match client.read_snapshot_manifest(request).await {
+                Err(status) if status.code() == Code::Unimplemented => {
+                    Ok(Response::new(Default::default()))
+                }
+                read => read,
+            }
+        };
+        let page = async |page_token| {
+            let (snapshot_id, mailbox_id) = (self.id(), mailbox_id.to_owned());
+            let request = api::ReadSnapshotManifestRequest { snapshot_id, mailbox_id, page_token };
+            Ok(self.ask(&request, &read).await?.page)
+        };
+        Manifest::of_pages(page).await
+    }
+
     /// What is in a folder, ascending by UID.
     pub async fn messages(&self, mailbox_id: &str, folder_id: &str) -> Result<Vec<MessageMeta>> {
         let (mut all, mut page_token) = (Vec::new(), String::new());
@@ -241,7 +261,24 @@ impl Reader {
             mailbox_id: mailbox_id.to_owned(),
             folder_id: folder_id.to_owned(),
             uid,
+            item_id: 0,
         };
+        self.fetch_with(request).await
+    }
+
+    /// The same for a recoverable item.
+    pub async fn fetch_item(&self, mailbox_id: &str, item_id: u64) -> Result<Fetched> {
+        let (snapshot_id, mailbox_id) = (self.id(), mailbox_id.to_owned());
+        let request = api::FetchSnapshotMessageRequest {
+            snapshot_id,
+            mailbox_id,
+            item_id,
+            ..Default::default()
+        };
+        self.fetch_with(request).await
+    }
+
+    async fn fetch_with(&self, request: api::FetchSnapshotMessageRequest) -> Result<Fetched> {
         let attempt = || async {
             let frames = self.holder.call(CALL, &request, Client::fetch_snapshot_message).await?;
             assemble(&self.holder, frames).await

@@ -14,14 +14,15 @@ use dag_api::mailbox::v1::{
     ListSubscriptionsRequest, ListSubscriptionsResponse, LocateFolderRequest, LocateFolderResponse,
     MoveMessagesRequest, MoveMessagesResponse, PlanItemRestoreRequest, PlanItemRestoreResponse,
     PurgeRecoverableItemsRequest, PurgeRecoverableItemsResponse, QueryMessagesRequest,
-    QueryMessagesResponse, RenameInboxRequest, RenameInboxResponse, RestoreRecoverableItemsRequest,
-    RestoreRecoverableItemsResponse, ScanMessagesRequest, ScanMessagesResponse,
-    SearchMessageTraceRequest, SearchMessageTraceResponse, SearchMessagesRequest,
-    SearchMessagesResponse, SetFolderRightsRequest, SetFolderRightsResponse,
-    SetSubscriptionRequest, SetSubscriptionResponse, SortMessagesRequest, SortMessagesResponse,
-    StoreFlagsRequest, StoreFlagsResponse, SyncFolderRequest, SyncFolderResponse,
-    ThreadMessagesRequest, ThreadMessagesResponse, UpdateFolderRequest, UpdateFolderResponse,
-    UpdateMailboxRequest, UpdateMailboxResponse,
+    QueryMessagesResponse, ReadManifestRequest, ReadManifestResponse, RenameInboxRequest,
+    RenameInboxResponse, RestoreRecoverableItemsRequest, RestoreRecoverableItemsResponse,
+    ScanMessagesRequest, ScanMessagesResponse, SearchMessageTraceRequest,
+    SearchMessageTraceResponse, SearchMessagesRequest, SearchMessagesResponse,
+    SetFolderRightsRequest, SetFolderRightsResponse, SetSubscriptionRequest,
+    SetSubscriptionResponse, SortMessagesRequest, SortMessagesResponse, StoreFlagsRequest,
+    StoreFlagsResponse, SyncFolderRequest, SyncFolderResponse, ThreadMessagesRequest,
+    ThreadMessagesResponse, UpdateFolderRequest, UpdateFolderResponse, UpdateMailboxRequest,
+    UpdateMailboxResponse,
 };
 
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
@@ -120,6 +121,8 @@ reads! {
     list_folders => list_folders(ListFoldersRequest) -> ListFoldersResponse;
     /// Subscribed names that are no folders.
     subscriptions => list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse;
+    /// A page of what an export saves besides the messages. See [`Error::is_unimplemented`].
+    read_manifest => read_manifest(ReadManifestRequest) -> ReadManifestResponse;
     /// Who may do what with a folder.
     folder_rights => get_folder_rights(GetFolderRightsRequest) -> GetFolderRightsResponse;
     /// A page of messages.

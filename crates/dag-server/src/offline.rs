@@ -146,11 +146,36 @@ fn answer(
     let mailbox = dag_api::convert::mailbox_id(&request.mailbox_id)?;
     let state = copies.state(database).map_err(ReadFault::from)?;
     let view = View(&*state);
+    if request.manifest {
+        return send_manifest(view, mailbox, output);
+    }
+    if let number @ 1.. = request.item_id {
+        let item = match stored::item(view, database, mailbox, number) {
+            Ok(Some((meta, content))) => {
+                Item::Message(OfflineMessage { meta: Some(meta), content })
+            }
+            Ok(None) => Item::Problem(format!("recoverable item {number} is listed but missing")),
+            Err(fault) => Item::Problem(format!("cannot read recoverable item {number}: {fault}")),
+        };
+        return Ok(send(output, item)?);
+    }
     if request.folder_id.is_empty() {
         let mut folders = stored::folders(view, mailbox)?.into_iter();
         return Ok(folders.try_for_each(|folder| send(output, Item::Folder(folder)))?);
     }
     send_messages(view, database, (mailbox, need_folder_id(&request.folder_id)?), output)
+}
+
+fn send_manifest(view: View<'_>, mailbox: MailboxId, output: &mut impl Write) -> Result<(), Fault> {
+    let mut after = bytes::Bytes::new();
+    loop {
+        let page = stored::manifest_page(view, mailbox, &after)?;
+        after = page.next_page_token.clone();
+        send(output, Item::Manifest(page))?;
+        if after.is_empty() {
+            return Ok(());
+        }
+    }
 }
 
 fn send_messages(

@@ -176,7 +176,7 @@ about_one_mailbox! {
     ListSubscriptionsRequest LocateFolderRequest MoveMessagesRequest QueryMessagesRequest RenameInboxRequest
     RestoreRecoverableItemsRequest SearchMessagesRequest SetFolderRightsRequest SetSubscriptionRequest
     ScanMessagesRequest SortMessagesRequest StoreFlagsRequest SyncFolderRequest ThreadMessagesRequest
-    UpdateFolderRequest GetMailboxRequest GetQuotaRequest
+    UpdateFolderRequest GetMailboxRequest GetQuotaRequest ReadManifestRequest
 }
 
 impl AboutMail for api::DeliverHeader {

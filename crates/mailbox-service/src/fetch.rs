@@ -22,7 +22,9 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::meta::{Described, api_message, corrected, readable};
-use super::{Found, Frames, MailboxServer, Place, Seen, check_live, parse};
+use super::{
+    Found, Frames, MailboxServer, Place, Seen, check_live, check_owner, live_mailbox, parse,
+};
 
 /// What is asked for.
 #[derive(Clone)]
@@ -44,6 +46,7 @@ struct Wanted {
 enum Subject {
     Place { folder: u32, uid: u32 },
     Email(u64),
+    Item(u64),
 }
 
 /// A message as it was found.
@@ -124,6 +127,9 @@ impl MailboxServer {
 }
 
 fn subject(place: Place, request: &api::FetchMessageRequest) -> Result<Subject, Problem> {
+    if request.item_id != 0 {
+        return Ok(Subject::Item(request.item_id));
+    }
     if request.email_id.is_empty() {
         let folder = need_folder_id(&request.folder_id)?;
         return Ok(Subject::Place { folder, uid: request.uid });
@@ -135,8 +141,15 @@ fn subject(place: Place, request: &api::FetchMessageRequest) -> Result<Subject, 
     Ok(Subject::Email(number))
 }
 
-fn find(view: View<'_>, place: Place, wanted: &Wanted) -> Found<Fetched> {
+/// The message and its folder, if the actor may read it.
+fn locate(view: View<'_>, place: Place, wanted: &Wanted) -> Found<(u32, query::Message)> {
     let (folder, uid) = match wanted.subject {
+        Subject::Item(number) => {
+            let item = query::get_item(&view, place.mailbox, number)?;
+            let allowed =
+                live_mailbox(view, place)?.and_then(|it| check_owner(place, &it, &wanted.actor));
+            return Ok(allowed.and_then(|()| item.ok_or_else(|| no_message(place, number))));
+        }
         Subject::Place { folder, uid } => (folder, uid),
         Subject::Email(number) => {
             let email = query::get_email(&view, place.mailbox, number)?;
@@ -150,8 +163,14 @@ fn find(view: View<'_>, place: Place, wanted: &Wanted) -> Found<Fetched> {
     if let Err(problem) = readable(view, place, folder, &wanted.actor, expected)? {
         return Ok(Err(problem));
     }
-    let Some(message) = query::get_message(&view, place.mailbox, folder, uid)? else {
-        return Ok(Err(no_message(place, uid)));
+    let message = query::get_message(&view, place.mailbox, folder, uid)?;
+    Ok(message.map(|message| (folder, message)).ok_or_else(|| no_message(place, uid)))
+}
+
+fn find(view: View<'_>, place: Place, wanted: &Wanted) -> Found<Fetched> {
+    let (folder, message) = match locate(view, place, wanted)? {
+        Ok(found) => found,
+        Err(problem) => return Ok(Err(problem)),
     };
     let email = query::get_email(&view, place.mailbox, message.email_id)?;
     let section = match (&email, &wanted.section) {

@@ -32,6 +32,7 @@ mod list;
 mod listing;
 mod locate;
 mod locate_folder;
+mod manifest;
 mod matching;
 mod meta;
 mod names;
@@ -721,6 +722,14 @@ impl MailboxService for MailboxServer {
     ) -> Result<Response<api::RenameInboxResponse>, Status> {
         let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.move_inbox(request.into_inner(), call.deadline).await).await
+    }
+
+    async fn read_manifest(
+        &self,
+        request: Request<api::ReadManifestRequest>,
+    ) -> Result<Response<api::ReadManifestResponse>, Status> {
+        let call = self.mail_call(&request, READ).await?;
+        call.end(self.manifest(request.into_inner(), call.deadline).await).await
     }
 
     async fn list_subscriptions(

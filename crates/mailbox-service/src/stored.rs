@@ -70,6 +70,17 @@ pub fn folders(view: View<'_>, mailbox: MailboxId) -> Result<Vec<api::Folder>, R
     }
 }
 
+/// A page of the rows of a mailbox's manifest.
+pub fn manifest_page(
+    view: View<'_>,
+    mailbox: MailboxId,
+    after: &[u8],
+) -> Result<api::ManifestPage, ReadFault> {
+    let Page { items, next } = query::manifest_rows(&view, mailbox, after)?;
+    let rows = items.into_iter().map(|(key, value)| api::ManifestRow { key, value }).collect();
+    Ok(api::ManifestPage { rows, next_page_token: next.unwrap_or_default() })
+}
+
 /// A page of a folder's messages; none where there is no such folder.
 pub fn messages(
     view: View<'_>,
@@ -99,15 +110,33 @@ pub fn message(
     (mailbox, folder): (MailboxId, u32),
     uid: u32,
 ) -> Result<Option<(api::MessageMeta, Bytes)>, ReadFault> {
-    let Some(message) = query::get_message(&view, mailbox, folder, uid)? else { return Ok(None) };
-    let Some(email) = query::get_email(&view, mailbox, message.email_id)? else {
+    let message = query::get_message(&view, mailbox, folder, uid)?;
+    message.map(|message| with_content(view, Place { database, mailbox }, message)).transpose()
+}
+
+/// The same for a recoverable item.
+pub fn item(
+    view: View<'_>,
+    database: DatabaseId,
+    mailbox: MailboxId,
+    item: u64,
+) -> Result<Option<(api::MessageMeta, Bytes)>, ReadFault> {
+    let item = query::get_item(&view, mailbox, item)?;
+    item.map(|(_, message)| with_content(view, Place { database, mailbox }, message)).transpose()
+}
+
+fn with_content(
+    view: View<'_>,
+    place: Place,
+    message: query::Message,
+) -> Result<(api::MessageMeta, Bytes), ReadFault> {
+    let Some(email) = query::get_email(&view, place.mailbox, message.email_id)? else {
         return Err(damaged("a message record is missing"));
     };
     let content = read_body(view, &query::body_rows(&view, &email)?, email.crc32)?;
     if *blake3::hash(&content).as_bytes() != email.digest {
         return Err(damaged("a message body does not match its digest"));
     }
-    let place = Place { database, mailbox };
     let meta = api_message(place, (message, Some(email)), api::MessageView::Basic);
-    Ok(Some((meta, content)))
+    Ok((meta, content))
 }

@@ -10,6 +10,7 @@ mod bodies;
 mod changes;
 mod folders;
 mod items;
+mod manifest;
 mod merge;
 mod messages;
 mod owners;
@@ -33,7 +34,8 @@ pub use folders::{
     FolderChange, FolderChanges, folder_changes_since, list_subscribed_names, rights_of,
     rights_table,
 };
-pub use items::{Item, list_items};
+pub use items::{Item, get_item, list_items};
+pub use manifest::manifest_rows;
 pub use merge::{MergeCount, OldMailbox, count_received, history, is_sealed};
 pub use messages::{
     Email, Message, MessageFilter, find_delivery, get_email, get_message, get_messages,

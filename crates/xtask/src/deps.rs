@@ -112,7 +112,16 @@ const EDGES: &[(&str, &[&str])] = &[
     ("dag-client", &["dag-api", "dag-types", "fair-queue"]),
     (
         "dag-admin",
-        &["active-manager", "dag-api", "dag-client", "dag-types", "directory", "files", "units"],
+        &[
+            "active-manager",
+            "dag-api",
+            "dag-client",
+            "dag-types",
+            "directory",
+            "files",
+            "mailbox",
+            "units",
+        ],
     ),
     ("local-cluster", &["certificates", "dag-admin", "files", "units"]),
     (

@@ -1,12 +1,12 @@
 //! The saved rows of a mailbox as the folders and messages that a node would report.
 
+use dag_admin::rights::Rights;
 use dag_api::convert::timestamp;
 use dag_client::v1::{Envelope, Folder, MessageMeta};
 use dag_types::{MailboxId, Millis};
 use mailbox::keys::{self, BodyDigest, table};
 use mailbox::map_view::MapView;
 use mailbox::query::{self, MessageFilter};
-use mailbox::records::ItemRecord;
 use mailbox::{Fault, limits};
 use prost::Message as _;
 
@@ -27,6 +27,11 @@ impl Rows<'_> {
         let most = limits::FOLDERS_PER_MAILBOX.max as usize;
         let folders = query::list_folders(self.view, self.id, None, most)?.items;
         Ok(folders.into_iter().map(api_folder).collect())
+    }
+
+    /// The rights on a folder.
+    pub fn rights(self, folder: u32) -> Result<Rights, Fault> {
+        query::rights_table(self.view, self.id, folder).map(Rights::of)
     }
 
     /// The messages of a folder, ascending by UID.
@@ -52,19 +57,11 @@ impl Rows<'_> {
 
     /// The recoverable item under this key: when it was expunged, its folder, and the message as it was there.
     pub fn item(self, key: &[u8]) -> Result<Option<(Millis, u32, MessageMeta)>, Fault> {
-        let Some(value) = self.view.rows().get(key) else { return Ok(None) };
-        let item = ItemRecord::decode(value.clone()).map_err(|error| damaged(key, error))?;
-        let message = self.describe(query::Message {
-            uid: item.uid,
-            email_id: item.email,
-            modseq: 0,
-            created_modseq: 0,
-            system_flags: item.flags,
-            keywords: item.keywords,
-            saved: Millis(item.deleted_ms),
-            size: item.size,
-        })?;
-        Ok(Some((Millis(item.deleted_ms), item.folder, message)))
+        let number = key.last_chunk().copied().map_or(0, u64::from_be_bytes);
+        let Some((folder, message)) = query::get_item(self.view, self.id, number)? else {
+            return Ok(None);
+        };
+        Ok(Some((message.saved, folder, self.describe(message)?)))
     }
 
     /// Whether the mailbox is deleted; nothing if it does not exist.

@@ -327,6 +327,19 @@ impl SnapshotServer {
         Ok(api::ListSnapshotFoldersResponse { mailbox: Some(mailbox), folders })
     }
 
+    async fn manifest(
+        &self,
+        request: api::ReadSnapshotManifestRequest,
+        caller: Caller,
+    ) -> Result<api::ReadSnapshotManifestResponse, Problem> {
+        let (mailbox, after) =
+            (dag_api::convert::mailbox_id(&request.mailbox_id)?, request.page_token);
+        let read = move |view: View<'_>, _| stored::manifest_page(view, mailbox, &after);
+        let page = self.read(&request.snapshot_id, read).await?;
+        self.audit_look(&caller, &request.snapshot_id, mailbox).await?;
+        Ok(api::ReadSnapshotManifestResponse { page: Some(page) })
+    }
+
     async fn messages(
         &self,
         request: api::ListSnapshotMessagesRequest,
@@ -360,12 +373,18 @@ impl SnapshotServer {
         caller: Caller,
     ) -> Result<Frames<api::FetchSnapshotMessageResponse>, Problem> {
         let mailbox = dag_api::convert::mailbox_id(&request.mailbox_id)?;
-        let (folder, uid) = (need_folder_id(&request.folder_id)?, request.uid);
-        let read =
-            move |view: View<'_>, database| stored::message(view, database, (mailbox, folder), uid);
+        let (uid, item) = (request.uid, request.item_id);
+        let folder = (item == 0).then(|| need_folder_id(&request.folder_id)).transpose()?;
+        let read = move |view: View<'_>, database| match folder {
+            Some(folder) => stored::message(view, database, (mailbox, folder), uid),
+            None => stored::item(view, database, mailbox, item),
+        };
         let found = self.read(&request.snapshot_id, read).await?;
         let (message, content) = found.ok_or_else(|| {
-            let text = format!("the folder has no message {uid} in this snapshot");
+            let text = match folder {
+                Some(_) => format!("the folder has no message {uid} in this snapshot"),
+                None => format!("the mailbox has no recoverable item {item} in this snapshot"),
+            };
             Problem::new(Reason::MessageNotFound, text)
         })?;
         self.audit_look(&caller, &request.snapshot_id, mailbox).await?;
@@ -532,6 +551,14 @@ impl SnapshotService for SnapshotServer {
     ) -> Result<Response<api::ListSnapshotFoldersResponse>, Status> {
         let caller = Caller::of(&request);
         respond(self.folders(request.into_inner(), caller).await)
+    }
+
+    async fn read_snapshot_manifest(
+        &self,
+        request: Request<api::ReadSnapshotManifestRequest>,
+    ) -> Result<Response<api::ReadSnapshotManifestResponse>, Status> {
+        let caller = Caller::of(&request);
+        respond(self.manifest(request.into_inner(), caller).await)
     }
 
     async fn list_snapshot_messages(

@@ -7,6 +7,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use bytes::Bytes;
+use dag_admin::manifest::Manifest;
 use dag_api::admin::v1::offline_response::Item;
 use dag_api::admin::v1::{OfflineInventory, OfflineRefusal, OfflineRequest, OfflineResponse};
 use dag_api::{Reason, pipe};
@@ -75,7 +77,7 @@ impl StoppedNode {
     /// The folders of a mailbox.
     pub fn folders(&self, mailbox: &Mailbox) -> Result<Vec<Folder>> {
         let mut folders = Vec::new();
-        self.ask(mailbox, None, |item| {
+        self.ask(mailbox, OfflineRequest::default(), "", |item| {
             let Item::Folder(folder) = item else { return Err(broken("expected a folder")) };
             folders.push(folder);
             Ok(())
@@ -90,10 +92,40 @@ impl StoppedNode {
         folder: &Folder,
         mut take: impl FnMut(Fetched) -> Result,
     ) -> Result {
-        self.ask(mailbox, Some(folder), |item| {
+        let request = OfflineRequest { folder_id: folder.folder_id.clone(), ..Default::default() };
+        self.ask(mailbox, request, &format!(", folder {}", folder.display_name), |item| {
             let Item::Message(sent) = item else { return Err(broken("expected a message")) };
             take(Fetched { message: sent.meta.unwrap_or_default(), content: sent.content })
         })
+    }
+
+    /// The manifest of a mailbox. If it cannot be read, that is among the problems.
+    pub fn manifest(&self, mailbox: &Mailbox) -> Result<Option<Manifest>> {
+        let (mut rows, mut is_whole) = (Vec::new(), false);
+        let request = OfflineRequest { manifest: true, ..OfflineRequest::default() };
+        self.ask(mailbox, request, ", its manifest", |item| {
+            let Item::Manifest(page) = item else { return Err(broken("expected a manifest")) };
+            is_whole = page.next_page_token.is_empty();
+            rows.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
+            Ok(())
+        })?;
+        let manifest = is_whole.then(|| Manifest::of_rows(rows)).transpose();
+        Ok(manifest.unwrap_or_else(|failure| {
+            let problem = format!("{}, its manifest: {}", name_of(mailbox), failure.why.join("; "));
+            self.reader.borrow_mut().problems.push(problem);
+            None
+        }))
+    }
+
+    /// The content of a recoverable item. If it cannot be read, that is among the problems.
+    pub fn item(&self, mailbox: &Mailbox, item_id: u64) -> Result<Option<Bytes>> {
+        let mut content = None;
+        self.ask(mailbox, OfflineRequest { item_id, ..OfflineRequest::default() }, "", |item| {
+            let Item::Message(sent) = item else { return Err(broken("expected a message")) };
+            content = Some(sent.content);
+            Ok(())
+        })?;
+        Ok(content)
     }
 
     /// Everything that could not be read so far.
@@ -104,22 +136,19 @@ impl StoppedNode {
     fn ask(
         &self,
         mailbox: &Mailbox,
-        folder: Option<&Folder>,
+        request: OfflineRequest,
+        part: &str,
         take: impl FnMut(Item) -> Result,
     ) -> Result {
         let request = OfflineRequest {
             database_id: mailbox.database_id,
             mailbox_id: mailbox.mailbox_id.clone(),
-            folder_id: folder.map(|folder| folder.folder_id.clone()).unwrap_or_default(),
+            ..request
         };
         let mut reader = self.reader.borrow_mut();
         let input = reader.child.stdin.as_mut().expect("it is open until the reader is dropped");
         pipe::write(input, &request).and_then(|()| input.flush()).map_err(broken)?;
-        let about = match folder {
-            Some(folder) => format!("{}, folder {}: ", name_of(mailbox), folder.display_name),
-            None => format!("{}: ", name_of(mailbox)),
-        };
-        reader.until_end(&about, take)
+        reader.until_end(&format!("{}{part}: ", name_of(mailbox)), take)
     }
 }
 

@@ -45,7 +45,7 @@ dag_types::kinds! {
             key: Key::Mailbox(4), record: FolderRecord, since: 1,
             expiry: Expiry::Never,
             merge: Merge::Own("A new folder returns. A deletion is listed and not applied."),
-            restore: Restore::AsSaved,
+            restore: Restore::Own("As saved, with a new UIDVALIDITY if its UIDs are nearly exhausted."),
             export: Export::Manifest,
             audit: Audit::Staff,
         }
@@ -118,7 +118,7 @@ dag_types::kinds! {
             expiry: Expiry::After("After the retention period, unless the mailbox is on hold"),
             merge: Merge::Own("An expunged message becomes recoverable."),
             restore: Restore::AsSaved,
-            export: Export::Own("The files of recoverable items"),
+            export: Export::Manifest,
             audit: Audit::Everybody,
         }
         // mailbox, mod-sequence, folder
@@ -208,7 +208,7 @@ dag_types::kinds! {
             expiry: Expiry::Never,
             merge: Merge::Own("Each kind of property has its own rule."),
             restore: Restore::AsSaved,
-            export: Export::Derived,
+            export: Export::Manifest,
             audit: Audit::Internal,
         }
         // digest, chunk (top bit: compressed). The value is not a record.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::{MailboxId, Millis};
 
-use super::{Page, read};
+use super::{Message, Page, read};
 use crate::keys::{self, table};
 use crate::records::{EmailRecord, ItemRecord, MailboxRecord};
 use crate::transaction::decode;
@@ -58,6 +58,28 @@ pub fn list_items<V: MailboxView>(
     }
     let next = if full { items.last().map(|item| item.id) } else { None };
     Ok(Page { items, next })
+}
+
+/// A recoverable item: the folder that it left, and the message as it was there. `saved` is the time of its expunge.
+pub fn get_item<V: MailboxView>(
+    view: &V,
+    mailbox: MailboxId,
+    item: u64,
+) -> Result<Option<(u32, Message)>, V::Error> {
+    let Some(item) = read::<ItemRecord, V>(view, &keys::item(mailbox, item))? else {
+        return Ok(None);
+    };
+    let message = Message {
+        uid: item.uid,
+        email_id: item.email,
+        modseq: 0,
+        created_modseq: 0,
+        system_flags: item.flags,
+        keywords: item.keywords,
+        saved: Millis(item.deleted_ms),
+        size: item.size,
+    };
+    Ok(Some((item.folder, message)))
 }
 
 fn item_of<V: MailboxView>(

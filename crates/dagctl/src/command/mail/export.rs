@@ -1,5 +1,6 @@
 //! `dagctl mail export`: a folder or a whole mailbox into files, as it is now or as it was.
 
+mod manifest;
 pub mod offline;
 pub mod saved;
 mod staging;
@@ -39,7 +40,8 @@ pub struct ExportArgs {
     /// Folder to export [default: INBOX]
     #[arg(long, conflicts_with = "all_folders")]
     folder: Option<String>,
-    /// Export every folder, each to its own path under INTO
+    /// Export every folder, each to its own path under INTO, with the addresses, settings, rights
+    /// and recoverable items of the mailbox
     #[arg(long)]
     all_folders: bool,
     /// Export format
@@ -78,6 +80,7 @@ type Problems = RefCell<Vec<String>>;
 struct Count {
     messages: u64,
     bytes: u64,
+    recoverable: u64,
 }
 
 /// Carries the command out.
@@ -85,14 +88,19 @@ pub async fn run(args: &ExportArgs, admin: &Admin, form: Form) -> Result {
     check_is_free(&args.into)?;
     let problems = Problems::default();
     let (source, folders) = open(args, admin, &problems).await?;
-    let Count { messages, bytes: size } = source.export_wanted(args, &folders, &args.into).await?;
+    let Count { messages, bytes: size, recoverable } =
+        source.export_wanted(args, &folders, &args.into).await?;
     let problems = problems.take();
     let answer = serde_json::json!({
         "messages": messages, "bytes": size, "into": args.into, "problems": problems,
+        "recoverable": recoverable,
     });
     form.print(&answer, |_| {
         let into = args.into.display();
-        format!("{messages} messages ({}) of {} in {into}", bytes(size), args.address)
+        let line = format!("{messages} messages ({}) of {} in {into}", bytes(size), args.address);
+        manifest::recoverable_note(recoverable)
+            .into_iter()
+            .fold(line, |line, note| line + "\n" + &note)
     })?;
     if problems.is_empty() {
         return Ok(());
@@ -224,6 +232,7 @@ impl Source<'_> {
         top: &Path,
         kind: ExportForm,
     ) -> Result<Count> {
+        let manifest = self.manifest(address).await?;
         fs::create_dir_all(top)?;
         let index = top.join(format!("folders{INDEX_ENDING}"));
         let mut index = BufWriter::new(File::create_new(index)?);
@@ -248,12 +257,16 @@ impl Source<'_> {
                 "uid_next": folder.uid_next,
                 "messages": count.messages,
                 "bytes": count.bytes,
+                "has_manifest": manifest.is_some(),
             });
             writeln!(index, "{line}")?;
             all.messages += count.messages;
             all.bytes += count.bytes;
         }
         index.flush()?;
+        if let Some(manifest) = &manifest {
+            all.recoverable = self.export_manifest(address, manifest, top).await?;
+        }
         Ok(all)
     }
 }

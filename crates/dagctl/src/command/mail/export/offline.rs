@@ -9,6 +9,7 @@ use dag_api::admin::v1::OfflineDatabase;
 use dag_client::v1::Mailbox;
 use serde::Serialize;
 
+use super::manifest::recoverable_note;
 use super::{Count, ExportArgs, Source, check_is_free};
 use crate::command::local::own_folder;
 use crate::exit::Exit;
@@ -27,6 +28,7 @@ struct Exported {
     messages: u64,
     bytes: u64,
     into: PathBuf,
+    recoverable: u64,
     node_id: u64,
     node: Option<String>,
     mailboxes: Vec<MailboxLine>,
@@ -85,6 +87,7 @@ pub async fn run(args: &ExportArgs, root: &Path, form: Form) -> Result {
         };
         all.messages += count.messages;
         all.bytes += count.bytes;
+        all.recoverable += count.recoverable;
         let (mailbox_id, addresses) = (mailbox.mailbox_id.clone(), mailbox.addresses.clone());
         lines.push(MailboxLine { mailbox_id, addresses, place, messages: count.messages });
     }
@@ -102,6 +105,7 @@ pub async fn run(args: &ExportArgs, root: &Path, form: Form) -> Result {
     let exported = Exported {
         messages: all.messages,
         bytes: all.bytes,
+        recoverable: all.recoverable,
         into: args.into.clone(),
         node_id: inventory.node_id,
         node: Some(inventory.node_name.clone()).filter(|name| !name.is_empty()),
@@ -230,6 +234,7 @@ impl Exported {
             lines
                 .push(format!("This node has no copy of {}.", self.databases_elsewhere.join(", ")));
         }
+        lines.extend(recoverable_note(self.recoverable));
         lines.extend(self.notes.iter().map(|note| format!("Note: {note}.")));
         lines.join("\n")
     }

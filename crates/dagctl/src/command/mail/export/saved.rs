@@ -14,6 +14,7 @@ use dag_types::MailboxId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
+use super::manifest::recoverable_note;
 use super::staging::Staging;
 use super::{ExportArgs, Source, check_is_free};
 use crate::exit::Exit;
@@ -31,6 +32,7 @@ struct Exported {
     messages: u64,
     bytes: u64,
     into: PathBuf,
+    recoverable: u64,
     point: u64,
     point_time: String,
     /// The oldest of the mailboxes' times; null if one is unknown.
@@ -50,6 +52,7 @@ struct MailboxLine {
     place: Option<PathBuf>,
     messages: u64,
     bytes: u64,
+    recoverable: u64,
     /// The export has every change that was acknowledged before this time.
     complete_until: Option<String>,
     problems: Vec<String>,
@@ -124,6 +127,7 @@ pub async fn run(args: &ExportArgs, form: Form) -> Result {
     let exported = Exported {
         messages: read().map(|line| line.messages).sum(),
         bytes: read().map(|line| line.bytes).sum(),
+        recoverable: read().map(|line| line.recoverable).sum(),
         into,
         point: point.number,
         point_time: exact(point.time()),
@@ -209,6 +213,7 @@ impl Export<'_> {
             (args.into.clone(), source.export_wanted(args, &folders, &staging.path()).await?)
         };
         (line.place, line.messages, line.bytes) = (Some(place), count.messages, count.bytes);
+        line.recoverable = count.recoverable;
         line.complete_until =
             point.entry(id).ok().and_then(|it| point.complete_until(it)).map(exact);
         line.problems.extend(problems.into_inner());
@@ -247,6 +252,7 @@ impl Exported {
             format!("{messages} messages ({size}) of {whose} in {into}"),
             format!("Read from restore point {}, which is complete until {until}.", self.point),
         ];
+        lines.extend(recoverable_note(self.recoverable));
         lines.extend(self.notes.iter().map(|note| format!("Note: {note}")));
         lines.join("\n")
     }
