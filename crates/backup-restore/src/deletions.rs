@@ -69,7 +69,7 @@ pub struct MailboxLine {
     pub restored: u64,
     /// Messages that were skipped because they are in another folder.
     pub moved: u64,
-    /// The folders that lacked messages.
+    /// The folders that lacked messages, or were missing.
     pub folders: Vec<FolderPlan>,
     /// Why messages may not have been restored.
     pub problems: Vec<String>,

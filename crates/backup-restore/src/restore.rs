@@ -3,6 +3,9 @@
 //! Messages go the ordinary way: they are appended where the mailbox is active now, get new UIDs,
 //! and keep content, flags, keywords and date. Nothing that is in the mailbox is changed.
 //!
+//! A folder that is created in its original place gets its saved rights, and any other is private. `Folders::claim`
+//! keeps the messages out of a folder that is shared more widely than theirs was.
+//!
 //! What keeps a repetition from doubling anything:
 //!
 //! * what is in the folder already is left out: by its email id, else by content and date, because
@@ -19,7 +22,9 @@ use dag_admin::connect::failure;
 use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
 use dag_admin::folders::{Folders, path};
+use dag_admin::manifest::Manifest;
 use dag_admin::reader::named;
+use dag_admin::rights::Rights;
 use dag_admin::snapshots::Reader;
 use dag_client::v1::{Appended, Folder, MessageMeta, UidSet};
 use dag_client::{Append, Client};
@@ -68,14 +73,18 @@ pub enum Source<'a> {
 }
 
 /// A folder of the source with the messages that are wanted from it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Original {
     /// The folder as it was.
     pub folder: Folder,
     /// Its path at that time.
     pub path: String,
+    /// What others could do with it.
+    pub rights: Rights,
     /// Ascending by UID.
     pub messages: Vec<MessageMeta>,
+    /// It is wanted only if a folder below it is created.
+    pub is_parent: bool,
 }
 
 impl Source<'_> {
@@ -83,6 +92,16 @@ impl Source<'_> {
         match self {
             Self::Snapshot { mailbox_id, .. } => mailbox_id.to_owned(),
             Self::Backup(saved) => saved.id().to_string(),
+        }
+    }
+
+    /// It is empty if the snapshot's node runs a release that has none. All folders then count as private.
+    async fn manifest(self) -> Result<Manifest> {
+        match self {
+            Self::Snapshot { reader, mailbox_id } => {
+                Ok(reader.manifest(mailbox_id).await?.unwrap_or_default())
+            }
+            Self::Backup(saved) => saved.manifest(),
         }
     }
 
@@ -101,7 +120,14 @@ impl Source<'_> {
             Some(name) => vec![named(folders, name, &format!("The mailbox, in the {kind},"))?],
             None => folders.iter().collect(),
         };
-        let mut originals = Vec::new();
+        let (manifest, mut originals) = (self.manifest().await?, Vec::new());
+        let original = |folder: &Folder, messages, is_parent| Original {
+            folder: folder.clone(),
+            path: path(folder, folders),
+            rights: manifest.rights_on(&folder.folder_id),
+            messages,
+            is_parent,
+        };
         for folder in chosen {
             let mut messages = match self {
                 Self::Snapshot { reader, mailbox_id } => {
@@ -115,12 +141,21 @@ impl Source<'_> {
                     continue;
                 }
             }
-            let path = path(folder, folders);
-            originals.push(Original { folder: folder.clone(), path, messages });
+            originals.push(original(folder, messages, false));
         }
         if let (Some(email_id), true) = (&wish.message, originals.is_empty()) {
             let what = format!("The {kind} has no message {email_id} in that mailbox.");
             return Err(Failure::new(Exit::Failed, what).next(listing));
+        }
+        if wish.to.is_none() && originals.len() < folders.len() {
+            for parent in folders.iter().map(|folder| original(folder, Vec::new(), true)) {
+                let paths = || originals.iter().map(|it| it.path.as_str());
+                if paths().any(|it| is_below(it, &parent.path))
+                    && paths().all(|it| it != parent.path)
+                {
+                    originals.push(parent);
+                }
+            }
         }
         Ok(originals)
     }
@@ -179,8 +214,17 @@ pub struct FolderPlan {
     pub messages: usize,
     /// Their bytes.
     pub bytes: u64,
+    /// The folder that would get them if it did not have wider rights than the saved ones.
+    pub instead_of: Option<String>,
+    /// The rights that it had in the source.
+    pub saved_rights: Rights,
+    /// The rights that it gets if it is created.
+    pub rights: Rights,
     #[serde(skip)]
     source: Folder,
+    /// It is left out unless it gets messages, or a folder below it is created.
+    #[serde(skip)]
+    is_optional: bool,
     #[serde(skip)]
     wanted: Vec<MessageMeta>,
 }
@@ -193,8 +237,22 @@ impl FolderPlan {
 
     /// The same without the list of its messages, for a report on many mailboxes.
     pub fn summary(&self) -> Self {
-        let (from, to, source) = (self.from.clone(), self.to.clone(), self.source.clone());
-        Self { from, to, source, wanted: Vec::new(), ..*self }
+        Self { wanted: Vec::new(), ..self.clone() }
+    }
+
+    /// What the operator has to know about who can read the folder.
+    pub fn notes(&self) -> impl Iterator<Item = String> {
+        let Self { from, to, saved_rights: saved, .. } = self;
+        let diverted = self.instead_of.as_ref().map(|shared| {
+            format!("{shared} has wider rights than {from} had, so the messages go into {to}.")
+        });
+        let rights = (self.made && !saved.is_private()).then(|| match self.rights.is_private() {
+            true => format!("{to} is private, although {from} had these rights: {saved}."),
+            false => format!(
+                "{to} gets its saved rights, including any that were withdrawn since: {saved}."
+            ),
+        });
+        diverted.into_iter().chain(rights).map(|note| dag_admin::text::line(&note))
     }
 }
 
@@ -255,7 +313,7 @@ fn cannot_restore(into: &str, error: &dag_client::Error) -> Failure {
 pub enum Scope {
     /// A message in the folder that it would go to.
     Folder,
-    /// A message in any folder. Only folders that get messages are created.
+    /// A message in any folder. A folder whose messages are all elsewhere is not created.
     Mailbox,
 }
 
@@ -271,35 +329,52 @@ pub async fn plan(
     let unreadable = |error| cannot_restore(into, &error);
     let place = client.locate_cached(into).await.map_err(unreadable)?;
     let same_mailbox = source.mailbox_id() == place.mailbox.to_string();
-    let ours = client.folders(into).await.map_err(unreadable)?;
-    let goals: Vec<_> =
-        originals.iter().map(|it| goal(wish, &it.folder, &it.path, &ours, same_mailbox)).collect();
+    let mut live = Folders::read(client, into).await.map_err(unreadable)?;
+    live.guard_rights().await.map_err(unreadable)?;
+    let ours = live.all().to_vec();
+    let in_place = Wish { to: None, ..wish.clone() };
+    let route = |Original { folder, path, rights, .. }: &Original| {
+        let (usual, existing) = goal(wish, folder, path, &ours, same_mailbox);
+        // A message that never left its folder is there, even if the missing ones go elsewhere.
+        let (_, own) = goal(&in_place, folder, path, &ours, same_mailbox);
+        let own = own.filter(|_| scope == Scope::Mailbox && wish.to.is_some());
+        let granted =
+            if same_mailbox && wish.to.is_none() { rights.clone() } else { Rights::default() };
+        let to = live.claim(&levels_of(&usual), rights, &granted);
+        let target = live.find(&to).and_then(|found| ours.iter().find(|it| *it == found));
+        let mut places: Vec<&Folder> = [own, existing, target].into_iter().flatten().collect();
+        places.dedup_by_key(|place| &place.folder_id);
+        Route { usual, to: to.join("/"), exists: target.is_some(), granted, places }
+    };
+    let routes: Vec<Route<'_>> = originals.iter().map(route).collect();
     let mut present = HashMap::new();
     for folder in ours.iter().filter(|_| !wish.again) {
-        let is_goal =
-            |(_, it): &(_, Option<&Folder>)| it.is_some_and(|it| std::ptr::eq(it, folder));
-        if scope == Scope::Mailbox || goals.iter().any(is_goal) {
+        let is_goal = |route: &Route<'_>| route.places.iter().any(|it| std::ptr::eq(*it, folder));
+        if scope == Scope::Mailbox || routes.iter().any(is_goal) {
             let listed = client.list_all(into, &folder.folder_id).await.map_err(unreadable)?;
             present.insert(folder.folder_id.as_str(), Present::new(&listed));
         }
     }
-    let in_place = Wish { to: None, ..wish.clone() };
     let mut plan = Plan { folders: Vec::new(), moved: 0, again: wish.again };
-    for (Original { folder, path, messages }, (to, target)) in originals.into_iter().zip(goals) {
-        let in_snapshot = messages.len();
-        // A message that never left its folder is there, even if the missing ones go elsewhere.
-        let (_, own) = goal(&in_place, &folder, &path, &ours, same_mailbox);
-        let own = own.filter(|_| scope == Scope::Mailbox && wish.to.is_some());
-        let mut wanted = messages;
-        for place in [own, target].into_iter().flatten() {
+    for (original, route) in originals.into_iter().zip(routes) {
+        let Original { folder, path, rights, messages: mut wanted, is_parent } = original;
+        let in_snapshot = wanted.len();
+        for place in route.places {
             if let Some(there) = present.get_mut(place.folder_id.as_str()) {
                 wanted = there.missing(wanted);
             }
         }
         plan.folders.push(FolderPlan {
             from: path,
-            to,
-            made: target.is_none(),
+            instead_of: Some(route.usual).filter(|usual| *usual != route.to),
+            to: route.to,
+            made: !route.exists,
+            saved_rights: rights,
+            rights: route.granted,
+            is_optional: match scope {
+                Scope::Folder => is_parent,
+                Scope::Mailbox => route.exists || in_snapshot > 0 || wish.to.is_some(),
+            },
             in_snapshot,
             there: in_snapshot - wanted.len(),
             messages: 0,
@@ -315,14 +390,43 @@ pub async fn plan(
             folder.wanted = elsewhere.missing(std::mem::take(&mut folder.wanted));
             plan.moved += absent - folder.wanted.len();
         }
-        plan.folders.retain(|folder| !folder.wanted.is_empty());
     }
     for folder in &mut plan.folders {
+        // No folder is created beside a shared one for nothing.
+        if let Some(shared) = folder.instead_of.take_if(|_| folder.wanted.is_empty()) {
+            (folder.to, folder.made) = (shared, false);
+            folder.is_optional |= scope == Scope::Mailbox;
+        }
         folder.messages = folder.wanted.len();
         folder.bytes = folder.wanted.iter().map(|message| message.size).sum();
     }
+    let is_needed = |folder: &FolderPlan| !folder.is_optional || folder.messages > 0;
+    let new = plan.folders.iter().filter(|folder| folder.made && is_needed(folder));
+    let new: Vec<String> = new.map(|folder| folder.to.clone()).collect();
+    let holds_new =
+        |folder: &FolderPlan| folder.made && new.iter().any(|it| is_below(it, &folder.to));
+    plan.folders.retain(|folder| is_needed(folder) || holds_new(folder));
     plan.folders.sort_by(|one, next| one.to.cmp(&next.to));
     Ok(plan)
+}
+
+/// Where the messages of one folder go.
+struct Route<'f> {
+    /// The path that they go to unless its folder has wider rights.
+    usual: String,
+    to: String,
+    exists: bool,
+    granted: Rights,
+    /// The folders in which a message counts as already being there.
+    places: Vec<&'f Folder>,
+}
+
+fn levels_of(path: &str) -> Vec<String> {
+    path.split('/').map(str::to_owned).collect()
+}
+
+fn is_below(path: &str, parent: &str) -> bool {
+    path.strip_prefix(parent).is_some_and(|rest| rest.starts_with('/'))
 }
 
 /// The mailbox as it was: by its id, which stays, else by the address that it had.
@@ -449,8 +553,16 @@ impl Restore<'_> {
         let mut restored = Restored::default();
         let folders = Folders::read(self.client, self.address).await;
         let mut folders = folders.map_err(|error| self.failed(&error))?;
-        for folder in &plan.folders {
-            let levels: Vec<String> = folder.to.split('/').map(str::to_owned).collect();
+        folders.guard_rights().await.map_err(|error| self.failed(&error))?;
+        // Clients unsubscribe a folder before they delete it, and many show only subscribed ones.
+        folders.subscribes = true;
+        for folder in plan.folders.iter().filter(|folder| folder.made || folder.messages > 0) {
+            let levels =
+                folders.claim(&levels_of(&folder.to), &folder.saved_rights, &folder.rights);
+            if levels.join("/") != folder.to {
+                let what = format!("Folder {} has been shared since the plan was made.", folder.to);
+                return Err(Failure::new(Exit::Failed, what).next("run the same command again"));
+            }
             let target = folders.make(&levels, folder.source.special_use()).await;
             let target = target.map_err(|error| self.failed(&error))?;
             restored.folders_made = folders.made;

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use backup::RowChange;
 use bytes::Bytes;
 use dag_admin::folders::path;
+use dag_admin::rights::Rights;
 use dag_client::v1::{Folder, MessageMeta};
 use dag_types::Millis;
 use mailbox::keys::table;
@@ -28,6 +29,8 @@ pub struct Place {
     pub folder: Folder,
     /// Its levels, joined by `/`.
     pub path: String,
+    /// What others could do with it.
+    pub rights: Rights,
 }
 
 /// A message in a folder.
@@ -110,8 +113,12 @@ impl Timeline {
 
 fn places(rows: Rows<'_>) -> Result<BTreeMap<u32, Rc<Place>>, Fault> {
     let folders = rows.folders()?;
-    let place = |folder: &Folder| Place { folder: folder.clone(), path: path(folder, &folders) };
-    Ok(folders.iter().map(|folder| (rows::number(folder), Rc::new(place(folder)))).collect())
+    let place = |folder: &Folder| {
+        let number = rows::number(folder);
+        let (path, rights) = (path(folder, &folders), rows.rights(number)?);
+        Ok((number, Rc::new(Place { folder: folder.clone(), path, rights })))
+    };
+    folders.iter().map(place).collect()
 }
 
 /// A message that left one folder and arrived in another was moved.
@@ -145,6 +152,8 @@ pub struct Census {
     timeline: Timeline,
     /// Also those that no longer exist.
     places: BTreeMap<u32, Rc<Place>>,
+    /// The narrowest rights under which each folder has lost a message, by folder ID.
+    rights_at_removal: HashMap<String, Rights>,
     known: HashSet<Content>,
     sightings: Vec<Sighting>,
 }
@@ -152,13 +161,15 @@ pub struct Census {
 impl Census {
     /// Its first point should be the last one at or before `since`.
     pub fn new(since: Millis) -> Self {
-        let (timeline, places, known, sightings) = Default::default();
-        Self { since, timeline, places, known, sightings }
+        let (timeline, places, rights_at_removal, known, sightings) = Default::default();
+        Self { since, timeline, places, rights_at_removal, known, sightings }
     }
 
     /// Adds the next point.
     pub fn advance(&mut self, visit: &Visit<'_>) -> Result<(), Fault> {
-        let (mut arrived, rows) = (self.timeline.advance(visit)?.added, visit.rows);
+        let Difference { added: mut arrived, removed, .. } = self.timeline.advance(visit)?;
+        let rows = visit.rows;
+        removed.iter().for_each(|sighting| self.note_removal(&sighting.place));
         self.places.extend(self.timeline.places.clone());
         arrived.retain(|sighting| !self.known.contains(&content(&sighting.message)));
         self.known.extend(arrived.iter().map(|sighting| content(&sighting.message)));
@@ -173,30 +184,44 @@ impl Census {
             let Some((expunged, folder, message)) = rows.item(key)? else { continue };
             if expunged >= self.since && self.known.insert(content(&message)) {
                 let place = self.places.entry(folder).or_insert_with(|| orphans(folder)).clone();
+                self.note_removal(&place);
                 self.sightings.push(Sighting { place, message });
             }
         }
         Ok(())
     }
 
-    /// The messages by folder, ascending by UID. None has `\Deleted`, or the next expunge would remove it again.
+    fn note_removal(&mut self, Place { folder, rights, .. }: &Place) {
+        let known = self.rights_at_removal.entry(folder.folder_id.clone());
+        known.and_modify(|known| *known = known.narrower(rights)).or_insert_with(|| rights.clone());
+    }
+
+    /// All folders with their messages, ascending by UID. None has `\Deleted`, or the next expunge would remove it again.
     pub fn folders(self) -> Vec<Original> {
         let mut folders: BTreeMap<String, Original> = BTreeMap::new();
         for Sighting { place, mut message } in self.sightings {
             message.system_flags &= !flags::DELETED;
-            let (folder, path) = (&place.folder, &place.path);
-            let new =
-                || Original { folder: folder.clone(), path: path.clone(), messages: Vec::new() };
-            folders.entry(folder.folder_id.clone()).or_insert_with(new).messages.push(message);
+            let entry = folders.entry(place.folder.folder_id.clone());
+            entry.or_insert_with(|| original(&place)).messages.push(message);
+        }
+        for last in self.places.values() {
+            let id = &last.folder.folder_id;
+            let at_removal = self.rights_at_removal.get(id).unwrap_or(&last.rights);
+            folders.entry(id.clone()).or_insert_with(|| original(last)).rights =
+                last.rights.narrower(at_removal);
         }
         folders.values_mut().for_each(|folder| folder.messages.sort_by_key(|message| message.uid));
         folders.into_values().collect()
     }
 }
 
+fn original(Place { folder, path, .. }: &Place) -> Original {
+    Original { folder: folder.clone(), path: path.clone(), ..Original::default() }
+}
+
 fn orphans(number: u32) -> Rc<Place> {
     let folder = Folder { folder_id: format!("f{number}"), ..Folder::default() };
-    Rc::new(Place { folder, path: ORPHANS.to_owned() })
+    Rc::new(Place { folder, path: ORPHANS.to_owned(), rights: Rights::default() })
 }
 
 #[cfg(test)]

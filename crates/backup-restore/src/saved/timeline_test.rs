@@ -143,7 +143,7 @@ fn a_message_counts_as_it_was_at_the_first_point_that_had_it() {
     // An earlier run of the restore has appended it again.
     store.append(INBOX, 1);
     store.point(|visit| census.advance(visit));
-    assert_eq!(counted(census), ["INBOX [1, 2, 3]", "Work [3, 4]"]);
+    assert_eq!(counted(census), ["INBOX [1, 2, 3]", "Work [3, 4]", "Trash []"]);
 }
 
 #[test]
@@ -161,5 +161,29 @@ fn a_message_that_no_point_had_in_a_folder_counts_if_it_was_expunged_since_the_t
     store.expunge(TRASH + 1, 1);
     store.run(delete_folder(TRASH + 1));
     store.point(|visit| census.advance(visit));
-    assert_eq!(counted(census), ["INBOX [2]", "Work [3]", "Recovered [4]"]);
+    assert_eq!(counted(census), ["INBOX [2]", "Work [3]", "Trash []", "Recovered [4]"]);
+}
+
+#[test]
+fn a_folder_counts_with_the_rights_that_it_had_when_it_lost_a_message() {
+    let mut store = Store::new();
+    let share = |folder| mailbox::command::SetRights {
+        mailbox_id: id_bytes(ID),
+        folder,
+        identifier: "bob".into(),
+        action: mailbox::command::FlagAction::Add.into(),
+        rights: mailbox::rights::READ,
+    };
+    store.append(INBOX, 1);
+    store.append(WORK, 2);
+    let mut census = Census::new(store.now());
+    store.point(|visit| census.advance(visit));
+    store.expunge(INBOX, 1);
+    store.run(share(WORK));
+    store.point(|visit| census.advance(visit));
+    store.run(share(INBOX));
+    store.expunge(WORK, 1);
+    store.point(|visit| census.advance(visit));
+    let rights: Vec<String> = census.folders().iter().map(|it| it.rights.to_string()).collect();
+    assert_eq!(rights, ["", "bob r", ""]);
 }

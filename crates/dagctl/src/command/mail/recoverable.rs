@@ -2,12 +2,14 @@
 
 mod database;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use dag_admin::connect::{cannot, connect, rejected_plan};
-use dag_admin::folders::{Folders, path};
+use dag_admin::folders::{Folders, levels, path};
 use dag_admin::plan::Plan;
 use dag_admin::reader;
+use dag_admin::rights::Rights;
+use dag_admin::text;
 use dag_admin::words::messages;
 use dag_client::Client;
 use dag_client::v1::{
@@ -26,7 +28,7 @@ use crate::mail::headline;
 use crate::moment::moment;
 use crate::output::{Form, bytes, table};
 
-/// Receives the messages of folders that no longer exist.
+/// Receives the messages of the trash, and of folders that no longer exist.
 const ORPHANS: &str = "Recovered";
 /// The most that one call lists or restores.
 const BATCH: usize = 1_000;
@@ -77,8 +79,8 @@ pub struct RecoverArgs {
     /// Recover everything that is still kept
     #[arg(long, conflicts_with_all = ["since", "before", "folder"])]
     all: bool,
-    /// Destination folder, created if necessary [default: the original folder, or "Recovered" if
-    /// that was deleted]
+    /// Destination folder, created if necessary. If it is shared, a private folder beside it is used
+    /// [default: the original folder, or "Recovered" if that was deleted or is the trash]
     #[arg(long, value_name = "FOLDER")]
     to: Option<String>,
     /// Show what would be recovered without changing anything
@@ -103,6 +105,9 @@ struct ItemLine {
     email_id: String,
     /// A copy of the message is still in a folder.
     in_mailbox: bool,
+    /// Its folder is the trash, or below it.
+    #[serde(skip)]
+    in_trash: bool,
 }
 
 fn as_text<S: serde::Serializer>(
@@ -113,7 +118,7 @@ fn as_text<S: serde::Serializer>(
 }
 
 /// The result of a recovery, or of its plan.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Recovery {
     address: String,
     /// How many of `items` were recovered.
@@ -121,6 +126,10 @@ struct Recovery {
     /// Selected items that were left out, because the mailbox has or gets another copy.
     already_there: usize,
     items: Vec<ItemLine>,
+    /// How many of `items` go into each folder.
+    folders: BTreeMap<String, usize>,
+    /// The shared folder that would have received some of them if it were private.
+    instead_of: Option<String>,
 }
 
 /// Lists the selected messages, in the order in which they were expunged.
@@ -157,14 +166,16 @@ pub async fn recover(args: &RecoverArgs, admin: &Admin, form: Form) -> Result {
         let next = format!("dagctl mail recoverable {address}");
         return Err(Failure::new(Exit::Failed, what).next(next));
     }
-    let mut recovery = Recovery { address: address.clone(), recovered: 0, already_there, items };
+    let mut recovery =
+        Recovery { address: address.clone(), already_there, items, ..Recovery::default() };
     if recovery.items.is_empty() {
         return form.print(&recovery, summary);
     }
     let whose = format!("Mailbox {address}");
     let would = format!("get {} back", messages(recovery.items.len() as u64));
+    let routes = Routes::of(&client, address, args.to.as_deref(), &mut recovery).await?;
     if args.plan {
-        form.print(&recovery, |recovery| show(&recovery.items))?;
+        form.print(&recovery, |recovery| show(&recovery.items) + &destinations(recovery))?;
     }
     // A node judges one batch at a time, so the command and its plan first check the sum of all.
     let checks = quota_checks(&mailbox, &recovery.items);
@@ -172,11 +183,11 @@ pub async fn recover(args: &RecoverArgs, admin: &Admin, form: Form) -> Result {
         return Err(plan_result(&checks, &whose, &would, &typed_command()));
     }
     if args.plan {
-        let judged = dry_run(&client, args.to.as_deref(), &recovery).await;
+        let judged = dry_run(&client, address, routes).await;
         let plan = Plan::new(whose, would, checks).judged(judged.map(|()| false))?;
         return plan.outcome(&typed_command());
     }
-    let restored = restore(&client, args.to.as_deref(), &mut recovery).await;
+    let restored = restore(&client, routes, &mut recovery).await;
     form.print(&recovery, summary)?;
     restored
 }
@@ -211,10 +222,12 @@ async fn select(
 }
 
 /// Many clients file or delete a message by copying it and expunging the original. So a message is recovered only if
-/// no folder has it, and only to the first folder that it left.
+/// no folder has it, and only to the first folder that it left, apart from the trash.
 fn without_duplicates(mut lines: Vec<ItemLine>) -> Vec<ItemLine> {
     let mut seen = HashSet::new();
+    lines.sort_by_key(|line| line.in_trash);
     lines.retain(|line| !line.in_mailbox && seen.insert(line.email_id.clone()));
+    lines.sort_by_key(|line| line.item);
     lines
 }
 
@@ -245,31 +258,52 @@ fn quota_checks(mailbox: &Mailbox, items: &[ItemLine]) -> Vec<CheckLine> {
 }
 
 /// Where the items go.
-struct Routes {
+struct Routes<'a> {
     /// The items that return to their folders.
     returning: Vec<u64>,
     /// The others, which go to the folder that `levels` names from the top.
     displaced: Vec<u64>,
     levels: Vec<String>,
+    folders: Folders<'a>,
 }
 
-impl Routes {
-    fn of(items: &[ItemLine], to: Option<&str>) -> Self {
-        let those = |are_displaced: bool| {
-            let is_meant = |it: &&ItemLine| (to.is_some() || it.folder.is_none()) == are_displaced;
-            items.iter().filter(is_meant).map(|it| it.item).collect()
-        };
-        let levels = to.unwrap_or(ORPHANS).split('/').map(str::to_owned).collect();
-        Self { returning: those(false), displaced: those(true), levels }
+impl<'a> Routes<'a> {
+    /// Decides them, and notes them in `recovery`. An item does not record who could read it, so one that does not
+    /// return to its folder goes into a private one.
+    async fn of(
+        client: &'a Client,
+        address: &'a str,
+        to: Option<&str>,
+        recovery: &mut Recovery,
+    ) -> Result<Self> {
+        let unreadable = || cannot(format!("read mailbox {address}"));
+        let mut folders = Folders::read(client, address).await.map_err(unreadable())?;
+        let (mut returning, mut displaced) = (Vec::new(), Vec::new());
+        for line in &recovery.items {
+            match line.folder.as_ref().filter(|_| to.is_none() && !line.in_trash) {
+                Some(folder) => {
+                    returning.push(line.item);
+                    *recovery.folders.entry(folder.clone()).or_default() += 1;
+                }
+                None => displaced.push(line.item),
+            }
+        }
+        let wanted = to.unwrap_or(ORPHANS);
+        let mut levels: Vec<String> = wanted.split('/').map(str::to_owned).collect();
+        if !displaced.is_empty() {
+            folders.guard_rights().await.map_err(unreadable())?;
+            folders.subscribes = true;
+            levels = folders.claim(&levels, &Rights::default(), &Rights::default());
+            recovery.instead_of = (levels.join("/") != wanted).then(|| wanted.to_owned());
+            *recovery.folders.entry(levels.join("/")).or_default() += displaced.len();
+        }
+        Ok(Self { returning, displaced, levels, folders })
     }
 }
 
 /// Has the node judge each request of [`restore`] without executing it.
-async fn dry_run(client: &Client, to: Option<&str>, recovery: &Recovery) -> Result {
-    let address = recovery.address.as_str();
-    let Routes { returning, displaced, levels } = Routes::of(&recovery.items, to);
-    let folders = Folders::read(client, address).await;
-    let folders = folders.map_err(cannot(format!("read mailbox {address}")))?;
+async fn dry_run(client: &Client, address: &str, routes: Routes<'_>) -> Result {
+    let Routes { returning, displaced, levels, folders } = routes;
     let existing = |depth| Some((depth, folders.find(&levels[..depth])?.folder_id.clone()));
     let (depth, folder_id) = (1..=levels.len()).rev().find_map(existing).unwrap_or_default();
     let new_folders = levels[depth..].to_vec();
@@ -284,15 +318,13 @@ async fn dry_run(client: &Client, to: Option<&str>, recovery: &Recovery) -> Resu
 }
 
 /// Counts in `recovery` what was restored, also if it fails. A repetition continues with the rest.
-async fn restore(client: &Client, to: Option<&str>, recovery: &mut Recovery) -> Result {
+async fn restore(client: &Client, routes: Routes<'_>, recovery: &mut Recovery) -> Result {
     let address = recovery.address.as_str();
-    let Routes { returning, displaced, levels } = Routes::of(&recovery.items, to);
+    let Routes { returning, displaced, levels, mut folders } = routes;
     let mut destination = String::new();
     if !displaced.is_empty() {
         let name = levels.join("/");
-        let made = async {
-            Folders::read(client, address).await?.make(&levels, SpecialUse::Unspecified).await
-        };
+        let made = folders.make(&levels, SpecialUse::Unspecified);
         destination = made.await.map_err(cannot(format!("create folder {name}")))?.folder_id;
     }
     for (items, folder_id) in [(returning, String::new()), (displaced, destination)] {
@@ -314,7 +346,10 @@ fn line(item: RecoverableItem, folders: &[Folder]) -> ItemLine {
     let time = |at: dag_client::Timestamp| Timestamp::new(at.seconds, at.nanos).ok();
     let folder = folders.iter().find(|folder| folder.folder_id == item.folder_id);
     let envelope = item.envelope.unwrap_or_default();
+    let trash = folders.iter().find(|folder| folder.special_use() == SpecialUse::Trash);
+    let is_within = |(folder, trash)| levels(folder, folders).starts_with(&levels(trash, folders));
     ItemLine {
+        in_trash: folder.zip(trash).is_some_and(is_within),
         item: item.item_id,
         expunged: item.delete_time.and_then(time),
         kept_until: item.purge_time.and_then(time),
@@ -344,7 +379,7 @@ fn show(lines: &[ItemLine]) -> String {
 }
 
 fn summary(recovery: &Recovery) -> String {
-    let Recovery { address, recovered, already_there, items } = recovery;
+    let Recovery { address, recovered, already_there, items, .. } = recovery;
     let mut text = format!("{address}: {} recovered", messages(*recovered as u64));
     if *recovered < items.len() {
         text += &format!(", {} not recovered", items.len() - recovered);
@@ -352,7 +387,16 @@ fn summary(recovery: &Recovery) -> String {
     if *already_there > 0 {
         text += &format!(", {already_there} left out because the mailbox has another copy");
     }
-    text
+    text + &destinations(recovery)
+}
+
+/// One line for each folder that gets messages, each after a line break.
+fn destinations(Recovery { folders, instead_of, .. }: &Recovery) -> String {
+    let into =
+        folders.iter().map(|(path, count)| format!("Into {path}: {}", messages(*count as u64)));
+    let shared =
+        instead_of.iter().map(|it| format!("{it} is shared, so a private folder is used instead."));
+    into.chain(shared).map(|line| format!("\n{}", text::line(&line))).collect()
 }
 
 #[cfg(test)]
@@ -370,5 +414,7 @@ mod tests {
         let lines = [(1, "a", false), (2, "b", true), (3, "a", false), (4, "c", false)].map(line);
         let chosen: Vec<u64> = without_duplicates(lines.into()).iter().map(|it| it.item).collect();
         assert_eq!(chosen, [1, 4]);
+        let trashed = ItemLine { in_trash: true, ..line((1, "a", false)) };
+        assert_eq!(without_duplicates(vec![trashed, line((2, "a", false))])[0].item, 2);
     }
 }

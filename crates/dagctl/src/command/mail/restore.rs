@@ -138,9 +138,11 @@ async fn restore(
     let wish = args.wish();
     let (into, originals) = (&wish.into, source.select(folders, &wish).await?);
     let plan = restore::plan(source, originals, Scope::Folder, client, &wish).await?;
+    let notes: Vec<String> = plan.folders.iter().flat_map(FolderPlan::notes).collect();
+    let noted: String = notes.iter().map(|note| format!("\nNote: {note}")).collect();
     if args.plan {
         let head = if args.backup.from_backup { "IN BACKUP" } else { "IN SNAPSHOT" };
-        form.print(&plan.folders, |folders| show_plan(folders, head))?;
+        form.print(&plan.folders, |folders| show_plan(folders, head) + &noted)?;
         return planned(plan.changes(), &format!("Mailbox {into}"));
     }
     let progress = Progress::new(BYTES, plan.bytes(), form);
@@ -155,11 +157,12 @@ async fn restore(
     answer["bytes"] = json!(done.bytes);
     answer["folders_made"] = json!(done.folders_made);
     answer["already_there"] = json!(there);
+    answer["notes"] = json!(notes);
     form.print(&answer, |_| {
         let (restored, size, made) = (done.restored, bytes(done.bytes), done.folders_made);
         format!(
             "{into}: {restored} messages restored ({size}), {there} already present, {made} \
-             folders created"
+             folders created{noted}"
         )
     })?;
     complete_unless(done.problems)

@@ -1,5 +1,7 @@
 //! `dagctl mail recover --db`: the same recovery in every mailbox of a database.
 
+use std::collections::BTreeMap;
+
 use dag_admin::connect::connect;
 use dag_admin::plan::Plan;
 use dag_admin::words::messages;
@@ -7,7 +9,9 @@ use dag_client::Client;
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
 
-use super::{RecoverArgs, Recovery, dry_run, quota_checks, restore, select, without_duplicates};
+use super::{
+    RecoverArgs, Recovery, Routes, dry_run, quota_checks, restore, select, without_duplicates,
+};
 use crate::admin::Admin;
 use crate::change::typed_command;
 use crate::command::mailbox::entries;
@@ -36,6 +40,8 @@ struct MailboxLine {
     recovered: usize,
     /// Matching messages that were left out, because the mailbox has or gets another copy.
     already_there: usize,
+    /// How many of the selected messages go into each folder.
+    folders: BTreeMap<String, usize>,
     failure: Option<String>,
     #[serde(skip)]
     lacks_retention: bool,
@@ -101,11 +107,13 @@ async fn recover_mailbox(client: &Client, args: &RecoverArgs, line: &mut Mailbox
         return Err(Failure::new(Exit::Failed, what));
     }
     let address = line.address.clone();
-    let mut recovery = Recovery { address, recovered: 0, already_there: line.already_there, items };
+    let mut recovery = Recovery { address, items, ..Recovery::default() };
+    let routes = Routes::of(client, &line.address, args.to.as_deref(), &mut recovery).await?;
+    line.folders = std::mem::take(&mut recovery.folders);
     if args.plan {
-        return dry_run(client, args.to.as_deref(), &recovery).await;
+        return dry_run(client, &line.address, routes).await;
     }
-    let restored = restore(client, args.to.as_deref(), &mut recovery).await;
+    let restored = restore(client, routes, &mut recovery).await;
     line.recovered = recovery.recovered;
     restored
 }
@@ -117,10 +125,12 @@ fn show(report: &Report, is_plan: bool) -> String {
             line.selected.to_string(),
             line.recovered.to_string(),
             line.already_there.to_string(),
+            line.folders.keys().cloned().collect::<Vec<_>>().join(", "),
             line.failure.clone().unwrap_or_default(),
         ]
     });
-    let mut text = table(["MAILBOX", "SELECTED", "RECOVERED", "ALREADY THERE", "FAILURE"], rows);
+    let mut text =
+        table(["MAILBOX", "SELECTED", "RECOVERED", "ALREADY THERE", "INTO", "FAILURE"], rows);
     if !is_plan {
         text +=
             &format!("\n\n{}: {} recovered", report.database, messages(report.recovered as u64));

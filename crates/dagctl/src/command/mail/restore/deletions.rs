@@ -38,9 +38,9 @@ pub async fn run(since: Timestamp, args: &RestoreArgs, admin: &Admin, form: Form
     });
     let problems: Vec<String> = problems.collect();
     // The plan approves, because the real run restores the rest.
-    if args.plan && report.missing > 0 {
+    let count = report.mailboxes.iter().filter(|line| !line.folders.is_empty()).count();
+    if args.plan && count > 0 {
         problems.iter().for_each(|problem| form.say(format!("Warning: {problem}")));
-        let count = report.mailboxes.iter().filter(|line| line.missing > 0).count();
         return planned(true, &words::mailboxes(count as u64));
     }
     complete_unless(problems)
@@ -53,7 +53,7 @@ fn page(report: &Report, is_plan: bool) -> String {
     };
     let rows = report.mailboxes.iter().flat_map(|it| it.folders.iter().map(move |of| row(it, of)));
     let mut lines = Vec::new();
-    if report.missing > 0 {
+    if report.mailboxes.iter().any(|line| !line.folders.is_empty()) {
         lines.push(table(["MAILBOX", "FOLDER", "MISSING", "SIZE"], rows));
     }
     let Report { first_point_time: first, last_point_time: last, missing, restored, .. } = report;
@@ -68,6 +68,10 @@ fn page(report: &Report, is_plan: bool) -> String {
             "Messages left in another folder, which may be the trash: {}.",
             report.moved
         ));
+    }
+    for line in &report.mailboxes {
+        let notes = line.folders.iter().flat_map(FolderPlan::notes);
+        lines.extend(notes.map(|note| format!("Note: {}: {note}", line.address)));
     }
     lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
     lines.join("\n")
