@@ -10,6 +10,7 @@
 //! | `source.rs`, `item.rs` | the outcome of each file |
 //! | `listing.rs`, `sorter.rs` | directories of any size |
 //! | `metadata.rs` | the files that programs keep for themselves |
+//! | `extras.rs` | the manifest of an export, and the subscriptions of Dovecot |
 //! | `layout.rs` | which folder a place in a tree is |
 //! | `names.rs` | the names of folders in other encodings and languages |
 //! | `maildir.rs`, `mh.rs`, `index.rs` | what programs keep beside mails |
@@ -20,6 +21,7 @@
 //! | `read.rs` | from a file to its mails |
 
 mod check;
+mod extras;
 mod form;
 mod from_line;
 mod gmail;
@@ -44,6 +46,7 @@ mod tree;
 mod users;
 
 pub use check::{Defect, check_message};
+pub use extras::Extras;
 pub use form::Unread;
 pub use index::{FolderFacts, INDEX_ENDING};
 pub use input::{read_list, read_sheet};

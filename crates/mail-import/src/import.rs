@@ -5,15 +5,18 @@
 
 pub(crate) mod batch;
 pub(crate) mod brought;
+mod changes;
 mod copies;
 pub(crate) mod endings;
 pub mod exclusions;
 pub(crate) mod keywords;
 pub(crate) mod known;
 pub(crate) mod mailbox;
+mod manifest;
 mod names;
 pub mod report;
 mod roles;
+pub(crate) mod subscriptions;
 pub(crate) mod table;
 
 use std::collections::HashMap;
@@ -32,13 +35,15 @@ use tokio::sync::mpsc;
 
 use self::batch::{Batches, Goal, Sent, Wanted};
 use self::brought::Brought;
+pub use self::changes::Requested;
 use self::copies::{Copies, Elsewhere};
 use self::endings::with_other_endings;
 use self::known::{Choice, Content, Known, Settled, content_of};
 use self::mailbox::{Target, content};
 pub use self::report::Report;
 use self::report::{Files, Ignored, Mode};
-use crate::files::{FolderFacts, Item, Kind, Ledger, Mail, Sorter, Survey, Tally};
+use self::subscriptions::{Subscriber, Subscriptions};
+use crate::files::{Extras, FolderFacts, Item, Kind, Ledger, Mail, Sorter, Survey, Tally};
 
 /// Mails that are read ahead.
 const READ_AHEAD: usize = 16;
@@ -67,6 +72,8 @@ pub struct Import<'a> {
     pub mailbox: Option<String>,
     /// Where it is noted what came.
     pub records: &'a Path,
+    /// What is taken from the manifest of an export.
+    pub requested: Requested,
 }
 
 /// The progress of an import.
@@ -124,7 +131,19 @@ impl Import<'_> {
             turn: if self.again { uuid::Uuid::new_v4().to_string() } else { String::new() },
         };
         let folders = std::mem::take(&mut found.folders);
+        let Extras { manifest, rejected: _, has_export, subscriptions, not_applied, source } =
+            std::mem::take(&mut found.extras);
+        let excludes = &*found.scope.excludes_folder.clone();
+        let (of_folders, names) =
+            subscriptions.into_iter().partition(|path| folders.iter().any(|(it, _)| it == path));
+        let subscriptions =
+            Subscriptions { folders: of_folders, names, are_verified: manifest.is_some() };
+        work.report.not_applied = not_applied;
         work.know(&folders);
+        let changes = match has_export {
+            true => work.plan_manifest(manifest, excludes).await.map_err(unreadable)?,
+            false => Vec::new(),
+        };
         if self.mailbox.is_some() {
             work.read_mailbox().await?;
         }
@@ -134,6 +153,14 @@ impl Import<'_> {
             work.make_folders(folders).await?;
         }
         progress(Event::End);
+        let Self { client, address, records, mode, .. } = *self;
+        let (mailbox, source) = (self.mailbox.as_deref(), source.as_str());
+        let subscriber = Subscriber { client, address, mailbox, records, source, mode, excludes };
+        subscriber
+            .follow(&subscriptions, &mut work.report)
+            .await
+            .map_err(|error| self.failed(&error))?;
+        work.apply(changes).await.map_err(|error| self.failed(&error))?;
         work.target.doubt_empty_source(self.mode, &mut work.report);
         work.target.finish(&mut work.report).await.map_err(|error| self.failed(&error))?;
         work.report.end(begun.elapsed(), work.target.made());
@@ -313,7 +340,7 @@ impl<'a> Work<'a> {
     fn choose(&mut self, mail: Mail, content: Content, holder: u32) -> io::Result<()> {
         let (size, mut stored) = (mail.content.len(), None);
         for (place, path) in mail.folders.iter().enumerate() {
-            let (to, counts) = (self.target.number(path), place == 0);
+            let (to, counts) = (self.target.destination(path), place == 0);
             match self.known.choose(content, to, holder)? {
                 Choice::Store(nth) if counts => {
                     stored = Some((to, nth));
@@ -375,7 +402,11 @@ impl<'a> Work<'a> {
     /// Makes those without mail, too.
     async fn make_folders(&mut self, folders: Vec<(Vec<String>, FolderFacts)>) -> Result {
         for (path, facts) in folders {
-            let number = self.target.number(&path);
+            let number = self.target.destination(&path);
+            // A folder beside a shared one is made only for messages.
+            if self.target.is_beside(number) {
+                continue;
+            }
             match self.target.folder_with(number, facts.numbers).await {
                 Ok(_) => {}
                 Err(error) if error.problem().is_none() => return Err(self.import.failed(&error)),

@@ -35,6 +35,7 @@ use crate::import::brought::record as record_of;
 use crate::import::exclusions::Exclusions;
 use crate::import::mailbox::Target;
 use crate::import::report::{Ignored, Mode, Report};
+use crate::import::subscriptions::{Subscriber, Subscriptions};
 
 /// The most rounds in which folders are visited.
 const ROUNDS_MAX: u32 = 4;
@@ -133,6 +134,8 @@ struct Run<'a> {
     /// Present if the account has views.
     sightings: Option<Sightings>,
     moved: MovedMessages,
+    /// Those of the latest list of folders.
+    subscriptions: Subscriptions,
     /// What concerns no visited folder.
     report: Report,
 }
@@ -161,10 +164,11 @@ impl Sync<'_> {
             listings: 0,
             sightings: None,
             moved: MovedMessages::default(),
+            subscriptions: Subscriptions::default(),
             report: Report::default(),
         };
         run.rounds(account).await?;
-        let Run { mut target, mut record, visits, mut report, .. } = run;
+        let Run { mut target, mut record, visits, subscriptions, mut report, .. } = run;
         let mut removals = Vec::new();
         for (name, visit) in visits {
             report.add_folder(visit.books);
@@ -172,6 +176,11 @@ impl Sync<'_> {
         }
         self.remove(&removals, &mut record, &mut report).await?;
         record.flush()?;
+        let Self { client, address, records, mode, .. } = *self;
+        let (mailbox, source) = (self.mailbox.as_deref(), self.source.as_str());
+        let excludes = &|path: &[String]| self.exclusions.contains(path);
+        let subscriber = Subscriber { client, address, mailbox, records, source, mode, excludes };
+        subscriber.follow(&subscriptions, &mut report).await?;
         target.doubt_empty_source(self.mode, &mut report);
         target.finish(&mut report).await?;
         report.end(begun.elapsed(), target.made());
@@ -220,6 +229,19 @@ impl Run<'_> {
         let mut folders = list.personal;
         folders.extend(self.unlisted(&listed, list.error.is_none())?);
         folders.retain(|folder| self.admit(folder));
+        self.subscriptions = Subscriptions::default();
+        if let Some(names) = list.subscribed_names {
+            self.subscriptions.names.extend(names);
+            for folder in folders.iter().filter(|it| it.subscribed && listed.contains(&it.name)) {
+                let number = self.number(folder);
+                self.subscriptions.folders.insert(self.target.levels(number).to_vec());
+            }
+        }
+        let features = [(list.has_rights, "folder rights"), (list.has_quotas, "quotas")];
+        let skipped = features.into_iter().filter(|(is_offered, _)| *is_offered);
+        let why = "the server supports them, but they are not imported";
+        self.report.not_applied =
+            skipped.map(|(_, what)| (what.to_owned(), why.to_owned())).collect();
         folders.sort_by_key(|folder| (folder.is_view(), folder.role == Some(Role::Flagged)));
         if folders.iter().any(Folder::is_view) {
             self.sightings.get_or_insert_default();

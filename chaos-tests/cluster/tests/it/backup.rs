@@ -8,3 +8,4 @@ pub mod backup_reads;
 pub mod backup_restore;
 pub mod backup_s3;
 pub mod restore_calls;
+pub mod whole_mailbox;

@@ -41,6 +41,8 @@ struct FolderLine {
     special_use: Option<String>,
     #[serde(default)]
     subscribed: Option<bool>,
+    #[serde(default)]
+    has_manifest: bool,
 }
 
 /// What a source knows of a folder beside its mails.
@@ -61,6 +63,8 @@ pub struct ExportedFolder {
     pub levels: Vec<String>,
     /// What else is known of it.
     pub facts: FolderFacts,
+    /// The export was written with a manifest.
+    pub has_manifest: bool,
 }
 
 /// What is known of a mail that was exported.
@@ -139,12 +143,20 @@ pub fn fault(path: &Path) -> Option<&'static str> {
 pub fn folders(root: &Path) -> HashMap<PathBuf, ExportedFolder> {
     let lines = lines::<FolderLine>(&root.join(format!("folders{INDEX_ENDING}")));
     let folder = |line: FolderLine| {
-        let FolderLine { path, place, uid_validity, uid_next, special_use, subscribed } = line;
+        let FolderLine {
+            path,
+            place,
+            uid_validity,
+            uid_next,
+            special_use,
+            subscribed,
+            has_manifest,
+        } = line;
         let numbers = Numbers { uid_validity, uid_next };
         let numbers = Some(numbers).filter(|it| it.uid_validity > 0 && it.uid_next > 0);
         let levels = path.split('/').map(str::to_owned).collect();
         let facts = FolderFacts { numbers, special_use, subscribed };
-        (root.join(place), ExportedFolder { levels, facts })
+        (root.join(place), ExportedFolder { levels, facts, has_manifest })
     };
     lines.into_iter().flatten().map(folder).collect()
 }

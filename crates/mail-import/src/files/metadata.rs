@@ -9,7 +9,7 @@ use crate::files::input;
 
 /// Files that are metadata even if they look like a message. `*` is any text.
 const CERTAIN: &str = "*.msf *.emlxpart *.xpi *.sieve *.svbin ._* .vacation.msg vacation.msg \
-    dovecot.index* dovecot.list.index* dovecot-uidlist* dovecot-keywords dovecot-uidvalidity* \
+    .mailbox.json .recoverable.jsonl dovecot.index* dovecot.list.index* dovecot-uidlist* dovecot-keywords dovecot-uidvalidity* \
     cyrus.header cyrus.index cyrus.cache cyrus.squat cyrus.expunge cyrus.annotations";
 
 /// Files that are metadata unless they contain mail: an mbox can be called `dovecot`.

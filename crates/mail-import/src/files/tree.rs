@@ -10,6 +10,7 @@ use std::{fs, io};
 
 use mail_mime::from_utf7;
 
+use crate::files::extras::{Directories, Extras};
 use crate::files::index::{self, ExportedFolder, FolderFacts};
 use crate::files::item::{Item, Ledger, LeftOut};
 use crate::files::layout::{Layout, Spot, file_spot};
@@ -66,6 +67,8 @@ pub struct Survey {
     pub bytes: u64,
     /// Separate Maildirs that one of the paths contains. Nothing under that path is read.
     pub mixed: Vec<PathBuf>,
+    /// What the source has besides its messages.
+    pub extras: Extras,
     pub(crate) trees: Vec<Tree>,
     pub(crate) ledger: Ledger,
     pub(crate) scope: Scope,
@@ -211,12 +214,13 @@ impl Walk {
             }
         }
         layout.settle();
-        self.finish(Tree { places, layout, export: index::folders(root) });
+        self.finish(root, named.len() == 1, Tree { places, layout, export: index::folders(root) });
     }
 
     /// Settles what depends on the names of the folders.
-    fn finish(&mut self, tree: Tree) {
-        let Survey { folders, bytes, ledger, scope, trees, .. } = &mut self.survey;
+    fn finish(&mut self, root: &Path, is_alone: bool, tree: Tree) {
+        let Survey { folders: of_all, bytes, ledger, scope, trees, extras, .. } = &mut self.survey;
+        let mut folders = Vec::new();
         for (levels, path, why) in self.left_out.drain(..) {
             let folder = tree.layout.folder(&Spot::Folder(levels.clone()));
             match !levels.is_empty() && (scope.excludes_folder)(&folder) {
@@ -237,7 +241,12 @@ impl Walk {
                 folders.push((folder, FolderFacts { numbers, ..FolderFacts::default() }));
             }
         }
+        let all = tree.places.iter().filter(|place| matches!(place.kind, PlaceKind::Files { .. }));
+        let all = all.map(|place| (place.path.as_path(), place.levels.as_slice())).collect();
+        let (layout, excludes) = (&tree.layout, &*scope.excludes_path);
+        extras.gather(&Directories { root, is_alone, all, layout, excludes }, &mut folders);
         folders.retain(|(folder, _)| !(scope.excludes_folder)(folder));
+        of_all.append(&mut folders);
         trees.push(tree);
     }
 

@@ -41,6 +41,12 @@ pub struct FolderList {
     pub personal: Vec<Folder>,
     /// Shared folders, and folders of other users.
     pub other: Vec<Folder>,
+    /// The user's subscribed names that are not folders. It is `None` if the subscriptions are unknown.
+    pub subscribed_names: Option<Vec<Vec<String>>>,
+    /// The server has folder rights, which are not imported.
+    pub has_rights: bool,
+    /// The server has quotas, which are not imported.
+    pub has_quotas: bool,
     /// Why folders may be missing. Only a list without an error proves that a folder is absent.
     pub error: Option<Error>,
 }
@@ -171,8 +177,18 @@ impl<'a> Account<'a> {
         let listed = if names.namespaces.is_some() { names.listed } else { Vec::new() };
         let subscribed = names.subscribed.filter(|_| error.is_none());
         let namespaces = names.namespaces.unwrap_or_default();
-        let (personal, other) = personal_and_other(listed, subscribed.as_deref(), &namespaces);
-        FolderList { personal, other, error }
+        let (personal, other, names) =
+            personal_and_other(listed, subscribed.as_deref(), &namespaces);
+        let (has_rights, has_quotas) =
+            self.session.as_ref().map(|it| (it.has_rights, it.has_quotas)).unwrap_or_default();
+        FolderList {
+            personal,
+            other,
+            subscribed_names: subscribed.map(|_| names),
+            has_rights,
+            has_quotas,
+            error,
+        }
     }
 
     /// The state of one folder.

@@ -144,12 +144,13 @@ impl Namespaces {
 }
 
 /// Separates the user's own folders from the others, and gives them their places. Some servers keep
-/// all folders below the INBOX: `INBOX.Sent` is `Sent`.
+/// all folders below the INBOX: `INBOX.Sent` is `Sent`. The third list has the user's subscribed
+/// names that are not folders.
 pub(crate) fn personal_and_other(
     mut names: Vec<Named>,
     subscribed: Option<&[Named]>,
     namespaces: &Namespaces,
-) -> (Vec<Folder>, Vec<Folder>) {
+) -> (Vec<Folder>, Vec<Folder>, Vec<Vec<String>>) {
     if !names.iter().any(Named::is_inbox) {
         names.insert(0, Named { wire_name: INBOX.into(), ..Named::default() });
     }
@@ -162,6 +163,9 @@ pub(crate) fn personal_and_other(
         Some(prefix) => prefix.len() == INBOX.len() + 1 && prefix.to_uppercase().starts_with(INBOX),
         None => personal.iter().all(|named| is_inbox(&named.levels()[0])),
     };
+    let is_bare =
+        |it: &&Named| !it.is_inbox() && !seen.contains(&it.wire_name) && namespaces.is_personal(it);
+    let bare: Vec<Named> = subscribed.into_iter().flatten().filter(is_bare).cloned().collect();
     let subscribed: Option<HashSet<&[u8]>> =
         subscribed.map(|names| names.iter().map(|named| named.wire_name.as_slice()).collect());
     let folder = |named: Named| {
@@ -173,7 +177,8 @@ pub(crate) fn personal_and_other(
         let subscribed = subscribed.as_ref().is_none_or(|all| all.contains(wire_name.as_slice()));
         Folder { name: decoded(&wire_name), path, role, subscribed, wire_name }
     };
-    (personal.into_iter().map(folder).collect(), other.into_iter().map(folder).collect())
+    let bare = bare.into_iter().map(|named| folder(named).path).collect();
+    (personal.into_iter().map(folder).collect(), other.into_iter().map(folder).collect(), bare)
 }
 
 #[cfg(test)]
@@ -189,7 +194,7 @@ mod tests {
         let [personal, other] =
             [personal, other].map(|all| all.iter().map(|it| (*it).to_owned()).collect());
         let names = names.iter().map(named).collect();
-        let (all, _) = personal_and_other(names, None, &Namespaces { personal, other });
+        let (all, ..) = personal_and_other(names, None, &Namespaces { personal, other });
         all.into_iter().map(|folder| folder.path.join("/")).collect()
     }
 
@@ -217,6 +222,21 @@ mod tests {
         );
         assert_eq!(paths(&["INBOX", "INBOX/Lists", "Sent"], "/"), ["INBOX", "INBOX/Lists", "Sent"]);
         assert_eq!(paths(&["INBOX"], "/"), ["INBOX"]);
+    }
+
+    #[test]
+    fn a_subscribed_name_without_a_folder_is_kept_if_it_is_the_users_own() {
+        let named = |name: &str| Named {
+            wire_name: name.into(),
+            delimiter: ".".into(),
+            ..Named::default()
+        };
+        let subscribed = ["inbox", "INBOX.Sent", "INBOX.Gone.2024", "user.bob"].map(named);
+        let namespaces =
+            Namespaces { personal: vec!["INBOX.".into()], other: vec!["user.".into()] };
+        let (.., names) =
+            personal_and_other(vec![named("INBOX.Sent")], Some(&subscribed), &namespaces);
+        assert_eq!(names, [["Gone", "2024"]]);
     }
 
     #[test]

@@ -76,13 +76,16 @@ pub(crate) struct Session {
     connection: Connection,
     /// The server has announced the command NAMESPACE.
     has_namespaces: bool,
+    /// The server has announced folder rights, and quotas.
+    pub has_rights: bool,
+    pub has_quotas: bool,
     /// The name of the folder that is open, and its UIDVALIDITY.
     open: Option<(String, Option<u32>)>,
 }
 
-fn announces_namespaces(text: &str) -> bool {
+fn announces(text: &str, capability: &str) -> bool {
     let text = text.to_ascii_uppercase();
-    text.starts_with("[CAPABILITY ") && text.split([' ', ']']).any(|word| word == "NAMESPACE")
+    text.starts_with("[CAPABILITY ") && text.split([' ', ']']).any(|word| word == capability)
 }
 
 fn examine(folder: &Folder) -> Command {
@@ -121,8 +124,9 @@ impl Session {
             }
             other => other,
         })?;
-        let has_namespaces = announces_namespaces(&greeting) || announces_namespaces(&welcome);
-        Ok(Self { connection, has_namespaces, open: None })
+        let [has_namespaces, has_rights, has_quotas] = ["NAMESPACE", "ACL", "QUOTA"]
+            .map(|it| announces(&greeting, it) || announces(&welcome, it));
+        Ok(Self { connection, has_namespaces, has_rights, has_quotas, open: None })
     }
 
     /// Asks for all folders. After an error, `names` has what was learnt, but may lack folders.

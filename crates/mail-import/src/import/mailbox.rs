@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use dag_admin::folders::{Folders, levels, usual_use};
+use dag_admin::rights::Rights;
 use dag_client::v1::{Folder, SpecialUse, UpdateFolderRequest};
 use dag_client::{Client, Error, FieldMask, Reason};
 
@@ -29,6 +30,8 @@ pub struct Target<'a> {
     imported: HashSet<u32>,
     /// The numbers of folders whose names had to change, by their names in the source.
     adapted: BTreeMap<String, u32>,
+    /// The folder that gets the messages of each, if the source is an export whose folders may have been private.
+    destinations: Option<HashMap<u32, u32>>,
 }
 
 /// How a mail is known, by the digest that the mailbox tells.
@@ -51,6 +54,7 @@ impl<'a> Target<'a> {
             numbered: HashMap::new(),
             imported: HashSet::new(),
             adapted: BTreeMap::new(),
+            destinations: None,
         }
     }
 
@@ -76,6 +80,61 @@ impl<'a> Target<'a> {
         self.paths.push(path.to_vec());
         self.numbers.insert(path.to_vec(), number);
         number
+    }
+
+    /// From now on, no new folder inherits rights, and no message goes where more people can read it than in the source.
+    /// Each folder comes with its saved rights and with those that it gets. Any other counts as private.
+    pub async fn guard_rights(
+        &mut self,
+        folders: &[(Vec<String>, Rights, Rights)],
+    ) -> Result<(), Error> {
+        self.folders.guard_rights().await?;
+        self.destinations = Some(HashMap::new());
+        folders.iter().for_each(|(path, _, granted)| self.folders.reserve(&adapt(path), granted));
+        for (path, saved, granted) in folders {
+            self.claim(path, saved, granted);
+        }
+        Ok(())
+    }
+
+    /// The number of the folder that gets the messages which the source has under this path.
+    pub fn destination(&mut self, path: &[String]) -> u32 {
+        self.claim(path, &Rights::default(), &Rights::default())
+    }
+
+    fn claim(&mut self, path: &[String], saved: &Rights, granted: &Rights) -> u32 {
+        let number = self.number(path);
+        let Some(destinations) = &self.destinations else { return number };
+        if let Some(known) = destinations.get(&number) {
+            return *known;
+        }
+        let place = self.folders.claim(&self.paths[number as usize], saved, granted);
+        let destination = self.number(&place);
+        self.destinations.get_or_insert_default().insert(number, destination);
+        destination
+    }
+
+    /// Each folder whose rights are too wide for its messages, with the one beside it that gets them.
+    fn diversions(&self) -> impl Iterator<Item = (u32, u32)> {
+        let all = self.destinations.iter().flatten().map(|(from, to)| (*from, *to));
+        all.filter(|(from, to)| from != to)
+    }
+
+    /// Whether this folder stands in for one with wider rights.
+    pub fn is_beside(&self, number: u32) -> bool {
+        self.diversions().any(|(_, to)| to == number)
+    }
+
+    /// Whether it does so, and has never been needed.
+    pub fn is_unused_beside(&self, number: u32, report: &Report) -> bool {
+        self.find(number).is_none()
+            && !report.folders.contains_key(&self.path(number))
+            && self.is_beside(number)
+    }
+
+    /// The rights that a folder has, if they are guarded.
+    pub fn rights(&self, number: u32) -> Rights {
+        self.folders.rights(self.levels(number)).cloned().unwrap_or_default()
     }
 
     /// The number of the folder with this ID, under the name that it has now.
@@ -201,6 +260,18 @@ impl<'a> Target<'a> {
         for (name, number) in &self.adapted {
             let why = format!("its name in Holdfast is {}", self.path(*number));
             report.adapted.push((format!("folder {name}"), why));
+        }
+        let mut diversions: Vec<_> = self.diversions().collect();
+        diversions.sort_unstable();
+        for (from, to) in diversions {
+            let why = match self.is_unused_beside(to, report) {
+                true => "it has wider rights than the saved ones, and is left as it is".to_owned(),
+                false => format!(
+                    "it has wider rights than the saved ones, so its messages go into {}",
+                    self.path(to)
+                ),
+            };
+            report.adapted.push((format!("folder {}", self.path(from)), why));
         }
         if self.imported.is_empty() {
             return Ok(());

@@ -120,6 +120,10 @@ pub struct Report {
     pub deletions_postponed: u64,
     /// The reasons that the server gave for making the import pause.
     pub pauses: Vec<String>,
+    /// The subscriptions, addresses, settings and rights that were changed, or would be.
+    pub applied: Vec<String>,
+    /// Name and reason of each of those that the source has and the mailbox does not get.
+    pub not_applied: Vec<(String, String)>,
 }
 
 impl Report {
@@ -212,7 +216,7 @@ impl Report {
 
     /// Whether the run changed the mailbox, or would.
     pub fn has_changes(&self) -> bool {
-        self.stored + self.changed + self.removed > 0
+        self.stored + self.changed + self.removed > 0 || !self.applied.is_empty()
     }
 
     /// Describes each sum that does not add up.
@@ -262,6 +266,9 @@ impl Report {
                 "Since the last run: flags of {changed} {done}, {removed} deleted or moved."
             ));
         }
+        // Every right is shown, because the plan is where the operator reviews them.
+        let verb = if mode == Mode::Import { "Applied" } else { "Would apply" };
+        lines.extend(self.applied.iter().map(|what| text::line(&format!("{verb}: {what}."))));
         if self.deletions_postponed > 0 {
             lines.push(format!(
                 "No longer on the server: {}; they stay here until a run skips nothing.",
@@ -308,6 +315,9 @@ impl Report {
             lines.push(format!("{title}: {}.", names.join(", ")));
         }
         lines.extend(by_cause(&self.adapted).into_iter().map(|line| format!("Adapted {line}.")));
+        lines.extend(
+            by_cause(&self.not_applied).into_iter().map(|line| format!("Not applied: {line}.")),
+        );
         if !self.renumbered.is_empty() {
             lines.push(format!(
                 "New UIDs were assigned in folders that already had messages: {}. Mail clients \

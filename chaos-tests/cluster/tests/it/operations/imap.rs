@@ -170,6 +170,15 @@ async fn an_account_comes_in_and_is_followed_until_the_day_of_the_switch() -> an
     let extra = only(&is, &was);
     ensure!(extra.len() == 2 && extra[0] == "9", "touched and delivered here: {extra:?}");
 
+    // Subscriptions follow in later runs, also those of names without a folder.
+    for (change, names) in [("subscribe", 1), ("unsubscribe", 0)] {
+        dovecot.doveadm(&["mailbox", "subscribe", "-u", ANN, "INBOX"])?;
+        dovecot.doveadm(&["mailbox", change, "-u", ANN, "Nowhere"])?;
+        ask::json(&cluster, &import)?;
+        let paths = client.subscriptions(ANN, Default::default()).await?.paths;
+        ensure!(paths.len() == names && client.inbox(ANN).await?.subscribed, "{paths:?}");
+    }
+
     // A run that has nothing to do changes nothing.
     let before = here(&client).await?;
     let third = ask::json(&cluster, &import)?;

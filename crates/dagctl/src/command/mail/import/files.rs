@@ -5,11 +5,12 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use dag_admin::connect::connect;
+use dag_admin::manifest::MANIFEST_FILE;
 use dag_client::Client;
 use mail_import::aliases::Aliases;
 use mail_import::files::{Kind, Scope, User, Users, find_users};
 use mail_import::import::exclusions::Exclusions;
-use mail_import::import::{Event, Import, Report, report_of};
+use mail_import::import::{Event, Import, Report, Requested, report_of};
 
 use super::outcome::{self, OfUser};
 use super::{ImportArgs, PATIENCE, mailbox, map};
@@ -37,6 +38,21 @@ pub struct FileArgs {
     /// repeated)
     #[arg(long, value_name = "PATTERN", conflicts_with = "accounts")]
     exclude_path: Vec<String>,
+    /// Add the addresses in an export's manifest, if they are free and in a domain of the mailbox
+    #[arg(long, conflicts_with = "accounts")]
+    with_aliases: bool,
+    /// Apply the quotas and limits in an export's manifest, and its retention period if that is longer
+    #[arg(long, conflicts_with = "accounts")]
+    with_quotas: bool,
+    /// Put the mailbox on litigation hold if an export's manifest has one
+    #[arg(long, conflicts_with = "accounts")]
+    with_hold: bool,
+    /// Grant the folder rights and the owner in an export's manifest, except to `anyone`
+    #[arg(long, conflicts_with = "accounts")]
+    with_rights: bool,
+    /// With --with-rights, also grant rights to `anyone`
+    #[arg(long, requires = "with_rights")]
+    with_public_rights: bool,
 }
 
 /// What a path is to be taken for.
@@ -170,6 +186,14 @@ async fn one(
     if !found.mixed.is_empty() {
         return Err(mixed(address, &found.mixed));
     }
+    if let Some((path, why)) = &found.extras.rejected {
+        return Err(Failure::new(
+            Exit::Failed,
+            format!("Cannot use the manifest {}.", path.display()),
+        )
+        .why(why)
+        .next(format!("correct it, or import only the mail with --exclude-path {MANIFEST_FILE}")));
+    }
     let mailbox = mailbox(args, address, admin, client).await?;
     let progress = Progress::new(BYTES, found.bytes, form);
     let import = Import {
@@ -181,6 +205,13 @@ async fn one(
         mode: args.mode(),
         mailbox,
         records: &args.records(admin),
+        requested: Requested {
+            aliases: args.files.with_aliases,
+            quotas: args.files.with_quotas,
+            hold: args.files.with_hold,
+            rights: args.files.with_rights,
+            public_rights: args.files.with_public_rights,
+        },
     };
     let show = |event| match event {
         Event::Read(bytes) => progress.add(bytes),
