@@ -39,7 +39,11 @@ fn purge(site: &mut Site, address: &str) {
 }
 
 fn expire(site: &mut Site) {
-    site.order(Order::Retire(Retire { mailbox: id(site, ANN), kept_until_ms: 1 }));
+    site.order(Order::Retire(Retire {
+        mailbox: id(site, ANN),
+        kept_until_ms: 1,
+        ..Retire::default()
+    }));
 }
 
 fn readdress(site: &mut Site, address: &str, add: &[&str], remove: &[&str]) {
@@ -101,7 +105,7 @@ fn forwards_stay_with_a_mailbox_that_keeps_its_address_and_before_version_4() {
     expire(&mut restored);
     let own = id(&restored, ANN);
     place(&mut restored, own);
-    let mut older = Site { releases: false, ..site() };
+    let mut older = Site { has_stamps: false, ..site() };
     purge(&mut older, ANN);
     for site in [restored, older] {
         assert_eq!(targets(&site, ANN), [ANN, PRIVATE]);
