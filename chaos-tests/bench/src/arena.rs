@@ -13,6 +13,7 @@ use dag_api::admin::v1::{GetStatusRequest, GetStatusResponse};
 use dag_api::mailbox::v1::Recipient;
 use dag_client::{Client, Options, Tls};
 use dag_types::DatabaseId;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use local_cluster::shape::{Setting, Shape};
 use local_cluster::{Lifetime, LocalCluster, UpOptions};
 use tempfile::TempDir;
@@ -221,16 +222,17 @@ impl Arena {
         let client = self.client()?;
         let status = self.status().await?;
         for database in status.databases {
-            let mut target = Target { database: database.database_id, mailboxes: Vec::new() };
-            for number in 0..mailboxes {
+            let create = async |number| {
                 let address = format!("m{number}.{}@example.org", database.database_id);
                 let id = format!("make-{address}");
                 let place = Some(DatabaseId(database.database_id));
                 let made = client.create_mailbox_in(&address, place, id).await?;
                 let mailbox_id = made.place.mailbox.to_string();
-                target.mailboxes.push(Recipient { mailbox_id, address });
-            }
-            self.databases.push(target);
+                anyhow::Ok(Recipient { mailbox_id, address })
+            };
+            let mailboxes =
+                stream::iter(0..mailboxes).map(create).buffered(32).try_collect().await?;
+            self.databases.push(Target { database: database.database_id, mailboxes });
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ pub mod distance;
 pub mod dovecot;
 pub mod fill;
 mod idle;
+mod merge;
 pub mod proxy;
 mod results;
 mod rows;
@@ -44,7 +45,7 @@ struct Step {
     measure: Measure,
 }
 
-const STEPS: [Step; 12] = [
+const STEPS: [Step; 13] = [
     step("rows", "growth", 6.0, |run| Box::pin(rows::growth(run))),
     step("rows", "provider", 5.0, |run| Box::pin(rows::provider(run))),
     step("bytes", "written", 2.0, |run| Box::pin(bytes::written(run))),
@@ -55,6 +56,7 @@ const STEPS: [Step; 12] = [
     step("distance", "import-folder", 1.5, |run| Box::pin(distance::import_folder(run))),
     step("distance", "catch-up", 5.0, |run| Box::pin(distance::catch_up(run))),
     step("idle", "idle", 1.0, |run| Box::pin(idle::measure(run))),
+    step("merge", "merge", 3.0, |run| Box::pin(merge::measure(run))),
     step("deliveries", "postgres", 4.0, |run| Box::pin(deliveries::postgres(run))),
     step("deliveries", "gap", 0.5, |run| Box::pin(deliveries::gap(run))),
 ];
@@ -81,7 +83,7 @@ pub struct Options {
     /// Directory of real messages, one per file, for `corpus`
     #[arg(long, value_name = "DIRECTORY")]
     corpus: Option<PathBuf>,
-    /// Directory with the holdfastd and dagctl of another build, for `idle` and `gap`
+    /// Directory with the holdfastd and dagctl of another build, for `idle`, `merge` and `gap`
     #[arg(long, value_name = "DIRECTORY")]
     against: Option<PathBuf>,
 }

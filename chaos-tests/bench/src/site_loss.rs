@@ -71,7 +71,8 @@ pub async fn run(
     report.figures(&format!("Active site of `{shape}` killed, {DATABASES} databases"), &figures)
 }
 
-async fn json(arena: &Arena, command: &str) -> anyhow::Result<Value> {
+/// Runs a `dagctl` command whose words are separated by spaces.
+pub async fn json(arena: &Arena, command: &str) -> anyhow::Result<Value> {
     let words: Vec<&str> = command.split(' ').chain(["-o", "json"]).collect();
     Ok(serde_json::from_str(&arena.dagctl_beside(&words).await?)?)
 }
