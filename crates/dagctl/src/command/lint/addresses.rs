@@ -6,7 +6,7 @@ use std::time::Duration;
 use active_manager::lint::Code;
 use dag_admin::accounts::{Accounts, key};
 use dag_admin::addresses::{AddressSet, domain_key, folded_by_postfix, unforwarded_aliases};
-use dag_api::admin::v1::{GetStatusResponse, LintFinding};
+use dag_api::admin::v1::{CopyStatus, GetStatusResponse, LintFinding};
 use dag_client::v1::{Forward, ListAccountsRequest, ListForwardsRequest};
 use dag_types::{DagVersion, DatabaseId};
 
@@ -36,9 +36,8 @@ pub async fn check(status: &GetStatusResponse, admin: &Admin) -> Result<Vec<Lint
     if DagVersion(status.dag_version) < DagVersion::ACCOUNTS {
         return Ok(Vec::new());
     }
-    let mut directory =
-        status.databases.iter().filter(|it| it.database_id == DatabaseId::DIRECTORY.0);
-    if !directory.any(|it| it.active_node != 0) {
+    let mut directory = status.copies.iter().filter(|it| it.database_id == DatabaseId::DIRECTORY.0);
+    if !directory.any(|it| it.status() == CopyStatus::Mounted) {
         return Err("the directory is not mounted".into());
     }
     match tokio::time::timeout(PATIENCE, Contents::read(admin)).await {
@@ -78,7 +77,9 @@ impl Contents {
         let addresses = || self.mailboxes.values().flatten();
         let (mailboxes, sources) = (AddressSet::of(addresses()), AddressSet::of(forwards.keys()));
 
-        let unhosted = addresses().filter(|it| !hosted.contains(&domain_key(it)));
+        let (parked, unhosted): (Vec<_>, Vec<_>) = addresses()
+            .filter(|it| !hosted.contains(&domain_key(it)))
+            .partition(|it| directory::address::is_parked(it));
         let of_mailboxes = self.mailboxes.values().flat_map(|own| {
             let is_lost = |it: &&String| {
                 folded_by_postfix(it).is_some_and(|it| !AddressSet::of(&own[..]).has(&it))
@@ -114,8 +115,14 @@ impl Contents {
         let findings = [
             finding(
                 (Code::AddressUnreachable, "addresses in domains that are not hosted"),
-                unhosted,
+                unhosted.iter(),
                 "`dagctl domain add DOMAIN`, unless the gateways' configuration lists the domain",
+            ),
+            finding(
+                (Code::AddressUnreachable, "mailboxes that a merge has parked"),
+                parked.iter(),
+                "`dagctl mailbox add-address` or `dagctl mailbox join`; see \
+                 docs/runbooks/merge-finished.md",
             ),
             finding(
                 (Code::AddressUnreachable, "addresses that Postfix folds into others"),
