@@ -113,7 +113,7 @@ pub use group::{
     LeaderHint, LogLimit, MemberStatus, MembersError, NotActive, ProposeError, ReadError,
     Retention, Serving, StartError, TransferError, Unconfirmed, WitnessStatus,
 };
-pub use machine::{Effect, Machine, MachineFault};
+pub use machine::{Effect, Jump, Machine, MachineFault};
 pub use offload::Offload;
 pub use openraft::AsyncRuntime;
 pub use options::{Options, Purge, Rounds};

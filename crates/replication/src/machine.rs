@@ -42,9 +42,9 @@ pub trait Machine: Send + Sync + 'static {
     fn apply_after_jump(
         &self,
         view: &dyn StateRead,
-        at: LogId,
-        part: u32,
+        (at, part): (LogId, u32),
         command: &Bytes,
+        _jump: Jump,
     ) -> Result<Effect, MachineFault> {
         if part == 0 {
             self.apply(view, at, command)
@@ -104,6 +104,13 @@ pub trait Machine: Send + Sync + 'static {
     fn is_brief(&self, _command: &Bytes) -> bool {
         false
     }
+}
+
+/// What a salvage knows about a command that it replays after the counters have jumped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Jump {
+    /// An earlier entry is missing.
+    pub follows_loss: bool,
 }
 
 /// What a command changes and answers.

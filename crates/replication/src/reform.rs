@@ -23,7 +23,7 @@ use storage::state::salvage::write_bounded;
 use storage::state::{self, Position, StateStore};
 
 use crate::bodies::mark_gap;
-use crate::machine::{Machine, MachineFault};
+use crate::machine::{Jump, Machine, MachineFault};
 use crate::offload::caught;
 use crate::replay::{Replay, decode};
 use crate::rows;
@@ -112,8 +112,8 @@ pub fn level_salvaged(
         if let Some(random) = random.take_if(|_| !(is_exact && is_agreed)) {
             jump(machine, state, random)?;
         }
-        let effect =
-            caught(|| effect_of(machine, state, &decode(entry)?, is_exact, random.is_none()));
+        let jumped = random.is_none().then_some(Jump { follows_loss: lost > 0 });
+        let effect = caught(|| effect_of(machine, state, &decode(entry)?, is_exact, jumped));
         let mut writes = effect.map_err(MachineFault::new).flatten().unwrap_or_else(|fault| {
             tracing::warn!(entry = %id, %fault, "a salvage skips an entry that cannot be applied");
             (lost, is_exact) = (lost + 1, false);

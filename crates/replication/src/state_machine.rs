@@ -49,7 +49,7 @@ use crate::copy_store::OpenCopy;
 use crate::event::Event;
 use crate::fault::CopyFault;
 use crate::log_store::LogConsumer;
-use crate::machine::{Effect, Machine, MachineFault};
+use crate::machine::{Effect, Jump, Machine, MachineFault};
 use crate::offload::Offload;
 use crate::overlay::Overlay;
 use crate::pinned::{PinnedView, PinnedViews};
@@ -439,7 +439,7 @@ pub(crate) fn apply_batch(
     let whole = entries.iter().take(BATCH_ENTRIES).take_while(|it| !is_placeholder(it)).count();
     let entries = damaged.as_ref().map_or(&entries[..whole], |(it, _)| std::slice::from_ref(it));
     let view = Overlay::new(store, entries.iter().map(commands).sum());
-    let mut batch = Batch { checks_mount: true, has_jumped: false, machine, view, seen };
+    let mut batch = Batch { checks_mount: true, jump: None, machine, view, seen };
     let (mut replies, mut starts, mut before) = (Vec::new(), Vec::new(), batch.seen.applied);
     for entry in entries {
         starts.extend(journal.and_then(|_| cursor(machine, &batch.view, before)));
@@ -494,7 +494,7 @@ struct Batch<'a> {
     /// False only behind a part of a log that is lost, which may have held the mount.
     checks_mount: bool,
     /// A salvage has let the counters jump; see [`Machine::apply_after_jump`].
-    has_jumped: bool,
+    jump: Option<Jump>,
     machine: Option<&'a dyn Machine>,
     view: Overlay<'a>,
     seen: Seen,
@@ -506,10 +506,10 @@ pub(crate) fn effect_of(
     store: &dyn StateStore,
     entry: &RaftEntry,
     checks_mount: bool,
-    has_jumped: bool,
+    jump: Option<Jump>,
 ) -> Result<Vec<Write>, MachineFault> {
     let (view, seen) = (Overlay::new(store, commands(entry)), Seen::read(store)?);
-    let mut batch = Batch { checks_mount, has_jumped, machine: Some(machine), view, seen };
+    let mut batch = Batch { checks_mount, jump, machine: Some(machine), view, seen };
     batch.apply(entry)?;
     Ok(batch.view.into_writes())
 }
@@ -549,17 +549,19 @@ impl Batch<'_> {
                 Ok(Reply::StaleMount { mounted: self.seen.mounted })
             }
             Body::Command(command) => {
-                let effect = match self.has_jumped {
-                    true => machine.apply_after_jump(&self.view, at, 0, &command),
-                    false => machine.apply(&self.view, at, &command),
+                let effect = match self.jump {
+                    Some(jump) => machine.apply_after_jump(&self.view, (at, 0), &command, jump),
+                    None => machine.apply(&self.view, at, &command),
                 };
                 Ok(Reply::Commands(vec![self.take(at, effect)?]))
             }
             Body::Round(commands) => {
                 let apply = |(part, command)| {
-                    let effect = match self.has_jumped {
-                        true => machine.apply_after_jump(&self.view, at, part, &command),
-                        false => machine.apply_part(&self.view, at, part, &command),
+                    let effect = match self.jump {
+                        Some(jump) => {
+                            machine.apply_after_jump(&self.view, (at, part), &command, jump)
+                        }
+                        None => machine.apply_part(&self.view, at, part, &command),
                     };
                     self.take(at, effect)
                 };

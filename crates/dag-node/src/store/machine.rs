@@ -6,7 +6,7 @@ use active_manager::control;
 use bytes::Bytes;
 use dag_types::{DatabaseId, LogId, MailboxId, Write};
 use prost::Message as _;
-use replication::{Effect, Machine, MachineFault};
+use replication::{Effect, Jump, Machine, MachineFault};
 use storage::state::{Row, StateRead};
 
 use crate::store::watchers::Watchers;
@@ -61,12 +61,13 @@ impl Machine for MailboxMachine {
     fn apply_after_jump(
         &self,
         view: &dyn StateRead,
-        at: LogId,
-        part: u32,
+        (at, part): (LogId, u32),
         command: &Bytes,
+        jump: Jump,
     ) -> Result<Effect, MachineFault> {
         let command = mailbox::Command::decode_from(command.clone()).map_err(fault)?;
-        let applied = mailbox::salvage::replay(&View(view), at, part, command).map_err(fault)?;
+        let applied = mailbox::salvage::replay(&View(view), (at, part), command, jump.follows_loss)
+            .map_err(fault)?;
         Ok(Effect { writes: applied.writes, reply: applied.response.encode_to_bytes() })
     }
 

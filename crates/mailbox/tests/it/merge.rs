@@ -5,7 +5,7 @@ use mailbox::command::{
     CommonPast, CopyMessages, CreateMailbox, DeleteFolder, Deliver, Expunge, FlagAction,
     JumpDatabase, MoveMessages, PROPERTIES_MERGE, SettingsChange, StoreFlags, Sweep, id_bytes,
 };
-use mailbox::flags::{FLAGGED, SEEN};
+use mailbox::flags::{DELETED, FLAGGED, SEEN};
 use mailbox::query::{self, MergeCount, OldMailbox};
 use mailbox::response::{DeliverCode, Unmerged};
 use mailbox::{COMMAND_VERSION, Command, Operation, limits};
@@ -425,10 +425,29 @@ fn a_replayed_append_is_stored_although_its_folder_has_another_number() {
     {
         let command = Command::new(whole.index.to_string(), Millis(whole.now_ms), operation);
         whole.apply(&command);
-        let applied = mailbox::salvage::replay(&salvaged.view, Default::default(), 0, command);
+        let applied = mailbox::salvage::replay(&salvaged.view, Default::default(), command, false);
         salvaged.view.write(applied.unwrap().writes);
     }
     assert_eq!(shown(&salvaged)[4..], ["Recovered draft 0"]);
     merge(&whole, &mut salvaged);
     assert_eq!(shown(&salvaged).len(), 5);
+}
+
+#[test]
+fn a_message_that_was_filed_after_a_jump_stays_in_a_folder() {
+    let copy = || Operation::from(CopyMessages { transfer: transfer(&[(1, 1)], 3) });
+    let remove = || [flag(1, DELETED).into(), expunge(ANNA, &[(1, 1)]).into()];
+    // In the second case the lost entry is the copy itself.
+    for (filed, follows_loss, folder) in [(Some(copy()), false, "Recovered"), (None, true, "INBOX")]
+    {
+        let (_, mut salvaged) = parted();
+        let all = [create_folder(ANNA, 0, "New").into()].into_iter().chain(filed).chain(remove());
+        for (number, operation) in all.enumerate() {
+            let command = Command::new(number.to_string(), Millis(1), operation);
+            let applied =
+                mailbox::salvage::replay(&salvaged.view, Default::default(), command, follows_loss);
+            salvaged.view.write(applied.unwrap().writes);
+        }
+        assert!(shown(&salvaged).contains(&format!("{folder} 1 0")), "{:?}", shown(&salvaged));
+    }
 }

@@ -63,7 +63,7 @@ impl CopyState {
         self.prepared().prepare(&*self.store.state(), entry, |below, entry| {
             let mut batch = Batch {
                 checks_mount: true,
-                has_jumped: false,
+                jump: None,
                 machine,
                 view: Overlay::new(below, commands(entry)),
                 seen,
