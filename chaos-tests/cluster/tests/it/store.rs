@@ -14,6 +14,7 @@ pub mod damage;
 mod damage_matrix;
 pub mod disk;
 pub mod erasure;
+mod every_kind_takes_every_path;
 pub mod everything;
 pub mod failover;
 pub mod fairness;
