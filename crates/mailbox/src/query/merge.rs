@@ -474,7 +474,9 @@ impl OldMailbox {
 
     fn next_email<V: MailboxView>(&self, view: &V) -> Result<Option<MergeEmail>, V::Error> {
         let Some((&id, &changed)) = self.emails.first_key_value() else { return Ok(None) };
-        let email = read::<EmailRecord, V>(view, &keys::email(self.id, id))?.unwrap_or_default();
+        let email = read::<EmailRecord, V>(view, &keys::email(self.id, id))?;
+        // A hold cannot bring back what was expunged permanently before it was set.
+        let (is_held, email) = (self.is_held && email.is_some(), email.unwrap_or_default());
         let (mut placements, mut is_untouched) = (Vec::new(), false);
         for at in &email.placements {
             let is_live = !self.deleted_folders.0.contains(&at.folder);
@@ -502,7 +504,7 @@ impl OldMailbox {
         let was_in =
             was_in.filter(|_| self.has_properties && (self.is_held || placements.is_empty()));
         Ok(Some(MergeEmail {
-            is_held: self.is_held,
+            is_held,
             expunged_from: was_in.map_or(0, |it| *self.folders.ids.get(it).unwrap_or(&NO_FOLDER)),
             recipient: String::new(),
             mailbox_id: id_bytes(self.into),
