@@ -71,18 +71,17 @@ impl OldCopy<'_> {
         }
     }
 
-    /// The database's stamp when the two copies parted, or 0 if that is unknown.
-    pub fn parted_ms(&self, mailboxes: &[Compared]) -> u64 {
+    /// The database's stamp when the two copies parted. Only a mailbox that both have can tell.
+    pub fn parted_ms(&self, mailboxes: &[Compared]) -> Option<u64> {
         let both = mailboxes.iter().filter(|it| it.old.created_ms == it.now.created_ms);
         let losses = both.filter_map(|it| it.old.first_difference(&it.now));
-        let recorded = || self.state.open_losses(self.database).first().map(|loss| loss.after_ms);
-        losses.map(|loss| loss.stamp_ms).min().or_else(recorded).unwrap_or(0)
+        losses.map(|loss| loss.stamp_ms).min()
     }
 
     pub async fn merge(
         &self,
         Compared { id, old, mut now, .. }: Compared,
-        parted_ms: u64,
+        parted_ms: Option<u64>,
         count: &mut MergeCount,
     ) -> Result<(), MergeError> {
         let (mut database, is_news) = (self.database, old.is_on_hold && !now.is_on_hold);
@@ -170,7 +169,7 @@ impl OldCopy<'_> {
     async fn find(
         &self,
         id: MailboxId,
-        parted_ms: u64,
+        parted_ms: Option<u64>,
         conflicts: &mut u64,
     ) -> Result<Option<Altered>, MergeError> {
         let mut entry = self.anywhere.locate(id, by()).await?;
@@ -178,6 +177,8 @@ impl OldCopy<'_> {
         let waiting =
             || Problem::new(Reason::Overloaded, "the old copy of the directory is not merged yet");
         let listed = self.lost.as_ref().ok_or_else(waiting)?.get(&id);
+        let recorded = || self.state.open_losses(self.database).first().map(|loss| loss.after_ms);
+        let parted_ms = parted_ms.or_else(recorded).unwrap_or(0);
         // Without stamps there are no markers of purges, and only its age tells.
         let is_lost =
             old.created.0 >= parted_ms || listed.is_some_and(|it| !it.stamps.addresses.is_empty());
@@ -219,15 +220,17 @@ impl OldCopy<'_> {
         Ok(entry)
     }
 
-    /// A mailbox is gone here. What only the old copy has received, or has on hold, is missing.
+    /// A mailbox is gone here. What only the old copy has received, or has on hold, is missing. All its mail
+    /// counts if the database's own stamp of the parting is unknown, because the recorded time is from another clock.
     async fn report_missing(
         &self,
         id: MailboxId,
-        parted_ms: u64,
+        parted_ms: Option<u64>,
         count: &mut MergeCount,
     ) -> Result<(), MergeError> {
         let is_held = query::history(&self.view, id)?.is_on_hold;
-        let number = query::count_received(&self.view, id, if is_held { 0 } else { parted_ms })?;
+        let after_ms = parted_ms.filter(|_| !is_held).unwrap_or(0);
+        let number = query::count_received(&self.view, id, after_ms)?;
         (count.missing, count.conflicts) = (number, number);
         let missing =
             UnmergedChange { number, ..UnmergedChange::new(id, ChangeKind::MissingMessage) };
