@@ -403,3 +403,27 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_rename_at_the_lost_site_breaks_no_list() {
+    let mut serving = common();
+    serving.forward(HR, &[ANN]);
+    let mut lost = serving.clone();
+    lost.rename(1, ANN, CAT);
+    serving.merge_all(&lost, &[]);
+    assert_eq!(serving.resolve(HR).targets, [CAT]);
+}
+
+#[test]
+fn a_purged_mailbox_leaves_no_forward_at_an_address_that_only_the_lost_site_gave_it() {
+    let mut serving = common();
+    let mut lost = serving.clone();
+    lost.rename(1, ANN, CAT);
+    lost.forward(CAT, &[CAT, "ann@private.example"]);
+    lost.forward(HR, &[CAT, BOB]);
+    serving.purge(1);
+    serving.merge_all(&lost, &[]);
+    serving.create(3, CAT);
+    assert_eq!(serving.resolve(CAT).targets, [CAT]);
+    assert_eq!(serving.resolve(HR).targets, [BOB]);
+}

@@ -9,6 +9,9 @@
 //! | is that of the primary address | It is removed. | It moves to the new one, unless that has its own. |
 //! | is that of an alias | It is removed. | It is removed. |
 //!
+//! A parked mailbox keeps its place in the forwards that list it, because a merge parks a renamed one between two
+//! commands. It gets no mail through them, and has no forward of its own.
+//!
 //! An address stands for its `+detail` forms too. A rewritten forward gets the lowest stamp above its last one, so that
 //! it overrules no change that an operator has made at a lost site. `Departures::adopt` applies the rule to such a
 //! change.
@@ -24,9 +27,9 @@ use dag_types::{MailboxId, StateView};
 
 use super::record::{FORWARDS, ForwardRecord, Stamp, Target, key, name_id, page, row};
 use crate::address::{self, Address};
-use crate::query;
 use crate::record::MailboxRecord;
 use crate::table::{ADDRESSES, RELEASES};
+use crate::{query, stamps};
 
 /// The mailboxes that an address has left.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -53,14 +56,25 @@ pub struct Owner {
 /// An address's departure from a mailbox.
 struct Departure {
     mailbox: Bytes,
-    /// The address under which the mailbox receives mail now, if it still exists.
+    /// The address that stands for the mailbox now, if it still exists.
     successor: Option<Target>,
     was_primary: bool,
 }
 
+impl Departure {
+    /// The successor, unless the mailbox is parked.
+    fn receiver(&self) -> Option<&Target> {
+        self.successor.as_ref().filter(|it| !address::is_parked(&it.address))
+    }
+}
+
 /// Departures by their folded addresses.
 #[derive(Default)]
-pub(super) struct Departures(BTreeMap<String, Departure>);
+pub(super) struct Departures {
+    all: BTreeMap<String, Departure>,
+    /// The free addresses of an old copy's mailboxes that are not listed here yet.
+    awaited: BTreeSet<String>,
+}
 
 /// Whether an address has belonged to another mailbox than the one that has it now. A right that names the address may
 /// then have been meant for somebody else.
@@ -84,10 +98,10 @@ pub(crate) fn apply<V: StateView>(change: &mut Change<'_, V>) -> Result<(), Faul
             departures.add(&*change, &address, former.mailbox, was_primary)?;
         }
     }
-    if departures.0.is_empty() {
+    if departures.all.is_empty() {
         return Ok(());
     }
-    for (address, Departure { mailbox, .. }) in &departures.0 {
+    for (address, Departure { mailbox, .. }) in &departures.all {
         let earlier = released(&*change, address)?;
         let had_others = earlier.is_some_and(|it| it.had_others || it.mailbox != *mailbox);
         let record = ReleaseRecord { mailbox: mailbox.clone(), had_others };
@@ -110,8 +124,8 @@ fn rewrite_forwards<V: StateView>(
             let at = Stamp::default().after(old.at);
             let targets = departures.targets(&*change, &old)?;
             if departures.of(&*change, &old.source)?.is_some() {
-                let renamed = departures.0.get(&old.source).filter(|it| it.was_primary);
-                let successor = renamed.and_then(|it| it.successor.as_ref());
+                let renamed = departures.all.get(&old.source).filter(|it| it.was_primary);
+                let successor = renamed.and_then(Departure::receiver);
                 moved.extend(successor.map(|to| record(&to.folded, targets, at)));
                 rewritten.push(record(&old.source, Vec::new(), at));
             } else if targets != old.targets {
@@ -149,35 +163,41 @@ pub fn owners<V: StateView>(
 }
 
 impl Departures {
-    /// The addresses that these owners do not have here. One that nobody has counts only if it has left that owner,
-    /// because the merge may still bring it.
+    /// The addresses that these owners do not have here. One that nobody has does not count while the merge may
+    /// still list its owner.
     pub(super) fn since<V: StateView>(view: &V, owners: &[Owner]) -> Result<Self, Fault<V::Error>> {
         let mut departures = Self::default();
         for Owner { address, mailbox } in owners {
-            let has_left = match owner(view, address)? {
+            let id = MailboxId::from_slice(mailbox).unwrap_or_default();
+            let now = owner(view, address)?;
+            let has_left = match &now {
                 Some(now) => now.mailbox != *mailbox,
-                None => released(view, address)?.is_some_and(|it| it.mailbox == *mailbox),
+                None => {
+                    is_decided(view, address, mailbox)?
+                        || query::by_id(view, id)?.is_some_and(|it| it.confirmed)
+                }
             };
             if has_left {
                 departures.add(view, address, mailbox.clone(), false)?;
+            } else if now.is_none() {
+                departures.awaited.insert(address.clone());
             }
         }
         Ok(departures)
     }
 
-    /// An old copy's forward as it applies here. It is `None` if its source has left its mailbox. Adds the mailboxes
-    /// that lose a forward, or a place in one, to `losers`.
+    /// An old copy's forward as it applies here. It is `None` if its source has left its mailbox, or if it is not known
+    /// yet whether that mailbox gets it. Adds the mailboxes that lose a forward, or a place in one, to `losers`.
     pub(super) fn adopt<V: StateView>(
         &self,
         view: &V,
         old: &ForwardRecord,
         losers: &mut Vec<Bytes>,
     ) -> Result<Option<ForwardRecord>, Fault<V::Error>> {
-        // One that left here has lost them by an operator's decision.
         let mut note = |address: &str, departure: &Departure| {
-            let is_decided =
-                released(view, address)?.is_some_and(|it| it.mailbox == departure.mailbox);
-            if !is_decided && !losers.contains(&departure.mailbox) {
+            if !is_decided(view, address, &departure.mailbox)?
+                && !losers.contains(&departure.mailbox)
+            {
                 losers.push(departure.mailbox.clone());
             }
             Ok::<_, Fault<V::Error>>(())
@@ -185,8 +205,13 @@ impl Departures {
         if let Some(departure) = self.of(view, &old.source)? {
             return note(&old.source, departure).map(|()| None);
         }
+        let mut sources = [old.source.clone()].into_iter().chain(without_detail(&old.source));
+        if sources.any(|it| self.awaited.contains(&it)) && owner(view, &old.source)?.is_none() {
+            return Ok(None);
+        }
         for target in &old.targets {
-            if let Some(gone) = self.of(view, &target.folded)?.filter(|it| it.successor.is_none()) {
+            if let Some(gone) = self.of(view, &target.folded)?.filter(|it| it.receiver().is_none())
+            {
                 note(&target.folded, gone)?;
             }
         }
@@ -194,7 +219,8 @@ impl Departures {
         Ok(Some(if targets == old.targets {
             old.clone()
         } else {
-            record(&old.source, targets, old.at)
+            // An earlier pass of the merge may have taken it unchanged.
+            record(&old.source, targets, Stamp::default().after(old.at))
         }))
     }
 
@@ -206,11 +232,12 @@ impl Departures {
         was_primary: bool,
     ) -> Result<(), Fault<V::Error>> {
         let listed = query::by_id(view, MailboxId::from_slice(&mailbox).unwrap_or_default())?;
-        let mut addresses = listed.iter().flat_map(MailboxRecord::texts);
+        let addresses = listed.iter().flat_map(MailboxRecord::texts);
         let successor = addresses
-            .find(|text| !text.starts_with("*@") && !address::is_parked(text))
+            .filter(|text| !text.starts_with("*@"))
+            .min_by_key(|text| address::is_parked(text))
             .map(|text| Target { address: text.into(), folded: text.to_ascii_lowercase() });
-        self.0.insert(address.into(), Departure { mailbox, successor, was_primary });
+        self.all.insert(address.into(), Departure { mailbox, successor, was_primary });
         Ok(())
     }
 
@@ -220,10 +247,10 @@ impl Departures {
         view: &V,
         folded: &str,
     ) -> Result<Option<&Departure>, Fault<V::Error>> {
-        if let Some(departure) = self.0.get(folded) {
+        if let Some(departure) = self.all.get(folded) {
             return Ok(Some(departure));
         }
-        match without_detail(folded).and_then(|base| self.0.get(&base)) {
+        match without_detail(folded).and_then(|base| self.all.get(&base)) {
             Some(departure) if owner(view, folded)?.is_none() => Ok(Some(departure)),
             _ => Ok(None),
         }
@@ -252,6 +279,16 @@ fn record(source: &str, targets: Vec<Target>, at: Stamp) -> ForwardRecord {
         return marker;
     }
     ForwardRecord { source: source.into(), targets, ..marker }
+}
+
+/// Whether an operator has taken an address from a mailbox here, or has purged that mailbox.
+fn is_decided<V: StateView>(
+    view: &V,
+    address: &str,
+    mailbox: &Bytes,
+) -> Result<bool, Fault<V::Error>> {
+    Ok(released(view, address)?.is_some_and(|it| it.mailbox == *mailbox)
+        || stamps::of(view, mailbox)?.was_purged())
 }
 
 /// The address without its `+detail`, if it has one.

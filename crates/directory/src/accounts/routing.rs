@@ -20,7 +20,7 @@ use dag_types::change::Fault;
 
 use super::order::{ItemResult, Refusal};
 use super::record::{ForwardRecord, Target, forward, is_hosted};
-use crate::address::Address;
+use crate::address::{self, Address};
 use crate::query;
 use crate::record::MailboxRecord;
 
@@ -177,6 +177,7 @@ pub fn resolve<V: StateView>(
         }
         for target in forward.targets {
             let is_final = match router.step(&target.folded, &forward.source)? {
+                _ if address::is_parked(&target.folded) => false,
                 Step::Mailbox => true,
                 Step::Unknown => !is_hosted(view, domain_of(&target.folded))?,
                 Step::Forward(next) => {
