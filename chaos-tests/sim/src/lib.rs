@@ -21,6 +21,7 @@
 //! | [`late`] | late, paused and distant nodes, which cause no election; crashes, which cause one at once |
 //! | [`promise`] | what a copy told, and must still know after a loss of power |
 //! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`mixed`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, two versions, an older disk, a leader with a new disk, a site that is activated over |
+//! | [`parted_sites`] | accounts, addresses, holds, rights and mail that change at two parted sites, and their merge |
 //! | [`clock_jumps`] | wall clocks that jump on some or all nodes, with restarts and failovers |
 //! | [`indexing`], [`index_check`] | a mailbox whose index meets power cuts, corruption and moves; searches compared with the scan |
 //! | [`bad_bodies`] | bodies that go bad on all copies at once, beside a reseed and a power cut |
@@ -53,6 +54,7 @@ pub mod network;
 pub mod node;
 pub mod operator;
 pub mod panics;
+pub mod parted_sites;
 pub mod power;
 pub mod promise;
 pub mod run;

@@ -45,7 +45,7 @@ const LATE: u64 = 21;
 const ACCOUNTS: u8 = 4;
 /// How long the takeover, and how long the way back may take.
 const SERVES_MS: u64 = 120_000;
-const BACK_MS: u64 = 300_000;
+pub(crate) const BACK_MS: u64 = 300_000;
 
 /// What a run came to.
 #[derive(Debug, Default)]
@@ -56,6 +56,8 @@ pub struct Played {
     pub seen: BTreeSet<&'static str>,
     /// Acknowledged messages that were missing after the activation.
     pub missing: usize,
+    /// The operations that were drawn, with their outcomes.
+    pub operations: Vec<String>,
 }
 
 /// Plays the run of a seed.
@@ -80,24 +82,22 @@ fn run_with(seed: u64, forks: bool, has_accounts: bool) -> Played {
     schedule.weather.pair = false;
     let mut played = Played::default();
     played.findings = play(&schedule, |world| {
-        let dice = world.dice("lost site");
         let choice = forks.then_some(usize::from(seed.is_multiple_of(2)));
         let passwords = has_accounts.then(BTreeMap::new);
-        let played = &mut played;
-        Scene { world, dice, played, choice, sent: 0, acknowledged: Vec::new(), passwords }.play()
+        Scene { choice, passwords, ..Scene::new(world, &mut played) }.play()
     });
     played
 }
 
 /// A site, with the witness or without.
 #[derive(Clone)]
-struct Side {
-    site: &'static str,
-    nodes: Vec<u64>,
+pub(crate) struct Side {
+    pub site: &'static str,
+    pub nodes: Vec<u64>,
 }
 
 impl Side {
-    fn of(place: u64, witness: bool) -> Self {
+    pub fn of(place: u64, witness: bool) -> Self {
         let nodes = (1..=DATA_NODES).filter(|node| site(*node) == place);
         Self {
             site: SITES[place as usize],
@@ -105,7 +105,7 @@ impl Side {
         }
     }
 
-    fn serving(&self, world: &World, database: DatabaseId) -> Option<u64> {
+    pub fn serving(&self, world: &World, database: DatabaseId) -> Option<u64> {
         let serves = |node: &u64| {
             let node = &world.nodes[node];
             node.paused_ms.is_none() && node.group(database).is_some_and(|it| it.serving().is_ok())
@@ -133,10 +133,10 @@ struct Mail {
     at_ms: u64,
 }
 
-struct Scene<'a> {
-    world: &'a mut World,
-    dice: Dice,
-    played: &'a mut Played,
+pub(crate) struct Scene<'a> {
+    pub world: &'a mut World,
+    pub dice: Dice,
+    pub played: &'a mut Played,
     /// In a run that always forks: 0 chooses the site that was given up first, 1 the other one.
     choice: Option<usize>,
     sent: u64,
@@ -152,7 +152,12 @@ struct Passwords {
     in_doubt: Vec<String>,
 }
 
-impl Scene<'_> {
+impl<'a> Scene<'a> {
+    pub fn new(world: &'a mut World, played: &'a mut Played) -> Self {
+        let (dice, acknowledged) = (world.dice("lost site"), Vec::new());
+        Self { world, dice, played, choice: None, sent: 0, acknowledged, passwords: None }
+    }
+
     fn play(mut self) -> Result<(), Missing> {
         if !setup(self.world) {
             return Err("the cluster does not come up");
@@ -202,7 +207,7 @@ impl Scene<'_> {
         ended
     }
 
-    fn happens(&mut self, what: &'static str, permille: u64) -> bool {
+    pub fn happens(&mut self, what: &'static str, permille: u64) -> bool {
         let happens = match (self.choice, what) {
             (Some(_), "no majority" | "cut" | "alive" | "fork") => true,
             (Some(_), "one way") => false,
@@ -214,7 +219,7 @@ impl Scene<'_> {
         happens
     }
 
-    fn cycle_power(&mut self, node: u64) {
+    pub fn cycle_power(&mut self, node: u64) {
         self.world.stop(node, true);
         self.world.advance(self.dice.below(3_000));
         self.world.start(node);
@@ -273,7 +278,7 @@ impl Scene<'_> {
     }
 
     /// As `dagctl site activate` does it, typed on every node of the side at once. Gives the plan.
-    fn activate(
+    pub fn activate(
         &mut self,
         side: &Side,
         lost: &[u64],
@@ -453,7 +458,8 @@ impl Scene<'_> {
         Ok(())
     }
 
-    fn check_end(&mut self, side: &Side) -> Result<(), Missing> {
+    /// Waits until every site is ready and every merge has ended.
+    pub fn until_back(&mut self, side: &Side) -> Result<(), Missing> {
         let is_back = |world: &World| {
             world.control().is_some_and(|state| {
                 let is_calm = state.running().next().is_none() && !state.awaits_merge();
@@ -466,6 +472,11 @@ impl Scene<'_> {
         if !self.world.until(5_000, |world| side.serves_all(world)) {
             return Err("a database went back by itself");
         }
+        Ok(())
+    }
+
+    fn check_end(&mut self, side: &Side) -> Result<(), Missing> {
+        self.until_back(side)?;
         for (Mail { database, key, .. }, count) in self.count(side)? {
             if count != 1 {
                 self.world.find(format!("A3: {key} of database {database} is there {count} times"));

@@ -80,6 +80,9 @@ enum Command {
         /// Raises the DAG's version, and changes passwords in both sites.
         #[arg(long)]
         accounts: bool,
+        /// Changes accounts, addresses, holds, rights and mail in both sites, and checks whose they are afterwards.
+        #[arg(long, conflicts_with = "accounts")]
+        owners: bool,
         /// The first seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
@@ -207,8 +210,12 @@ fn carry_out(command: Command) -> anyhow::Result<bool> {
             planted(plant.as_deref())?;
             replay(&file, trace, history)
         }
-        Command::Sites { seed, count, accounts } => {
-            let play = if accounts { sim::lost_site::with_accounts } else { sim::lost_site::run };
+        Command::Sites { seed, count, accounts, owners } => {
+            let play = match (accounts, owners) {
+                (true, _) => sim::lost_site::with_accounts,
+                (_, true) => sim::parted_sites::run,
+                _ => sim::lost_site::run,
+            };
             Ok(sites(play, seed, count))
         }
         Command::Same { seed, count } => same(seed, count),
@@ -254,6 +261,9 @@ fn sites(play: fn(u64) -> sim::lost_site::Played, first: u64, count: u64) -> boo
         if !played.findings.is_empty() {
             println!("seed {seed}: {:?}: {}", played.seen, played.findings.join("; "));
             failed += 1;
+        }
+        if count == 1 || !played.findings.is_empty() {
+            played.operations.iter().for_each(|line| println!("  {line}"));
         }
         played.seen.iter().for_each(|what| *seen.entry(*what).or_default() += 1);
         missing += played.missing;

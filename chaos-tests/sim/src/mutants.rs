@@ -36,6 +36,7 @@ fn hunted() -> impl Iterator<Item = Mutant> {
         .chain(Mutant::SEEDS)
         .chain(Mutant::WITNESS)
         .chain([Mutant::ExpiryByOneClock, Mutant::TailNotScanned, Mutant::RepairNotVerified])
+        .chain([Mutant::MergeSkipsProperty])
 }
 
 /// How a mutant fared.
@@ -88,6 +89,7 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         Mutant::HeartbeatIgnoresVote => return crate::stale::run(seed),
         Mutant::SickLeaderStays => return sick::leader(seed),
         Mutant::ChosenBranchStaysBelow => return lost_site::fork(seed),
+        Mutant::MergeSkipsProperty => return crate::parted_sites::run(seed).findings,
         Mutant::ExpiryByOneClock => return crate::clock_jumps::run(seed),
         Mutant::TailNotScanned => return crate::indexing::run(seed).findings,
         Mutant::RepairNotVerified => return crate::bad_bodies::run(seed),

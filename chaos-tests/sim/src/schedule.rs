@@ -92,6 +92,9 @@ pub struct Weather {
     /// How many unindexed messages of a mailbox get index files; none: as many as in production.
     #[serde(default)]
     pub segment_emails: Option<u64>,
+    /// The version of a DAG that is not `raised`; none: the first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_version: Option<u32>,
 }
 
 impl Schedule {
@@ -168,6 +171,7 @@ impl Weather {
             compresses: false,
             erases: dice.fork("erases").chance(300),
             segment_emails: None,
+            first_version: None,
         };
         weather.compresses = weather.raised && dice.fork("compresses").chance(700);
         weather

@@ -327,6 +327,24 @@ fn the_last_password_outlasts_a_lost_site() {
 }
 
 #[test]
+fn no_merge_of_parted_sites_gives_mail_to_another_person_or_drops_it() {
+    panics::keep();
+    // In the last one, both sites expunge a message permanently before the lost one sets a hold.
+    let seeds = [1, 2, 3, 72];
+    let played = seeds.map(sim::parted_sites::run);
+    for (run, seed) in played.iter().zip(seeds) {
+        println!("sim sites --owners --seed {seed}: {run:#?}");
+        assert!(run.findings.is_empty());
+    }
+    for step in ["AddUser", "Swap", "Purge", "Hold", "Grant", "Append", "Move", "Expunge"] {
+        let is_done =
+            |line: &String| line.starts_with(&format!("Lost: {step} ")) && line.ends_with("done");
+        assert!(played.iter().flat_map(|run| &run.operations).any(is_done), "{step}");
+    }
+    assert!(played.iter().any(|run| run.missing > 0), "nothing had to come back");
+}
+
+#[test]
 fn numbers_do_not_go_back_whichever_side_of_a_fork_is_chosen() {
     panics::keep();
     for seed in 1..=4 {
