@@ -248,8 +248,8 @@ fn losses(database: &DatabaseRecord, it: &Remains, entries: u64) -> Vec<String> 
     let flagged = [
         (
             it.lost_entries > 0,
-            "later expunges, and changes of newer messages and folders, are undone, and mail that was \
-             put into a newer folder is in Recovered",
+            "later expunges, deletions of folders, and changes of newer messages and folders are \
+             undone, and mail that was put into a newer folder is in Recovered",
         ),
         (it.rows_lost, "rows are missing or outdated, so earlier changes may be undone"),
         (it.tail_lost, "the end of its log is damaged, so the last changes may be missing"),

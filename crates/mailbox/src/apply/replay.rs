@@ -4,8 +4,10 @@
 //! newer message then misses it. However, no message may get lost that way:
 //!
 //! - What is appended, copied or moved to an unknown folder goes into `Recovered`.
-//! - After a lost entry nothing is removed, because that entry may have filed the message elsewhere first.
+//! - After a lost entry nothing is removed, because that entry may have filed the message elsewhere first. It does
+//!   not keep `\Deleted` either, with which the next EXPUNGE of a client would remove it.
 
+use alloc::format;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -13,7 +15,8 @@ use dag_types::{LogId, Millis};
 
 use super::{Applied, apply_in, apply_part, merge};
 use crate::command::{
-    Command, CopyMessages, FlagAction, MoveMessages, Operation, PROPERTIES_MERGE, Transfer,
+    Command, CopyMessages, Expunge, FlagAction, MoveMessages, Operation, PROPERTIES_MERGE,
+    StoreFlags, Transfer,
 };
 use crate::flags;
 use crate::response::{Done, Outcome, Reason, Response};
@@ -28,11 +31,18 @@ pub fn replay<V: MailboxView>(
     follows_loss: bool,
 ) -> Result<Applied, V::Error> {
     match command.operation.as_mut().filter(|_| follows_loss) {
-        Some(Operation::Expunge(_) | Operation::DeleteFolder(_)) => {
+        Some(Operation::Expunge(Expunge { mailbox_id, folder, uids, .. })) => {
+            let (mailbox_id, folder, uids) = (mailbox_id.clone(), *folder, uids.clone());
+            let (action, system_flags) = (FlagAction::Remove.into(), flags::DELETED);
+            let keep =
+                StoreFlags { mailbox_id, folder, uids, action, system_flags, ..Default::default() };
+            let request_id = format!("replayed-{}-{part}", at.index);
+            command = Command::new(request_id, Millis(command.proposed_at_ms), keep.into());
+        }
+        Some(Operation::DeleteFolder(_)) => {
             let response = Response::at((at.index, part), Outcome::Done(Done {}));
             return Ok(Applied { writes: Vec::new(), response });
         }
-        // The next EXPUNGE of a client would remove it.
         Some(Operation::StoreFlags(store)) if store.action() != FlagAction::Remove => {
             store.system_flags &= !flags::DELETED;
         }

@@ -441,6 +441,7 @@ fn a_message_that_was_filed_after_a_jump_stays_in_a_folder() {
     for (filed, follows_loss, folder) in [(Some(copy()), false, "Recovered"), (None, true, "INBOX")]
     {
         let (_, mut salvaged) = parted();
+        act(&mut salvaged, flag(1, if follows_loss { DELETED } else { 0 }));
         let all = [create_folder(ANNA, 0, "New").into()].into_iter().chain(filed).chain(remove());
         for (number, operation) in all.enumerate() {
             let command = Command::new(number.to_string(), Millis(1), operation);
