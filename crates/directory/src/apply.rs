@@ -45,7 +45,9 @@ pub fn apply<V: StateView>(
         Order::SetAccounts(order) => accounts::set_accounts(&mut change, command.at_ms, order)?,
         Order::SetDomains(order) => accounts::set_domains(&mut change, order)?,
         Order::SetForwards(order) => accounts::set_forwards(&mut change, order)?,
-        Order::MergeAccounts(order) => accounts::merge::merge(&mut change, order)?,
+        Order::MergeAccounts(order) => {
+            accounts::merge::merge(&mut change, order, command.stamp.is_some())?
+        }
         Order::MergeMailboxes(order) => merge::merge(&mut change, command.at_ms, order)?,
         Order::ReportChanges(order) => report::add_all(&mut change, order)?,
         Order::DismissReport(order) => report::dismiss(&mut change, order)?,

@@ -141,6 +141,17 @@ fn explain(kind: ChangeKind, change: &UnmergedChange, folder: &str) -> Explanati
             "it was purged, and is only deleted because it has a hold or newer mail",
             format!("mailbox purge {id} --apply"),
         ),
+        ChangeKind::Forward => {
+            let words = text.lines().map(quoted).collect::<Vec<_>>().join(" ");
+            match text.contains('\n') {
+                true => with("a forward was set", format!("forward set {words}")),
+                false => with("a forward was removed", format!("forward remove {words}")),
+            }
+        }
+        ChangeKind::Domain => match number {
+            0 => with("a domain was removed", format!("domain remove {}", quoted(text))),
+            _ => with("a domain was added", format!("domain add {}", quoted(text))),
+        },
         ChangeKind::DagSetting => {
             let value = setting(text, *number);
             with(&format!("{text} was set to {value}"), format!("dag set --{text} {value}"))

@@ -22,8 +22,10 @@ use super::record::{
     key, page, row,
 };
 use super::release::Departures;
+use crate::address::Address;
 use crate::apply::Verdict;
 use crate::query;
+use crate::report::{self, ChangeKind, UnmergedChange};
 use crate::response::Outcome;
 use crate::table::Table;
 
@@ -83,26 +85,55 @@ impl Reader {
     }
 }
 
+/// `reports`: from DAG version 4, a domain or a forward that gives way is added to the [report](crate::report).
 pub(crate) fn merge<V: StateView>(
     change: &mut Change<'_, V>,
     order: &MergeAccounts,
+    reports: bool,
 ) -> Verdict<V::Error> {
+    let is_reported = |at: Stamp| reports && at.ms >= order.parted_ms;
     let mut merged = Merged::default();
     let ranked = |at: Stamp| if order.ignores_eras { Stamp { era: 0, ..at } } else { at };
     for old in &order.domains {
         let at = |record: &DomainRecord| ranked(record.at);
         merged.taken += u64::from(take_later(change, (DOMAINS, &old.id), old, at)?);
+        let now: DomainRecord = row(&*change, DOMAINS, &old.id)?.unwrap_or_default();
+        if is_reported(old.at) && now.name != old.name {
+            let (number, text) = (old.is_present().into(), old.name.clone().max(now.name));
+            let entry = UnmergedChange::new(MailboxId::NIL, ChangeKind::Domain);
+            report::add(change, UnmergedChange { number, text, ..entry })?;
+            merged.has_reported = true;
+        }
     }
     let departures = Departures::since(&*change, &order.owners)?;
     for old in &order.forwards {
         let Some(old) = departures.adopt(&*change, old, &mut merged.conflicts)? else { continue };
         let at = |record: &ForwardRecord| ranked(record.at);
         merged.taken += u64::from(take_later(change, (FORWARDS, &old.id), &old, at)?);
+        let now: ForwardRecord = row(&*change, FORWARDS, &old.id)?.unwrap_or_default();
+        if is_reported(old.at) && now.targets != old.targets {
+            report_forward(change, old.source.as_str().max(&now.source), &old)?;
+            merged.has_reported = true;
+        }
     }
     for old in &order.accounts {
         merge_account(change, old, order, &mut merged)?;
     }
     Ok(Ok(Outcome::Merged(merged)))
+}
+
+/// The entry belongs to the mailbox that has the source, if any, so that its purge removes it.
+fn report_forward<V: StateView>(
+    change: &mut Change<'_, V>,
+    source: &str,
+    old: &ForwardRecord,
+) -> Result<(), Fault<V::Error>> {
+    let owner = Address::parse(source).map_or(Ok(None), |it| query::by_address(&*change, &it))?;
+    let entry =
+        UnmergedChange::new(owner.map_or(MailboxId::NIL, |it| it.id()), ChangeKind::Forward);
+    let lines: Vec<&str> =
+        [source].into_iter().chain(old.targets.iter().map(|it| &it.address[..])).collect();
+    report::add(change, UnmergedChange { text: lines.join("\n"), ..entry })
 }
 
 /// Returns whether the old row was taken.

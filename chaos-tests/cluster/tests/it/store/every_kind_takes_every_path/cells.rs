@@ -128,7 +128,6 @@ fn report_code(kind: Kind) -> Option<&'static str> {
         Kind::Account => "account",
         // These lose only if the serving site has made the same change and undone it, so nothing is dropped.
         Kind::Message | Kind::Bodies | Kind::Alias | Kind::Deletion | Kind::Domain => return None,
-        // The report has entries only for mailboxes and for the control group.
-        Kind::Forward => return None,
+        Kind::Forward => "forward",
     })
 }
