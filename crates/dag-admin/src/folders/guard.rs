@@ -188,7 +188,7 @@ mod tests {
     #[tokio::test]
     async fn messages_go_only_where_nobody_gains_access() {
         let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let endpoint = unused.local_addr().unwrap().to_string();
+        let endpoint = format!("http://{}", unused.local_addr().unwrap());
         let client = Client::connect([endpoint], Options::default()).unwrap();
         let mut folders = Folders::none(&client, "ann@example.org");
         let (none, bob, both) = (readers(&[]), readers(&["bob"]), readers(&["bob", "cat"]));
