@@ -86,7 +86,9 @@ impl Requested {
             missing_options: (!self.aliases).then_some("--with-aliases"),
             obstacle: own().all(|own| domain(own) != domain(address)).then_some(
                 "the mailbox has no address in that domain; if it should, add it with `dagctl mailbox add-address`",
-            ),
+            ).or(address.contains(['+', '*']).then_some(
+                "it could take the mail of other addresses; if it should be added, use `dagctl mailbox add-address`",
+            )),
         }
         };
         let new = addresses.iter().filter(|it| own().all(|own| !own.eq_ignore_ascii_case(it)));
@@ -196,7 +198,14 @@ mod tests {
 
     #[test]
     fn nothing_applies_without_a_request_and_no_protection_lapses_with_one() {
-        let addresses = ["Ann@example.org", "info@example.org", "admin@other.org", "nothing"];
+        let addresses = [
+            "Ann@example.org",
+            "info@example.org",
+            "admin@other.org",
+            "nothing",
+            "bob+x@example.org",
+            "*@example.org",
+        ];
         let settings = Settings {
             quota_bytes: 7,
             quota_recoverable_bytes: 1,
