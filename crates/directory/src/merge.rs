@@ -5,7 +5,7 @@
 //!
 //! | The old copy has | Here | Result |
 //! | --- | --- | --- |
-//! | added an address | Another mailbox has it, or had it until a purge that the old copy did not know. | It is withheld. |
+//! | added an address | Another mailbox or a forward has it, or a mailbox had it until a purge that the old copy did not know. | It is withheld. |
 //! | removed an address | It is the last one. | The mailbox is [parked](crate::address::parked). |
 //! | a mailbox | It was purged. | It stays purged, unless the old copy has restored it after that purge. |
 //! | a new mailbox | Another with its primary address was purged meanwhile. | It returns as a deleted one. |
@@ -306,6 +306,15 @@ impl<V: StateView> Merge<'_, '_, V> {
         Address::parse(text).map_or(Ok(None), |address| query::by_address(&*self.change, &address))
     }
 
+    /// Whether this site forwards an address that has no mailbox. The forward would capture a mailbox that gets it.
+    fn is_forwarded(&self, text: &str) -> Result<bool, V> {
+        let (before, Ok(address)) = (self.change.before(), Address::parse(text)) else {
+            return Ok(false);
+        };
+        Ok(crate::accounts::forward(before, address.as_str())?.is_some()
+            && query::by_address(before, &address)?.is_none())
+    }
+
     fn withhold(&mut self, id: MailboxId, text: &str) -> Result<(), V> {
         let other = self.owner(text)?.map(|owner| owner.mailbox).unwrap_or_default();
         let change = UnmergedChange::new(id, ChangeKind::Address);
@@ -318,6 +327,7 @@ impl<V: StateView> Merge<'_, '_, V> {
         let is_possible = Address::parse(text).is_ok()
             && here.record.texts().count() < ADDRESSES_MAX
             && !self.has_unknown_purge(old, text)?
+            && !self.is_forwarded(text)?
             && self.vacate(text)?;
         match is_possible {
             true => self.change_addresses(&mut here.record, Some(text), parked.as_str())?,

@@ -427,3 +427,37 @@ fn a_purged_mailbox_leaves_no_forward_at_an_address_that_only_the_lost_site_gave
     assert_eq!(serving.resolve(CAT).targets, [CAT]);
     assert_eq!(serving.resolve(HR).targets, [BOB]);
 }
+
+#[test]
+fn a_forward_captures_no_mailbox_that_the_other_site_created() {
+    let (mut forwarding, mut creating) = (common(), common());
+    forwarding.forward(CAT, &["former@private.example"]);
+    creating.create(3, CAT);
+    let lost = creating.clone();
+    creating.merge_all(&forwarding, &[]);
+    assert_eq!(creating.resolve(CAT).targets, [CAT]);
+    assert_eq!(creating.reported(), [(3, ChangeKind::Forward)]);
+    forwarding.merge_all(&lost, &[]);
+    assert!(forwarding.mailbox(CAT).is_none());
+    assert_eq!(forwarding.reported(), [(3, ChangeKind::Address)]);
+}
+
+#[test]
+fn the_record_of_a_sync_does_not_cover_the_block_of_an_operator_at_the_other_site() {
+    let change = |source: Option<&str>| AccountChange {
+        disabled: Some(true),
+        source_hash: source.map(String::from),
+        ..accounts::scene::user(ANN)
+    };
+    let (mut blocked, mut synced) = (common(), common());
+    blocked.set(change(None)).unwrap();
+    synced.now.ms += 100;
+    synced.set(change(Some("blocked by the sync"))).unwrap();
+    for (mut serving, lost) in [(blocked.clone(), &synced), (synced.clone(), &blocked)] {
+        for _ in 0..2 {
+            serving.merge_all(lost, &[]);
+            let account = accounts::account(&serving.state, &bytes(1)).unwrap().unwrap();
+            assert_eq!((account.disabled, account.source_hash.as_str()), (true, ""));
+        }
+    }
+}

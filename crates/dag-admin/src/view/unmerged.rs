@@ -144,7 +144,10 @@ fn explain(kind: ChangeKind, change: &UnmergedChange, folder: &str) -> Explanati
         ChangeKind::Forward => {
             let words = text.lines().map(quoted).collect::<Vec<_>>().join(" ");
             match text.contains('\n') {
-                true => with("a forward was set", format!("forward set {words}")),
+                true => with(
+                    "a forward was set; check first whose addresses these are now",
+                    format!("forward set {words}"),
+                ),
                 false => with("a forward was removed", format!("forward remove {words}")),
             }
         }

@@ -21,8 +21,7 @@ use super::record::{
     ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp,
     key, page, row,
 };
-use super::release::Departures;
-use crate::address::Address;
+use super::release::{Departures, owner};
 use crate::apply::Verdict;
 use crate::query;
 use crate::report::{self, ChangeKind, UnmergedChange};
@@ -85,7 +84,8 @@ impl Reader {
     }
 }
 
-/// `reports`: from DAG version 4, a domain or a forward that gives way is added to the [report](crate::report).
+/// `reports` turns on the rules of DAG version 4, with which a domain or a forward that gives way is added to the
+/// [report](crate::report).
 pub(crate) fn merge<V: StateView>(
     change: &mut Change<'_, V>,
     order: &MergeAccounts,
@@ -107,17 +107,28 @@ pub(crate) fn merge<V: StateView>(
     }
     let departures = Departures::since(&*change, &order.owners)?;
     for old in &order.forwards {
-        let Some(old) = departures.adopt(&*change, old, &mut merged.conflicts)? else { continue };
-        let at = |record: &ForwardRecord| ranked(record.at);
-        merged.taken += u64::from(take_later(change, (FORWARDS, &old.id), &old, at)?);
+        let mut losers = Vec::new();
+        let adopted = departures.adopt(&*change, old, &mut losers)?;
+        // The lost site did not forward the mail of a mailbox that it never knew.
+        let is_known = order.owners.iter().any(|it| it.address == old.source);
+        let captures = reports && !is_known && owner(&*change, &old.source)?.is_some();
+        if let Some(adopted) = adopted.as_ref().filter(|_| !captures) {
+            let at = |record: &ForwardRecord| ranked(record.at);
+            merged.taken += u64::from(take_later(change, (FORWARDS, &old.id), adopted, at)?);
+        }
+        // What this site has purged or renamed is no conflict.
+        let wanted = if losers.is_empty() { adopted.as_ref() } else { Some(old) };
         let now: ForwardRecord = row(&*change, FORWARDS, &old.id)?.unwrap_or_default();
-        if is_reported(old.at) && now.targets != old.targets {
-            report_forward(change, old.source.as_str().max(&now.source), &old)?;
+        if let Some(wanted) = wanted.filter(|it| is_reported(old.at) && it.targets != now.targets) {
+            report_forward(change, old.source.as_str().max(&now.source), wanted)?;
             merged.has_reported = true;
+        } else {
+            losers.retain(|it| !merged.conflicts.contains(it));
+            merged.conflicts.append(&mut losers);
         }
     }
     for old in &order.accounts {
-        merge_account(change, old, order, &mut merged)?;
+        merge_account(change, old, (order, reports), &mut merged)?;
     }
     Ok(Ok(Outcome::Merged(merged)))
 }
@@ -128,7 +139,7 @@ fn report_forward<V: StateView>(
     source: &str,
     old: &ForwardRecord,
 ) -> Result<(), Fault<V::Error>> {
-    let owner = Address::parse(source).map_or(Ok(None), |it| query::by_address(&*change, &it))?;
+    let owner = owner(&*change, source)?;
     let entry =
         UnmergedChange::new(owner.map_or(MailboxId::NIL, |it| it.id()), ChangeKind::Forward);
     let lines: Vec<&str> =
@@ -155,7 +166,7 @@ fn take_later<V: StateView, M: prost::Message + Default>(
 fn merge_account<V: StateView>(
     change: &mut Change<'_, V>,
     old: &AccountRecord,
-    order: &MergeAccounts,
+    (order, keeps_blocks): (&MergeAccounts, bool),
     merged: &mut Merged,
 ) -> Result<(), Fault<V::Error>> {
     let Some(id) = MailboxId::from_slice(&old.mailbox) else { return Ok(()) };
@@ -167,6 +178,9 @@ fn merge_account<V: StateView>(
     let old = &ranked(old.clone());
     let current = row(&*change, ACCOUNTS, &old.mailbox)?.map(ranked);
     let mut new = current.as_ref().map_or_else(|| old.clone(), |current| join(current, old));
+    if let Some(current) = current.as_ref().filter(|_| keeps_blocks) {
+        keep_operators_block(&mut new, [current, old]);
+    }
     if has_given_way(old, &new, order.parted_ms) {
         merged.conflicts.push(old.mailbox.clone());
     }
@@ -224,6 +238,22 @@ fn join(current: &AccountRecord, old: &AccountRecord) -> AccountRecord {
     new.app_entries = join_app_entries(current, old);
     new.tidy_app_entries();
     new
+}
+
+/// If an operator has disabled an account at one site and a sync at the other, that sync's record is dropped, because
+/// it would let the next sync lift both blocks. A sync writes its record and its block with one stamp.
+fn keep_operators_block(new: &mut AccountRecord, sides: [&AccountRecord; 2]) {
+    for [operator, sync] in [sides, [sides[1], sides[0]]] {
+        if [&*new, operator, sync].iter().all(|it| it.disabled)
+            && operator.disabled_at != sync.disabled_at
+            && operator.disabled_at > operator.source_at
+            && sync.disabled_at == sync.source_at
+            && new.source_at == sync.source_at
+        {
+            new.source_hash.clone_from(&operator.source_hash);
+            new.source_at = Stamp::default().after(new.source_at);
+        }
+    }
 }
 
 fn take<T: Clone + Ord>((at, value): (&mut Stamp, &mut T), old: (Stamp, &T)) {

@@ -299,7 +299,10 @@ pub fn without_detail(address: &str) -> Option<String> {
 }
 
 /// The mailbox of an address. A deleted one counts, and a reservation does not.
-fn owner<V: StateView>(view: &V, folded: &str) -> Result<Option<MailboxRecord>, Fault<V::Error>> {
+pub(super) fn owner<V: StateView>(
+    view: &V,
+    folded: &str,
+) -> Result<Option<MailboxRecord>, Fault<V::Error>> {
     let Ok(address) = Address::parse(folded) else { return Ok(None) };
     Ok(query::by_address(view, &address)?.filter(|record| record.confirmed))
 }

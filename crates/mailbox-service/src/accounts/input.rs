@@ -76,6 +76,9 @@ pub(super) fn domain(text: &str) -> Result<String, Problem> {
     })?;
     let address = format!("postmaster@{ascii}");
     probe::check_not_reserved(&address)?;
+    if directory::address::is_parked(&address) {
+        return Err(invalid("domain", "this domain is reserved for parked mailboxes"));
+    }
     Ok(domain_of(&address))
 }
 
