@@ -109,8 +109,6 @@ change_kinds! {
     DagHook = 28, "dag-hook";
     /// The forward that `text` gives as its source and its targets, one on each line. Without targets it was removed.
     Forward = 29, "forward";
-    /// The domain `text` was added, or removed if `number` is 0.
-    Domain = 30, "domain";
 }
 
 /// One entry of the report. Its values are those of the lost site.

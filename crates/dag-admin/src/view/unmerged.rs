@@ -105,7 +105,9 @@ fn explain(kind: ChangeKind, change: &UnmergedChange, folder: &str) -> Explanati
             with("a change of its account gave way to a later one", format!("user show {address}"))
         }
         ChangeKind::Address if other.is_empty() => with(
-            &format!("it had the address {text}"),
+            &format!(
+                "it had the address {text}; check `dagctl forward list` for a forward of it first"
+            ),
             format!("mailbox add-address {id} {}", quoted(text)),
         ),
         ChangeKind::Address if directory::address::is_parked(&change.address) => with(
@@ -151,10 +153,6 @@ fn explain(kind: ChangeKind, change: &UnmergedChange, folder: &str) -> Explanati
                 false => with("a forward was removed", format!("forward remove {words}")),
             }
         }
-        ChangeKind::Domain => match number {
-            0 => with("a domain was removed", format!("domain remove {}", quoted(text))),
-            _ => with("a domain was added", format!("domain add {}", quoted(text))),
-        },
         ChangeKind::DagSetting => {
             let value = setting(text, *number);
             with(&format!("{text} was set to {value}"), format!("dag set --{text} {value}"))

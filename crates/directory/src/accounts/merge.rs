@@ -84,7 +84,7 @@ impl Reader {
     }
 }
 
-/// `reports` turns on the rules of DAG version 4, with which a domain or a forward that gives way is added to the
+/// `reports` turns on the rules of DAG version 4, with which a forward that gives way is added to the
 /// [report](crate::report).
 pub(crate) fn merge<V: StateView>(
     change: &mut Change<'_, V>,
@@ -97,13 +97,6 @@ pub(crate) fn merge<V: StateView>(
     for old in &order.domains {
         let at = |record: &DomainRecord| ranked(record.at);
         merged.taken += u64::from(take_later(change, (DOMAINS, &old.id), old, at)?);
-        let now: DomainRecord = row(&*change, DOMAINS, &old.id)?.unwrap_or_default();
-        if is_reported(old.at) && now.name != old.name {
-            let (number, text) = (old.is_present().into(), old.name.clone().max(now.name));
-            let entry = UnmergedChange::new(MailboxId::NIL, ChangeKind::Domain);
-            report::add(change, UnmergedChange { number, text, ..entry })?;
-            merged.has_reported = true;
-        }
     }
     let departures = Departures::since(&*change, &order.owners)?;
     for old in &order.forwards {

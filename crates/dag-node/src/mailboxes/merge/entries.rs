@@ -115,7 +115,7 @@ impl OldDirectory<'_> {
                     Problem::new(Reason::Internal, "the merge of accounts has no result").into()
                 );
             };
-            progress.has_name_conflicts |= merged.has_reported;
+            progress.has_forward_conflicts |= merged.has_reported;
             total.taken += merged.taken;
             total.conflicts.extend(merged.conflicts);
             total.unlisted.extend(merged.unlisted);

@@ -79,8 +79,8 @@ pub(super) struct Progress {
     pub entry_conflicts: BTreeSet<MailboxId>,
     /// So does each of these.
     pub account_conflicts: BTreeSet<MailboxId>,
-    /// Whether the report has an entry for a domain or a forward.
-    pub has_name_conflicts: bool,
+    /// Whether the report has an entry for a forward.
+    pub has_forward_conflicts: bool,
     /// Whether the report has an entry for the whole DAG. None until the settings have been compared.
     pub has_dag_changes: Option<bool>,
     /// The copies that have to be kept, with the messages that are known to be missing.
@@ -171,7 +171,7 @@ impl Progress {
         MergeResult {
             was_interrupted: self.tally.was_interrupted,
             has_report: self.has_dag_changes == Some(true)
-                || self.has_name_conflicts
+                || self.has_forward_conflicts
                 || !conflicts.is_empty(),
             kept: self.kept.iter().map(kept).collect(),
             ..result
