@@ -41,6 +41,7 @@ mod moment;
 mod operation;
 mod output;
 mod progress;
+mod progress_line;
 mod reference;
 mod repository;
 mod restore;

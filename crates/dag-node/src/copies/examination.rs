@@ -26,14 +26,15 @@ use mailbox::keys::table;
 use seeding::SeedFault;
 use storage::copy_directory::OpenFault;
 use storage::state::gaps::GapView;
-use storage::state::salvage::{END_KEY, Pace, advance};
-use storage::state::{Row, StateError, StateRead};
+use storage::state::salvage::{END_KEY, advance};
+use storage::state::{StateError, StateRead as _};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::journal::{CopyOf, Event};
 use crate::node::Node;
 use crate::store::closed::{CopyFolder, passes};
+use crate::store::readable::{Viewer, behind, bytes_of, read_rows, verify_rows};
 use crate::store::salvage::{Purpose, SALVAGED, salvaged_folder};
 
 /// Where a source is unpacked, in its database's folder.
@@ -357,36 +358,6 @@ impl Source<'_> {
         }
         Ok(report)
     }
-}
-
-type Viewer<'a> = &'a dyn Fn() -> Result<Arc<dyn StateRead>, StateError>;
-
-/// Reads every row of the closed state in a folder, without its bodies.
-pub(crate) fn verify_rows(node: &Node, folder: &Path, pace: Pace<'_>) -> Result<(), StateError> {
-    let rows = node.store.row_engine.open_read_only(folder)?;
-    read_rows(&|| Ok(rows.clone()), (&[0], END_KEY), pace)
-}
-
-fn read_rows(
-    view: Viewer<'_>,
-    (from, to): (&[u8], &[u8]),
-    pace: Pace<'_>,
-) -> Result<(), StateError> {
-    let mut next = Some(from.to_vec());
-    while let Some(from) = next {
-        let rows = view()?.scan_once(&from, to, 256)?;
-        advance(pace, bytes_of(&rows))?;
-        next = behind(&rows);
-    }
-    Ok(())
-}
-
-fn behind(rows: &[Row]) -> Option<Vec<u8>> {
-    rows.last().map(|(key, _)| [&key[..], &[0]].concat())
-}
-
-fn bytes_of(rows: &[Row]) -> usize {
-    rows.iter().map(|(key, value)| key.len() + value.len()).sum()
 }
 
 /// Whether the fault is in the copy's files, and not a lack of space or an interruption.

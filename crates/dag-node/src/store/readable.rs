@@ -1,14 +1,16 @@
 //! Reads a copy that no group runs any more, and salvages it if it is damaged.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use mailbox::salvage::Fidelity;
 use seeding::SeedFault;
 use storage::copy_directory::OpenFault;
+use storage::state::salvage::{END_KEY, Pace, advance};
+use storage::state::{Row, StateError, StateRead};
 
 use super::closed::{CopyFolder, passes};
 use super::salvage::Purpose;
-use crate::copies::examination::verify_rows;
 use crate::node::Node;
 
 /// Why nothing was read of a copy.
@@ -54,4 +56,34 @@ impl Node {
             Err(fault) => Err(ReadFailure::Unreadable(fault.to_string())),
         }
     }
+}
+
+pub(crate) type Viewer<'a> = &'a dyn Fn() -> Result<Arc<dyn StateRead>, StateError>;
+
+/// Reads every row of the closed state in a folder, without its bodies.
+pub(crate) fn verify_rows(node: &Node, folder: &Path, pace: Pace<'_>) -> Result<(), StateError> {
+    let rows = node.store.row_engine.open_read_only(folder)?;
+    read_rows(&|| Ok(rows.clone()), (&[0], END_KEY), pace)
+}
+
+pub(crate) fn read_rows(
+    view: Viewer<'_>,
+    (from, to): (&[u8], &[u8]),
+    pace: Pace<'_>,
+) -> Result<(), StateError> {
+    let mut next = Some(from.to_vec());
+    while let Some(from) = next {
+        let rows = view()?.scan_once(&from, to, 256)?;
+        advance(pace, bytes_of(&rows))?;
+        next = behind(&rows);
+    }
+    Ok(())
+}
+
+pub(crate) fn behind(rows: &[Row]) -> Option<Vec<u8>> {
+    rows.last().map(|(key, _)| [&key[..], &[0]].concat())
+}
+
+pub(crate) fn bytes_of(rows: &[Row]) -> usize {
+    rows.iter().map(|(key, value)| key.len() + value.len()).sum()
 }

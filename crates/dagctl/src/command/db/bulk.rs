@@ -11,12 +11,9 @@ use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names;
-use crate::output::{Form, redraw_line};
 
 /// How long the list of mounted databases is reused.
 const MOUNTED_FOR: Duration = Duration::from_secs(5);
-/// How often progress is written to a log, where no line can be redrawn.
-const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// A list in a message has at most this many names.
 const LISTED: usize = 8;
 
@@ -107,37 +104,6 @@ impl<'a> OutageGuard<'a> {
             *known = Some((Instant::now(), mounted.map(|copy| copy.database_name).collect()));
         }
         known.as_ref().is_some_and(|(_, mounted)| mounted.contains(database))
-    }
-}
-
-/// Progress as one line: redrawn on a terminal, and written now and then to a log.
-pub struct ProgressLine {
-    form: Form,
-    logged: Cell<Instant>,
-}
-
-impl ProgressLine {
-    /// Nothing is shown yet.
-    pub fn new(form: Form) -> Self {
-        Self { form, logged: Cell::new(Instant::now()) }
-    }
-
-    /// Shows how far the command is.
-    pub fn show(&self, line: &str) {
-        if self.form.is_lively() {
-            redraw_line(line);
-        } else if self.logged.get().elapsed() >= LOG_INTERVAL {
-            self.logged.set(Instant::now());
-            self.form.say(line);
-        }
-    }
-}
-
-impl Drop for ProgressLine {
-    fn drop(&mut self) {
-        if self.form.is_lively() {
-            redraw_line("");
-        }
     }
 }
 

@@ -10,12 +10,13 @@ use tonic::{Code, Status};
 use units::Rate;
 use units::show::span_in_hours;
 
-use super::bulk::{self, OutageGuard, ProgressLine};
+use super::bulk::{self, OutageGuard};
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, typed_command};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, table};
+use crate::progress_line::ProgressLine;
 
 /// How long the active node may take for one batch.
 const ATTEMPT: Duration = Duration::from_secs(20);

@@ -22,12 +22,13 @@ use tonic::{Code, Status};
 use self::node::{EARLIER_RELEASE, ErasingNode};
 use self::queue::Outcome;
 use self::report::Report;
-use super::bulk::{self, OutageGuard, ProgressLine};
+use super::bulk::{self, OutageGuard};
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, typed_command};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::Form;
+use crate::progress_line::ProgressLine;
 
 /// The name of the database that maps addresses to mailboxes.
 const DIRECTORY: &str = "directory";

@@ -18,7 +18,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use tonic::{Code, Status};
 
-use super::bulk::{self, ProgressLine};
+use super::bulk::{self};
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, Plan, show_plan, typed_command};
 use crate::checks::CheckLine;
@@ -26,6 +26,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::{self, Names};
 use crate::output::{Form, bytes, table};
+use crate::progress_line::ProgressLine;
 
 /// How long one call may take. The node responds without waiting for the new index.
 const CALL: Duration = Duration::from_secs(20);

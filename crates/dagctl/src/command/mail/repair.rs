@@ -7,10 +7,11 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, typed_command};
-use crate::command::db::bulk::{self, OutageGuard, ProgressLine};
+use crate::command::db::bulk::{self, OutageGuard};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, table};
+use crate::progress_line::ProgressLine;
 use crate::repository::RepositoryArgs;
 
 /// Which databases, and from where.

@@ -10,10 +10,10 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{Plan, show_plan, typed_command};
-use crate::command::db::bulk::ProgressLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::Form;
+use crate::progress_line::ProgressLine;
 
 /// How long a node may take for one part, which has all folders and at least one message.
 const ATTEMPT: Duration = Duration::from_secs(120);
