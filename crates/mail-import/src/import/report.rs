@@ -122,6 +122,9 @@ pub struct Report {
     pub pauses: Vec<String>,
     /// The subscriptions, addresses, settings and rights that were changed, or would be.
     pub applied: Vec<String>,
+    /// How many of those are subscriptions that a plan has found. Like empty folders, they do not change its exit code.
+    #[serde(skip)]
+    pub planned_subscriptions: usize,
     /// Name and reason of each of those that the source has and the mailbox does not get.
     pub not_applied: Vec<(String, String)>,
 }
@@ -216,7 +219,8 @@ impl Report {
 
     /// Whether the run changed the mailbox, or would.
     pub fn has_changes(&self) -> bool {
-        self.stored + self.changed + self.removed > 0 || !self.applied.is_empty()
+        self.stored + self.changed + self.removed > 0
+            || self.applied.len() > self.planned_subscriptions
     }
 
     /// Describes each sum that does not add up.

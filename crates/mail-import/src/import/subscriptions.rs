@@ -70,7 +70,10 @@ impl Subscriber<'_> {
                 _ if has == wanted => {}
                 Mode::Verify if source.are_verified => report.fail(what, differs),
                 Mode::Verify => report.not_applied.push((what, differs)),
-                Mode::Plan => report.applied.push(what),
+                Mode::Plan => {
+                    report.applied.push(what);
+                    report.planned_subscriptions += 1;
+                }
                 Mode::Import => match folders.subscribe(&path, wanted).await {
                     Ok(()) => report.applied.push(what),
                     Err(error) if error.problem().is_none() => return Err(error),
