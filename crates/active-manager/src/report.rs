@@ -86,6 +86,8 @@ pub struct SalvageSummary {
     pub last: LogId,
     /// The time of its last readable change, unless rows are lost; since 1970.
     pub changed_at: Option<Millis>,
+    /// Every row, log entry and body of it is readable.
+    pub is_intact: bool,
 }
 
 impl CopyReport {

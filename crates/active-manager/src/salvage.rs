@@ -11,7 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use dag_types::{DagVersion, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId};
+use dag_types::{DagVersion, Generation, LogId, Millis, NodeId, ReplicaId};
 
 use crate::check::Check;
 use crate::control::{ControlState, DatabaseRecord, ReplicaRecord};
@@ -172,17 +172,10 @@ pub fn plan_salvage(
         let compared = all.len() + left.len();
         no_loss_found = losses.is_empty() && compared == database.replicas.len();
         let others_may_help = compared > 1 && (entries > 0 || it.rows_lost);
-        // A merge recognises a mailbox by rows that a repair may have made up.
-        let can_merge = !it.rows_lost || database.id() == DatabaseId::DIRECTORY;
-        merges = can_merge && (others_may_help || !away.is_empty());
-        reason.push_str(match (others_may_help, can_merge) {
-            (false, _) => "",
-            (true, true) => "; the messages that another copy still has are merged afterwards",
-            (true, false) => {
-                "; another copy may have what this one lacks, and `dagctl mail export \
-                 --from-data-dir` can read it afterwards"
-            }
-        });
+        merges = others_may_help || !away.is_empty();
+        if others_may_help {
+            reason.push_str("; the messages that another copy still has are merged afterwards");
+        }
     }
     if !away.is_empty() {
         let fate = if merges { "is merged only if it returns" } else { "will be abandoned" };

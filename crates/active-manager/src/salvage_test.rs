@@ -128,7 +128,7 @@ fn the_other_copies_are_merged_if_they_may_have_what_the_salvaged_one_lacks() {
         (whole_one, (false, true)),
         (Remains { bad_bodies: 1, ..whole_one }, (false, false)),
         (Remains { lost_entries: 1, ..whole_one }, (true, false)),
-        (Remains { lost_entries: 1, rows_lost: true, ..whole_one }, (false, false)),
+        (Remains { rows_lost: true, ..whole_one }, (true, false)),
     ] {
         let all = [1, 2, 3].map(|node| Remains { node: NodeId(node), ..damage });
         let (merges, no_loss_found, reason) = plan(&scene, &all);

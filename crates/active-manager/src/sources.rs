@@ -319,6 +319,13 @@ impl Case<'_> {
         let found = salvage::failed_copies(state, reports, database).map(|it| it.salvage);
         let ranks = found.filter(|it| it.is_none_or(is_of_use)).map(|it| self.salvage_rank(it));
         let rank = ranks.min().filter(|_| is_possible)?;
+        let command = Some(format!("dagctl db salvage {} --plan", database.name));
+        if self.is_salvage_whole(left) {
+            // A damaged log cannot prove where it ended, so the loss stays unknown.
+            let words = "salvage the failed copies, in which the plan found no loss".into();
+            let (source, loss) = (Source::Salvage, Loss::Unknown);
+            return Some((rank, Recovery { source, loss, words, command }));
+        }
         let (what, loss) = match rank {
             Rank::Unmeasured => {
                 ("plan a salvage, and check the status again afterwards", Loss::Unmeasured)
@@ -326,8 +333,17 @@ impl Case<'_> {
             Rank::Unreadable => ("try again to salvage the unreadable copies", Loss::Unknown),
             _ => ("salvage the failed copies", Loss::Unknown),
         };
-        let command = format!("dagctl db salvage {} --plan", database.name);
-        Some((rank, self.recovery(Source::Salvage, what, loss, Some(command))))
+        Some((rank, self.recovery(Source::Salvage, what, loss, command)))
+    }
+
+    /// Whether every copy was compared, and one with the last entry is intact.
+    fn is_salvage_whole(&self, left: &[Survivor]) -> bool {
+        let failed = salvage::failed_copies(self.state, self.reports, self.database);
+        let read = failed.filter_map(|it| it.salvage);
+        let read: Vec<_> = read.filter(|it| it.generation == self.database.generation()).collect();
+        let best = read.iter().max_by_key(|it| (it.last.index, it.is_intact));
+        read.len() + left.len() == self.database.replicas.len()
+            && best.is_some_and(|it| it.is_intact)
     }
 
     fn salvage_rank(&self, found: Option<SalvageSummary>) -> Rank {

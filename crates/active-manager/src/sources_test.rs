@@ -116,6 +116,21 @@ fn the_newest_source_is_first_and_a_partial_salvage_precedes_those_that_are_behi
 }
 
 #[test]
+fn a_salvage_is_said_to_lose_mail_unless_its_plan_found_no_loss() {
+    let mut scene = failed(&["DB1"]);
+    let says = |scene: &Scene, text| recoveries(scene)[0].words.ends_with(text);
+    measure(&mut scene, intact());
+    assert!(says(&scene, "may lose mail"));
+    scene.copy("DB1", 2).salvage = Some(SalvageSummary { is_intact: true, ..intact() });
+    assert!(says(&scene, "found no loss"));
+    let later = SalvageSummary { last: LogId { term: 1, index: 9 }, ..intact() };
+    for other in [later, SalvageSummary::default()] {
+        scene.copy("DB1", 3).salvage = Some(other);
+        assert!(says(&scene, "may lose mail"), "{other:?}");
+    }
+}
+
+#[test]
 fn a_restore_names_its_target_or_creates_one() {
     for (databases, command) in [
         (&["DB1", "DB2"][..], "dagctl db restore DB1 --from-backup --to DB2 --plan"),

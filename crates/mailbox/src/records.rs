@@ -133,6 +133,9 @@ pub struct MailboxRecord {
     /// It was restored or moved here, so folders that another state of it had deleted may be live again.
     #[prost(bool, tag = "25")]
     pub from_backup: bool,
+    /// The mod-sequence that a salvage gave to its last repair of these rows; 0 if there was none.
+    #[prost(uint64, tag = "26")]
+    pub repaired_modseq: u64,
 }
 
 impl MailboxRecord {

@@ -256,6 +256,8 @@ impl Source<'_> {
                 lost_mailboxes: report.lost_mailboxes,
                 last: report.last,
                 changed_at_ms: report.changed_at_ms,
+                intact: !(report.rows_lost || report.tail_lost)
+                    && report.lost_entries + report.bad_bodies == 0,
                 current_at_ms: self
                     .node
                     .last_whole_at(self.database, Generation(report.generation))

@@ -31,6 +31,8 @@ use crate::transaction::decode;
 use crate::view::{Fault, MailboxView};
 
 const PAGE: usize = 1_000;
+/// Added to the ID of an email that the serving copy has lost, so that it counts as one that came after the common past.
+const LOST_EMAIL: u64 = 1 << 63;
 
 /// How a mailbox began, and which losses it went through.
 pub fn history<V: MailboxView>(view: &V, id: MailboxId) -> Result<History, V::Error> {
@@ -65,6 +67,7 @@ pub fn history<V: MailboxView>(view: &V, id: MailboxId) -> Result<History, V::Er
         highest_modseq: mailbox.highest_modseq,
         is_on_hold: mailbox.settings().litigation_hold,
         recent_email,
+        repaired_modseq: mailbox.repaired_modseq,
     })
 }
 
@@ -120,6 +123,8 @@ pub struct OldMailbox {
     adds_only: bool,
     /// The emails of the common past that the serving copy is asked for next.
     questioned: Vec<u64>,
+    /// Those that it has lost with its rows. None: it has lost no rows, so a missing email was expunged.
+    lost: Option<BTreeSet<u64>>,
     /// Emails that came or changed, with their last change.
     emails: BTreeMap<u64, u64>,
     /// The folders from which some of those were expunged.
@@ -156,6 +161,7 @@ impl OldMailbox {
             is_held: false,
             adds_only: false,
             questioned: Vec::new(),
+            lost: None,
             emails: BTreeMap::new(),
             expunged_from: BTreeMap::new(),
             gone: BTreeSet::new(),
@@ -311,6 +317,26 @@ impl OldMailbox {
         Ok(self)
     }
 
+    /// Also brings back the emails of the common past that the serving copy lacks, if a salvage has repaired its rows
+    /// since. `now` is its history.
+    pub fn with_lost_rows<V: MailboxView>(
+        mut self,
+        view: &V,
+        now: &History,
+    ) -> Result<Self, V::Error> {
+        if now.repaired_modseq > self.common.modseq {
+            self.lost = Some(BTreeSet::new());
+            // The folders have not been read if nothing has changed in the old copy.
+            for (folder, record, _) in self.all_folders(view)? {
+                if record.created_modseq <= self.common.modseq {
+                    self.folders.ids.insert(folder, folder);
+                }
+            }
+            self.question_after(view, 0)?;
+        }
+        Ok(self)
+    }
+
     /// For a join: changes no message that the target has, and skips the emails before the one with the id `first`.
     /// This comes last.
     pub fn adding_only(mut self, first: u64) -> Self {
@@ -414,10 +440,16 @@ impl OldMailbox {
         if let Some(expunge) = self.expunges.front() {
             return Ok(Some(expunge.clone().into()));
         }
-        match self.upload.front() {
-            Some(part) => Ok(Some(part.clone())),
-            None => Ok(self.next_email(view)?.map(Operation::from)),
+        let mut next = match self.upload.front() {
+            Some(part) => Some(part.clone()),
+            None => self.next_email(view)?.map(Operation::from),
+        };
+        if let Some(Operation::MergeEmail(old)) = &mut next
+            && self.lost.as_ref().is_some_and(|lost| lost.contains(&old.email))
+        {
+            old.email |= LOST_EMAIL;
         }
+        Ok(next)
     }
 
     /// Takes the answer to [`Self::next`]. What is rejected is listed in [`Self::unmerged`].
@@ -438,6 +470,9 @@ impl OldMailbox {
                 Outcome::Histories(found) => &found.missing_emails,
                 _ => &self.questioned,
             };
+            if let (Some(lost), Outcome::Histories(_)) = (&mut self.lost, outcome) {
+                lost.extend(missing);
+            }
             missing.iter().for_each(|email| _ = self.emails.entry(*email).or_default());
             return self.question_after(view, last);
         }

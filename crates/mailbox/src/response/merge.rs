@@ -59,6 +59,9 @@ pub struct History {
     /// It has an email with this id, and none beyond the next loss after that; 0 if it has no email.
     #[prost(uint64, tag = "8")]
     pub recent_email: u64,
+    /// See [`MailboxRecord::repaired_modseq`](crate::records::MailboxRecord::repaired_modseq).
+    #[prost(uint64, tag = "9")]
+    pub repaired_modseq: u64,
 }
 
 /// A jump of a mailbox's counters.
@@ -98,10 +101,20 @@ impl History {
 
     /// Where two copies of a mailbox parted. None: they never did, so the one that serves has everything.
     pub fn common_past(&self, other: &Self) -> Option<CommonPast> {
-        let parting = self.first_difference(other).map(|loss| loss.before);
+        let mut parting = self.first_difference(other).map(|loss| loss.before);
+        let repair = other.losses.iter().find(|it| it.before.modseq == other.repaired_modseq);
+        let repair = repair.filter(|it| other.repaired_modseq > 0 && !self.losses.contains(it));
+        // Only the repaired copy has that change.
+        if let (Some(past), Some(_)) = (&mut parting, repair)
+            && past.modseq == other.repaired_modseq
+        {
+            past.modseq -= 1;
+        }
+        // A repair that found no record of the mailbox gave it the time of the salvage.
+        let is_made_up = repair.is_some_and(|it| it.stamp_ms <= other.created_ms);
         // A jump changes the UIDVALIDITY of an INBOX whose UIDs have no room for it.
         let is_same = self.uid_validity == other.uid_validity || parting.is_some();
-        match self.created_ms == other.created_ms && is_same {
+        match (self.created_ms == other.created_ms || is_made_up) && is_same {
             true => parting,
             false => Some(CommonPast::default()),
         }

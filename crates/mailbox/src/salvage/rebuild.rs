@@ -124,6 +124,7 @@ impl Rebuild {
             lost.uids.iter().for_each(|uids| self.note_uid((uids.folder, uids.last)));
         }
         self.record.highest_modseq = seen.into_iter().max().unwrap_or_default() + 1;
+        self.record.repaired_modseq = self.record.highest_modseq;
     }
 
     fn keep_messages(&mut self) {

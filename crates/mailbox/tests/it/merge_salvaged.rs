@@ -3,12 +3,14 @@
 use dag_types::{Millis, ReplicaId};
 use mailbox::command::FlagAction;
 use mailbox::flags::SEEN;
+use mailbox::keys;
 use mailbox::query::{self, OldMailbox};
 use mailbox::response::{EmailMerged, History};
 use mailbox::salvage::Fidelity;
 use mailbox::{Command, Operation, Outcome};
 
 use crate::lost_numbers::lose;
+use crate::salvage::{delete, salvaged, with_history};
 use crate::world::*;
 
 fn act(world: &mut World, operation: impl Into<Operation>) {
@@ -48,7 +50,8 @@ fn merge(old: &World, (fidelity, copy): (Fidelity, u64), serving: &mut World) ->
         return 0;
     };
     let mailbox = OldMailbox::read(&old.view, (id(ANNA), id(ANNA)), common).unwrap();
-    let mut mailbox = mailbox.with_expunges(&old.view).unwrap();
+    let mailbox = mailbox.with_expunges(&old.view).unwrap();
+    let mut mailbox = mailbox.with_lost_rows(&old.view, &now).unwrap();
     while let Some(operation) = mailbox.next(&old.view).unwrap() {
         let outcome = match fidelity.permit(operation, ReplicaId(copy)) {
             Some(operation) => serving.run(operation),
@@ -100,4 +103,34 @@ fn what_a_salvage_has_made_up_is_no_reason_to_merge() {
     };
     assert_eq!(past(u64::MAX), None);
     assert_eq!(past(now.created_ms), Some(Default::default()), "a merge has created the mailbox");
+}
+
+#[test]
+fn whatever_rows_the_serving_copy_has_lost_the_others_bring_each_message_back_once() {
+    let (world, _) = with_history();
+    let is_annas = |key: &&bytes::Bytes| {
+        keys::OF_MAILBOXES.contains(&key[0]) && key.get(1..17) == Some(&id(ANNA).0[..])
+    };
+    let rows: Vec<_> = world.view.rows().keys().filter(is_annas).collect();
+    let without = |lost: &[&bytes::Bytes]| {
+        let later = World { now_ms: world.now_ms + 60_000, ..world.clone() };
+        salvaged(&later, lost.iter().map(|key| delete(key)).collect(), 7).0
+    };
+    let (damaged, mut brought) = (salvaged(&world, vec![delete(rows[0])], 0).0, 0);
+    for lost in [1, 3, 12].into_iter().flat_map(|length| rows.windows(length)) {
+        let copies = [(&world, Fidelity::Whole), (&damaged, Fidelity::RowsLost)];
+        for order in [[0, 0, 1], [1, 0, 0]] {
+            let mut serving = without(lost);
+            for (copy, (old, fidelity)) in (2..).zip(order.map(|it| copies[it])) {
+                brought += merge(old, (fidelity, copy), &mut serving);
+            }
+            let (before, after) = (world.mailbox(ANNA), serving.mailbox(ANNA));
+            assert_eq!(
+                after.messages + after.items,
+                before.messages + before.items,
+                "{order:?} {lost:?}"
+            );
+        }
+    }
+    assert!(brought > 0);
 }

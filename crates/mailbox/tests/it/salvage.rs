@@ -37,7 +37,7 @@ impl SalvageStore for Store {
 }
 
 /// A database, and its rows at an earlier time.
-fn with_history() -> (World, BTreeMap<Bytes, Bytes>) {
+pub fn with_history() -> (World, BTreeMap<Bytes, Bytes>) {
     let mut world = anna_and_ben();
     world.run(create_folder(ANNA, 0, "Work"));
     world.run(create_folder(ANNA, 2, "Old"));
@@ -50,14 +50,14 @@ fn with_history() -> (World, BTreeMap<Bytes, Bytes>) {
     (world, earlier)
 }
 
-fn salvaged(world: &World, damage: Vec<Write>) -> (World, Losses) {
+pub fn salvaged(world: &World, damage: Vec<Write>, random: u32) -> (World, Losses) {
     let store = Store(RefCell::new(world.view.clone()));
     store.write(damage).unwrap();
     let mut losses = match salvage::is_complete(&store).unwrap() {
         true => Losses::default(),
         false => salvage::repair(&store, Millis(world.now_ms)).unwrap(),
     };
-    let (writes, next) = lost_numbers::jump(&store, 7, None).unwrap();
+    let (writes, next) = lost_numbers::jump(&store, random, None).unwrap();
     assert_eq!(next, None);
     store.write(writes).unwrap();
     salvage::finish(&store, &mut losses).unwrap();
@@ -65,7 +65,7 @@ fn salvaged(world: &World, damage: Vec<Write>) -> (World, Losses) {
     (World { view: store.0.into_inner(), ..world.clone() }, losses)
 }
 
-fn delete(key: &Bytes) -> Write {
+pub fn delete(key: &Bytes) -> Write {
     Write::Delete { key: key.clone() }
 }
 
@@ -85,7 +85,7 @@ fn whatever_rows_are_lost_or_outdated_commands_work_and_no_number_is_reused() {
     cases.push(earlier.clone().into_iter().map(|(key, value)| Write::Put { key, value }).collect());
     for damage in cases {
         let case = format!("{damage:?}");
-        let (mut after, _) = salvaged(&world, damage);
+        let (mut after, _) = salvaged(&world, damage, 7);
         let is_annas = |(key, _): &(&Bytes, &Bytes)| {
             keys::OF_MAILBOXES.contains(&key[0]) && key[1..17] == id(ANNA).0
         };
@@ -108,11 +108,11 @@ fn whatever_rows_are_lost_or_outdated_commands_work_and_no_number_is_reused() {
 #[test]
 fn a_salvage_states_what_each_mailbox_loses() {
     let (world, _) = with_history();
-    assert_eq!(salvaged(&world, Vec::new()).1.mailboxes, BTreeMap::new());
+    assert_eq!(salvaged(&world, Vec::new(), 7).1.mailboxes, BTreeMap::new());
 
     let email = world.message(ANNA, INBOX, 1).unwrap().email_id;
     let (content, flags) = (keys::email(id(ANNA), email), keys::message(id(ANNA), INBOX, 2));
-    let (after, losses) = salvaged(&world, vec![delete(&content), delete(&flags)]);
+    let (after, losses) = salvaged(&world, vec![delete(&content), delete(&flags)], 7);
     let loss = &losses.mailboxes[&id(ANNA)];
     assert_eq!((losses.mailboxes.len(), loss.lost_messages, loss.reset_messages), (1, 1, 1));
     assert_eq!(after.uids(ANNA, INBOX), world.uids(ANNA, INBOX)[1..]);
@@ -120,7 +120,7 @@ fn a_salvage_states_what_each_mailbox_loses() {
     let is_shared =
         |(key, value): &(&Bytes, &Bytes)| key[0] == table::BODY && &value[..] == b"shared";
     let (row, _) = world.view.rows().iter().find(is_shared).unwrap();
-    let (after, losses) = salvaged(&world, vec![delete(row)]);
+    let (after, losses) = salvaged(&world, vec![delete(row)], 7);
     assert!(gap::is_gap(row, &after.view.rows()[row]));
     assert_eq!([ANNA, BEN].map(|name| losses.mailboxes[&id(name)].bad_bodies), [1, 1]);
 }

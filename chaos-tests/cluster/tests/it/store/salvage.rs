@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::damage::{files_below, flip_bit, flip_each, in_log};
+use cluster::damage::{files_below, files_like, flip_bit, flip_each, in_log};
 use cluster::mail::deliver_one;
 use cluster::{ask, mail, node, setup, trial, wait};
 use dag_client::Append;
@@ -178,6 +178,29 @@ async fn logs_that_are_damaged_in_different_places_cost_no_mail() -> anyhow::Res
     ask::wait_healthy(&cluster, CALM)?;
     wait_merged(&cluster, &names)?;
     expect_once(&cluster, 0..MAILS + 1).await?;
+    ask::expect_equal(&cluster, "DB1", 3)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_that_are_damaged_in_different_places_cost_no_mail() -> anyhow::Result<()> {
+    const COUNT: u64 = 400;
+    let mut cluster = with_mail("three-node").await?;
+    deliver(&cluster, MAILS..COUNT).await?;
+    ask::expect_equal(&cluster, "DB1", 3)?;
+    stop_all(&mut cluster)?;
+    for (node, place) in [("n1", 3), ("n2", 4), ("n3", 5)] {
+        // A complete log would replace the tables.
+        damage_entry(&cluster, node, 5)?;
+        for table in files_like(&cluster, node, "copies/16/gen-*/state/*.sst")? {
+            let at = table.metadata()?.len() * place / 8;
+            (at..at + 8).try_for_each(|at| flip_bit(&table, at))?;
+        }
+    }
+    let plan = salvage(&mut cluster).await?;
+    ensure!(plan["source"]["lost_messages"].as_u64() > Some(0), "{plan:#}");
+    ask::wait_healthy(&cluster, CALM)?;
+    wait_merged(&cluster, &cluster.names())?;
+    expect_once(&cluster, 0..COUNT).await?;
     ask::expect_equal(&cluster, "DB1", 3)
 }
 

@@ -215,6 +215,7 @@ fn copy_report(copy: &api::DatabaseCopy, newest: &BTreeMap<u64, (u32, u64)>) -> 
             current_at: (it.current_at_ms > 0).then_some(Millis(it.current_at_ms)),
             last: it.last.map(Into::into).unwrap_or_default(),
             changed_at: (it.changed_at_ms > 0).then_some(Millis(it.changed_at_ms)),
+            is_intact: it.intact,
         }),
     }
 }

@@ -120,6 +120,7 @@ impl OldCopy<'_> {
         }
         if self.has_properties() {
             mailbox = mailbox.with_properties(&self.view, self.state.ignores_eras())?;
+            mailbox = mailbox.with_lost_rows(&self.view, &now)?;
         } else if (old.presence(), now.presence()) == (Presence::Deleted, Presence::Live) {
             mailbox.count.conflicts += 1;
         }
@@ -182,6 +183,9 @@ impl OldCopy<'_> {
         // Without stamps there are no markers of purges, and only its age tells.
         let is_lost =
             old.created.0 >= parted_ms || listed.is_some_and(|it| !it.stamps.addresses.is_empty());
+        // A salvage may have found no row of a mailbox that the directory lists.
+        let lives_here = |it: &Altered| (it.database, it.deleted_until_ms) == (self.database.0, 0);
+        let is_lost = is_lost || (self.has_properties() && entry.as_ref().is_some_and(lives_here));
         let is_deleted = old.deleted.is_some();
         if !is_lost || (is_deleted && self.state.dag.version() < DagVersion::PROPERTIES) {
             return Ok(entry);
