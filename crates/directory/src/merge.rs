@@ -195,8 +195,11 @@ impl<V: StateView> Merge<'_, '_, V> {
     }
 
     fn release(&mut self, here: &mut Listed, old: &OldEntry) -> Result<(), V> {
-        let parked = hash(address::parked(old.id()).as_str());
-        for removal in old.stamps.addresses.iter().filter(|it| it.is_removed && it.hash != parked) {
+        let (parked, primary) = (address::parked(old.id()), here.record.address.clone());
+        let parked_hash = hash(parked.as_str());
+        for removal in
+            old.stamps.addresses.iter().filter(|it| it.is_removed && it.hash != parked_hash)
+        {
             let text = here.text_of(&removal.hash);
             if !self.is_later(removal.at, here.stamps.address_at(&removal.hash, text.is_some())) {
                 continue;
@@ -207,6 +210,12 @@ impl<V: StateView> Merge<'_, '_, V> {
                 }
                 _ => here.stamps.set_address(removal.clone()),
             }
+        }
+        // Its own forward must not pass to an alias while it waits for its new primary address.
+        let is_final = here.record.address.eq_ignore_ascii_case(&old.addresses[0]);
+        if here.record.address != primary && !is_final && self.owner(parked.as_str())?.is_none() {
+            self.change_addresses(&mut here.record, Some(parked.as_str()), parked.as_str())?;
+            self.make_primary(&mut here.record, parked.as_str())?;
         }
         Ok(())
     }
@@ -228,6 +237,9 @@ impl<V: StateView> Merge<'_, '_, V> {
                 self.withhold(id, text)?;
             }
         }
+        if address::is_parked(&here.record.address) && !here.record.other_addresses.is_empty() {
+            self.change_addresses(&mut here.record, None, address::parked(id).as_str())?;
+        }
         let texts: Vec<String> = here.record.texts().map(str::to_string).collect();
         for text in texts.iter().filter(|text| !address::is_parked(text)) {
             let is_there = old.addresses.iter().any(|it| it.eq_ignore_ascii_case(text));
@@ -243,16 +255,24 @@ impl<V: StateView> Merge<'_, '_, V> {
             self.report(UnmergedChange::new(id, ChangeKind::NoAddress))?;
         }
         if self.is_later(old.stamps.primary_at, here.stamps.primary_at)
-            && let Some(at) = texts.iter().position(|it| it.eq_ignore_ascii_case(&old.addresses[0]))
+            && self.make_primary(&mut here.record, &old.addresses[0])?
         {
             here.stamps.primary_at = old.stamps.primary_at;
-            if let Some(other) = at.checked_sub(1).map(|at| &mut here.record.other_addresses[at]) {
-                core::mem::swap(&mut here.record.address, other);
-                crate::accounts::feed::note(self.change, &id.0)?;
-                self.change.put(mailbox_key(&id.0), &here.record);
-            }
         }
         Ok(())
+    }
+
+    /// Returns false if the mailbox does not have the address.
+    fn make_primary(&mut self, record: &mut MailboxRecord, text: &str) -> Result<bool, V> {
+        let Some(at) = record.texts().position(|it| it.eq_ignore_ascii_case(text)) else {
+            return Ok(false);
+        };
+        if let Some(other) = at.checked_sub(1).map(|at| &mut record.other_addresses[at]) {
+            core::mem::swap(&mut record.address, other);
+            crate::accounts::feed::note(self.change, &record.mailbox)?;
+            self.change.put(mailbox_key(&record.mailbox), record);
+        }
+        Ok(true)
     }
 
     fn deletion(&mut self, here: &mut Listed, old: &OldEntry) -> Result<(), V> {

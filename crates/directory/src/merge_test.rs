@@ -305,8 +305,9 @@ const NAMES: [&str; 5] = [ANN, BOB, CAT, HR, "x@a.example"];
 /// A kind of action, a mailbox among those that the site has, an address, and the site's clock.
 type Action = (u8, usize, usize, u64);
 
-fn actions(most: usize) -> impl Strategy<Value = Vec<Action>> {
-    prop::collection::vec((0..9_u8, 0..8_usize, 0..NAMES.len(), 0..5_000_u64), 0..most)
+/// The kinds from 9 on change forwards.
+fn actions(most: usize, kinds: u8) -> impl Strategy<Value = Vec<Action>> {
+    prop::collection::vec((0..kinds, 0..8_usize, 0..NAMES.len(), 0..5_000_u64), 0..most)
 }
 
 /// New mailboxes get numbers from `first` on. Returns the state after each action.
@@ -322,7 +323,12 @@ fn perform(site: &mut Site, actions: &[Action], first: u8) -> Vec<Site> {
             (3, Some((number, _))) => site.readdress(number, &[], &[name]),
             (4 | 5, Some((number, primary))) => site.rename(number, primary, name),
             (6 | 7, Some((number, _))) => site.retire(number, kind == 6),
-            (_, Some((number, _))) => site.purge(number),
+            (8, Some((number, _))) => site.purge(number),
+            (_, Some((number, primary))) => {
+                let private = format!("{number}@{new}.private.example");
+                let targets = [primary, &private];
+                site.forward(primary, if kind == 9 { &[] } else { &targets });
+            }
         }
         states.push(site.clone());
     }
@@ -344,11 +350,17 @@ fn observed(site: &Site) -> BTreeMap<u8, (bool, BTreeSet<String>)> {
         .collect()
 }
 
+fn forwards(site: &Site) -> Vec<(String, Vec<accounts::Target>)> {
+    let rows = accounts::page(&site.state, accounts::FORWARDS, &[], 99).unwrap().0;
+    let present = rows.into_iter().filter(accounts::ForwardRecord::is_present);
+    present.map(|it| (it.source, it.targets)).collect()
+}
+
 proptest! {
     #![proptest_config(Config { cases: 1_000, rng_seed: RngSeed::Fixed(75), failure_persistence: None, ..Config::default() })]
 
     #[test]
-    fn whatever_only_the_lost_site_did_to_mailboxes_is_repeated(before in actions(8), apart in actions(16)) {
+    fn whatever_only_the_lost_site_did_to_mailboxes_is_repeated(before in actions(8, 9), apart in actions(16, 9)) {
         let mut serving = common();
         perform(&mut serving, &before, 10);
         let mut lost = serving.clone();
@@ -361,8 +373,22 @@ proptest! {
     }
 
     #[test]
+    fn whatever_only_the_lost_site_did_to_own_forwards_is_repeated(mut before in actions(8, 12), mut apart in actions(16, 12)) {
+        for (action, second) in before.iter_mut().chain(&mut apart).zip(2..) {
+            action.3 = second * 1_000;
+        }
+        let mut serving = common();
+        perform(&mut serving, &before, 10);
+        let mut lost = serving.clone();
+        perform(&mut lost, &apart, 100);
+        serving.merge_all(&lost, &[]);
+        prop_assert_eq!(forwards(&serving), forwards(&lost));
+        prop_assert_eq!(serving.reported(), []);
+    }
+
+    #[test]
     fn no_merge_gives_a_mailbox_or_an_address_to_the_wrong_person(
-        before in actions(8), here in actions(12), there in actions(12), lag in 0..12_usize,
+        before in actions(8, 12), here in actions(12, 12), there in actions(12, 12), lag in 0..12_usize,
     ) {
         let mut serving = common();
         perform(&mut serving, &before, 10);
@@ -383,6 +409,11 @@ proptest! {
             prop_assert!(here.contains_key(number) || !shared.contains_key(number), "a purge was undone");
             let had = |side: &BTreeMap<u8, (bool, BTreeSet<String>)>, text| side.get(number).is_some_and(|it| it.1.contains(text));
             prop_assert!(addresses.iter().all(|it| had(&here, it) || had(&there, it) || address::is_parked(it)));
+        }
+        for (source, targets) in forwards(&site) {
+            let owner = site.mailbox(&source).map_or(0, |it| it.mailbox[0]);
+            let is_own = |text: &str| text.starts_with(&format!("{owner}@")) || now[&owner].1.contains(text);
+            prop_assert!(owner != 0 && targets.iter().all(|it| is_own(&it.folded)), "{source}");
         }
         for (number, kept) in here.iter().filter(|(number, _)| !shared.contains_key(number)) {
             prop_assert_eq!(now.get(number), Some(kept));
@@ -460,4 +491,134 @@ fn the_record_of_a_sync_does_not_cover_the_block_of_an_operator_at_the_other_sit
             assert_eq!((account.disabled, account.source_hash.as_str()), (true, ""));
         }
     }
+}
+
+const PRIVATE: &str = "ann@private.example";
+const NEWER: &str = "ann@newer.example";
+
+/// Merges twice, and then an older copy, which must both change nothing.
+fn merged(mut serving: Site, lost: &Site, older: &Site) -> Site {
+    serving.merge_all(lost, &[]);
+    for old in [lost, older] {
+        let before = forwards(&serving);
+        serving.merge_all(old, &[]);
+        assert_eq!(forwards(&serving), before);
+    }
+    serving
+}
+
+#[test]
+fn a_change_of_its_own_forward_follows_a_mailbox_that_the_other_site_renames() {
+    let renames: [(fn(&mut Site), &str); 4] = [
+        (|site| site.rename(1, ANN, CAT), CAT),
+        (
+            |site| {
+                site.rename(1, ANN, "x@a.example");
+                site.rename(1, "x@a.example", CAT);
+            },
+            CAT,
+        ),
+        (
+            |site| {
+                site.rename(1, ANN, CAT);
+                site.create(3, ANN);
+            },
+            CAT,
+        ),
+        (
+            |site| {
+                site.rename(1, ANN, CAT);
+                site.rename(2, BOB, ANN);
+                site.rename(1, CAT, BOB);
+            },
+            BOB,
+        ),
+    ];
+    let changes = [
+        (None, Some(NEWER)),
+        (Some(PRIVATE), Some(NEWER)),
+        (Some(PRIVATE), None),
+        (Some(PRIVATE), Some(PRIVATE)),
+    ];
+    let mut wrong = Vec::new();
+    for (way, (rename, name)) in renames.into_iter().enumerate() {
+        for (before, after) in changes {
+            for (is_renamed_here, adds_alias) in
+                [(true, false), (true, true), (false, false), (false, true)]
+            {
+                let set = |site: &mut Site, to: Option<&str>| {
+                    site.forward(ANN, &to.map_or(vec![], |to| vec![ANN, to]));
+                };
+                let mut shared = common();
+                set(&mut shared, before);
+                shared.now.ms += 1_000;
+                let (mut renaming, mut changing) = (shared.clone(), shared.clone());
+                rename(&mut renaming);
+                set(&mut changing, after);
+                if adds_alias {
+                    changing.readdress(1, &[HR], &[]);
+                }
+                let site = match is_renamed_here {
+                    true => merged(renaming, &changing, &shared),
+                    false => merged(changing, &renaming, &shared),
+                };
+                let wanted = Vec::from_iter([name].into_iter().chain(after));
+                let is_right = site.resolve(name).targets == wanted
+                    && site.addresses(1) == [name, HR][..=usize::from(adds_alias)]
+                    && [ANN, HR].iter().all(|it| !site.resolve(it).is_forwarded);
+                wrong.extend((!is_right).then_some((
+                    way,
+                    before,
+                    after,
+                    is_renamed_here,
+                    adds_alias,
+                )));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{} cases: {wrong:?}", wrong.len());
+}
+
+#[test]
+fn the_later_of_two_changes_of_a_renamed_mailboxs_forward_is_kept() {
+    let mut shared = common();
+    shared.forward(ANN, &[ANN, PRIVATE]);
+    let (mut renaming, mut removing) = (shared.clone(), shared.clone());
+    renaming.rename(1, ANN, CAT);
+    renaming.forward(CAT, &[CAT, NEWER]);
+    removing.now.ms += 1_000;
+    removing.forward(ANN, &[]);
+    for (serving, lost) in [(&renaming, &removing), (&removing, &renaming)] {
+        assert_eq!(merged(serving.clone(), lost, &shared).resolve(CAT).targets, [CAT]);
+    }
+    renaming.now.ms += 2_000;
+    renaming.forward(CAT, &[NEWER]);
+    assert_eq!(merged(removing.clone(), &renaming, &shared).resolve(CAT).targets, [NEWER]);
+    renaming.merge_all(&removing, &[]);
+    assert_eq!(renaming.resolve(CAT).targets, [NEWER]);
+    assert_eq!(report::page(&renaming.state, &[], 9).unwrap().changes[0].text, CAT);
+}
+
+#[test]
+fn an_alias_keeps_its_forward_when_either_site_makes_it_the_primary_address() {
+    let mut shared = common();
+    shared.readdress(1, &[HR], &[]);
+    shared.forward(HR, &[BOB]);
+    shared.forward(ANN, &[ANN, PRIVATE]);
+    let mut renaming = shared.clone();
+    renaming.readdress(1, &[], &[ANN]);
+    for (serving, lost) in [(&renaming, &shared), (&shared, &renaming)] {
+        assert_eq!(merged(serving.clone(), lost, &shared).resolve(HR).targets, [BOB]);
+    }
+}
+
+#[test]
+fn two_different_new_addresses_keep_the_forwards_that_their_sites_gave_them() {
+    let mut shared = common();
+    shared.forward(ANN, &[ANN, PRIVATE]);
+    let (mut serving, mut lost) = (shared.clone(), shared.clone());
+    serving.rename(1, ANN, HR);
+    lost.rename(1, ANN, CAT);
+    let site = merged(serving, &lost, &shared);
+    assert_eq!([HR, CAT].map(|it| site.resolve(it).targets), [[HR, PRIVATE], [CAT, PRIVATE]]);
 }

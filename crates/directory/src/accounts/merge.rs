@@ -107,13 +107,15 @@ pub(crate) fn merge<V: StateView>(
         let captures = reports && !is_known && owner(&*change, &old.source)?.is_some();
         if let Some(adopted) = adopted.as_ref().filter(|_| !captures) {
             let at = |record: &ForwardRecord| ranked(record.at);
-            merged.taken += u64::from(take_later(change, (FORWARDS, &old.id), adopted, at)?);
+            merged.taken += u64::from(take_later(change, (FORWARDS, &adopted.id), adopted, at)?);
         }
         // What this site has purged or renamed is no conflict.
         let wanted = if losers.is_empty() { adopted.as_ref() } else { Some(old) };
-        let now: ForwardRecord = row(&*change, FORWARDS, &old.id)?.unwrap_or_default();
+        let id = &adopted.as_ref().unwrap_or(old).id;
+        let now: ForwardRecord = row(&*change, FORWARDS, id)?.unwrap_or_default();
         if let Some(wanted) = wanted.filter(|it| is_reported(old.at) && it.targets != now.targets) {
-            report_forward(change, old.source.as_str().max(&now.source), wanted)?;
+            let source = if wanted.is_present() { &wanted.source } else { &now.source };
+            report_forward(change, source, wanted)?;
             merged.has_reported = true;
         } else {
             losers.retain(|it| !merged.conflicts.contains(it));

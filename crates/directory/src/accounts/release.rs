@@ -9,12 +9,13 @@
 //! | is that of the primary address | It is removed. | It moves to the new one, unless that has its own. |
 //! | is that of an alias | It is removed. | It is removed. |
 //!
-//! A parked mailbox keeps its place in the forwards that list it, because a merge parks a renamed one between two
-//! commands. It gets no mail through them, and has no forward of its own.
+//! A parked mailbox keeps its own forward and its place in those that list it, because a merge parks a renamed one
+//! between two commands. It gets no mail through them.
 //!
 //! An address stands for its `+detail` forms too. A rewritten forward gets the lowest stamp above its last one, so that
 //! it overrules no change that an operator has made at a lost site. `Departures::adopt` applies the rule to such a
-//! change.
+//! change. The forward of a primary address, or its marker, takes its stamp to the next one, so that the changes of two
+//! sites can be compared whichever of them has renamed the mailbox.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -28,7 +29,7 @@ use dag_types::{MailboxId, StateView};
 use super::record::{FORWARDS, ForwardRecord, Stamp, Target, key, name_id, page, row};
 use crate::address::{self, Address};
 use crate::record::MailboxRecord;
-use crate::table::{ADDRESSES, RELEASES};
+use crate::table::{ADDRESSES, MAILBOXES, RELEASES};
 use crate::{query, stamps};
 
 /// The mailboxes that an address has left.
@@ -51,6 +52,9 @@ pub struct Owner {
     /// Sixteen bytes.
     #[prost(bytes = "bytes", tag = "2")]
     pub mailbox: Bytes,
+    /// It was the mailbox's primary address.
+    #[prost(bool, tag = "3")]
+    pub is_primary: bool,
 }
 
 /// An address's departure from a mailbox.
@@ -58,7 +62,6 @@ struct Departure {
     mailbox: Bytes,
     /// The address that stands for the mailbox now, if it still exists.
     successor: Option<Target>,
-    was_primary: bool,
 }
 
 impl Departure {
@@ -72,6 +75,8 @@ impl Departure {
 #[derive(Default)]
 pub(super) struct Departures {
     all: BTreeMap<String, Departure>,
+    /// The primary addresses among them by the IDs of their forwards, because a marker has no source.
+    primaries: BTreeMap<Bytes, String>,
     /// The free addresses of an old copy's mailboxes that are not listed here yet.
     awaited: BTreeSet<String>,
 }
@@ -114,52 +119,95 @@ fn rewrite_forwards<V: StateView>(
     change: &mut Change<'_, V>,
     departures: &Departures,
 ) -> Result<(), Fault<V::Error>> {
-    let mut rewritten = Vec::new();
     let mut moved = Vec::new();
+    for (id, address) in &departures.primaries {
+        if let Some(successor) = &departures.all[address].successor
+            && let Some(own) = row(&*change, FORWARDS, id)?
+        {
+            moved.push(record(&successor.folded, departures.targets(&*change, &own)?, own.at));
+        }
+    }
+    rewrite_all(change, |view, forward| match departures.of(view, &forward.source)? {
+        Some(_) => Ok(Vec::new()),
+        None => departures.targets(view, forward),
+    })?;
+    for own in moved {
+        let known: ForwardRecord = row(&*change, FORWARDS, &own.id)?.unwrap_or_default();
+        let kept = match known.is_present() {
+            // It replaces the mailbox's forward, which an old copy may still have.
+            true => ForwardRecord { at: known.at.max(Stamp::default().after(own.at)), ..known },
+            false => ForwardRecord { at: own.at.after(known.at), ..own },
+        };
+        change.put(key(FORWARDS, &kept.id), &kept);
+    }
+    Ok(())
+}
+
+/// Gives every forward the targets that a function returns for it.
+fn rewrite_all<V: StateView>(
+    change: &mut Change<'_, V>,
+    targets_of: impl Fn(&Change<'_, V>, &ForwardRecord) -> Result<Vec<Target>, Fault<V::Error>>,
+) -> Result<(), Fault<V::Error>> {
+    let mut rewritten = Vec::new();
     let mut next = Some(Bytes::new());
     while let Some(after) = next {
         let rows: Vec<ForwardRecord>;
         (rows, next) = page(&*change, FORWARDS, &after, usize::MAX)?;
         for old in rows.into_iter().filter(ForwardRecord::is_present) {
-            let at = Stamp::default().after(old.at);
-            let targets = departures.targets(&*change, &old)?;
-            if departures.of(&*change, &old.source)?.is_some() {
-                let renamed = departures.all.get(&old.source).filter(|it| it.was_primary);
-                let successor = renamed.and_then(Departure::receiver);
-                moved.extend(successor.map(|to| record(&to.folded, targets, at)));
-                rewritten.push(record(&old.source, Vec::new(), at));
-            } else if targets != old.targets {
-                rewritten.push(record(&old.source, targets, at));
+            let targets = targets_of(change, &old)?;
+            if targets != old.targets {
+                rewritten.push(record(&old.source, targets, Stamp::default().after(old.at)));
             }
         }
     }
     for forward in rewritten {
         change.put(key(FORWARDS, &forward.id), &forward);
     }
-    for forward in moved.into_iter().filter(ForwardRecord::is_present) {
-        let known: ForwardRecord = row(&*change, FORWARDS, &forward.id)?.unwrap_or_default();
-        if !known.is_present() {
-            let at = forward.at.after(known.at);
-            change.put(key(FORWARDS, &forward.id), &ForwardRecord { at, ..forward });
-        }
-    }
     Ok(())
 }
 
-/// The owners of the addresses that these forwards of an old copy name.
-pub fn owners<V: StateView>(
-    old: &V,
-    forwards: &[ForwardRecord],
-) -> Result<Vec<Owner>, Fault<V::Error>> {
-    let named = forwards.iter().flat_map(|forward| {
-        forward.targets.iter().map(|target| &target.folded).chain([&forward.source])
-    });
-    let named = named.flat_map(|address| [Some(address.clone()), without_detail(address)]);
-    let mut owners = Vec::new();
-    for address in named.flatten().collect::<BTreeSet<_>>() {
-        owners.extend(owner(old, &address)?.map(|it| Owner { address, mailbox: it.mailbox }));
+/// Finds the owners of the addresses that the forwards of an old copy name.
+pub struct OwnerReader {
+    /// The primary addresses whose forwards were removed, by the IDs of their markers.
+    removed: BTreeMap<Bytes, String>,
+}
+
+impl OwnerReader {
+    /// Reads all mailboxes of the old copy.
+    pub fn new<V: StateView>(old: &V) -> Result<Self, Fault<V::Error>> {
+        let mut removed = BTreeMap::new();
+        let mut next = Some(Bytes::new());
+        while let Some(after) = next {
+            let rows: Vec<MailboxRecord>;
+            (rows, next) = page(old, MAILBOXES, &after, usize::MAX)?;
+            for address in rows.iter().map(|it| it.address.to_ascii_lowercase()) {
+                let own: Option<ForwardRecord> = row(old, FORWARDS, &name_id(&address))?;
+                removed.extend(own.filter(|it| !it.is_present()).map(|it| (it.id, address)));
+            }
+        }
+        Ok(Self { removed })
     }
-    Ok(owners)
+
+    /// The owners for the forwards of one order.
+    pub fn owners<V: StateView>(
+        &self,
+        old: &V,
+        forwards: &[ForwardRecord],
+    ) -> Result<Vec<Owner>, Fault<V::Error>> {
+        let named = forwards.iter().flat_map(|forward| {
+            let source = self.removed.get(&forward.id).unwrap_or(&forward.source);
+            forward.targets.iter().map(|target| &target.folded).chain([source])
+        });
+        let named = named.flat_map(|address| [Some(address.clone()), without_detail(address)]);
+        let mut owners = Vec::new();
+        for address in named.flatten().collect::<BTreeSet<_>>() {
+            if let Some(record) = owner(old, &address)? {
+                let is_primary = record.address.eq_ignore_ascii_case(&address);
+                owners.push(Owner { address, mailbox: record.mailbox, is_primary });
+            }
+        }
+        Ok(owners)
+    }
 }
 
 impl Departures {
@@ -167,7 +215,7 @@ impl Departures {
     /// still list its owner.
     pub(super) fn since<V: StateView>(view: &V, owners: &[Owner]) -> Result<Self, Fault<V::Error>> {
         let mut departures = Self::default();
-        for Owner { address, mailbox } in owners {
+        for Owner { address, mailbox, is_primary } in owners {
             let id = MailboxId::from_slice(mailbox).unwrap_or_default();
             let now = owner(view, address)?;
             let has_left = match &now {
@@ -178,7 +226,7 @@ impl Departures {
                 }
             };
             if has_left {
-                departures.add(view, address, mailbox.clone(), false)?;
+                departures.add(view, address, mailbox.clone(), *is_primary)?;
             } else if now.is_none() {
                 departures.awaited.insert(address.clone());
             }
@@ -186,8 +234,8 @@ impl Departures {
         Ok(departures)
     }
 
-    /// An old copy's forward as it applies here. It is `None` if its source has left its mailbox, or if it is not known
-    /// yet whether that mailbox gets it. Adds the mailboxes that lose a forward, or a place in one, to `losers`.
+    /// An old copy's forward as it applies here. It is `None` if the rule removes it, or if it is not known yet whether
+    /// its mailbox gets its source. Adds the mailboxes that lose a forward, or a place in one, to `losers`.
     pub(super) fn adopt<V: StateView>(
         &self,
         view: &V,
@@ -202,26 +250,34 @@ impl Departures {
             }
             Ok::<_, Fault<V::Error>>(())
         };
-        if let Some(departure) = self.of(view, &old.source)? {
-            return note(&old.source, departure).map(|()| None);
+        let source = self.primaries.get(&old.id).unwrap_or(&old.source);
+        let mut renamed = None;
+        if let Some(departure) = self.of(view, source)? {
+            renamed = departure.successor.as_ref().filter(|_| self.primaries.contains_key(&old.id));
+            if renamed.is_none() {
+                if old.is_present() {
+                    note(source, departure)?;
+                }
+                return Ok(None);
+            }
         }
         let mut sources = [old.source.clone()].into_iter().chain(without_detail(&old.source));
         if sources.any(|it| self.awaited.contains(&it)) && owner(view, &old.source)?.is_none() {
             return Ok(None);
         }
-        for target in &old.targets {
-            if let Some(gone) = self.of(view, &target.folded)?.filter(|it| it.receiver().is_none())
-            {
-                note(&target.folded, gone)?;
+        let mut at = old.at;
+        for target in old.targets.iter().filter(|it| it.folded != *source) {
+            let Some(departure) = self.of(view, &target.folded)? else { continue };
+            // An earlier pass of the merge may have taken it unchanged.
+            at = Stamp::default().after(old.at);
+            if departure.receiver().is_none() {
+                note(&target.folded, departure)?;
             }
         }
-        let targets = self.targets(view, old)?;
-        Ok(Some(if targets == old.targets {
-            old.clone()
-        } else {
-            // An earlier pass of the merge may have taken it unchanged.
-            record(&old.source, targets, Stamp::default().after(old.at))
-        }))
+        if renamed.is_none() && at == old.at {
+            return Ok(Some(old.clone()));
+        }
+        Ok(Some(record(renamed.map_or(source, |it| &it.folded), self.targets(view, old)?, at)))
     }
 
     fn add<V: StateView>(
@@ -235,9 +291,10 @@ impl Departures {
         let addresses = listed.iter().flat_map(MailboxRecord::texts);
         let successor = addresses
             .filter(|text| !text.starts_with("*@"))
-            .min_by_key(|text| address::is_parked(text))
+            .min_by_key(|text| !was_primary && address::is_parked(text))
             .map(|text| Target { address: text.into(), folded: text.to_ascii_lowercase() });
-        self.all.insert(address.into(), Departure { mailbox, successor, was_primary });
+        self.primaries.extend(was_primary.then(|| (name_id(address), address.into())));
+        self.all.insert(address.into(), Departure { mailbox, successor });
         Ok(())
     }
 

@@ -178,10 +178,11 @@ impl Site {
 
     pub fn merge(&mut self, old: &Site, parted_ms: u64) -> Merged {
         let mut total = Merged::default();
-        let mut reader = Reader::default();
+        let (mut reader, finder) =
+            (Reader::default(), release::OwnerReader::new(&old.state).unwrap());
         while let Some(order) = reader.next_order(&old.state).unwrap() {
             let named = if self.has_stamps { &order.forwards[..] } else { &[] };
-            let owners = release::owners(&old.state, named).unwrap();
+            let owners = finder.owners(&old.state, named).unwrap();
             let order = Order::MergeAccounts(MergeAccounts { parted_ms, owners, ..order });
             let Outcome::Merged(merged) = self.order(order) else { panic!("not a merge") };
             total.taken += merged.taken;

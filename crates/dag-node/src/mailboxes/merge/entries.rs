@@ -7,7 +7,8 @@ use bytes::Bytes;
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::accounts::merge::Reader;
-use directory::accounts::{MergeAccounts, Merged, release};
+use directory::accounts::release::OwnerReader;
+use directory::accounts::{MergeAccounts, Merged};
 use directory::merge::{EntryReader, OldEntry, Step};
 use directory::report::{ChangeKind, UnmergedChange};
 use directory::{Forget, Order, Outcome, query};
@@ -103,10 +104,12 @@ impl OldDirectory<'_> {
         let parted_ms = losses.iter().map(|loss| loss.after_ms).min().unwrap_or(u64::MAX);
         let ignores_eras = self.state.ignores_eras();
         let (mut total, mut reader) = (Merged::default(), Reader::default());
+        let has_owners = self.state.dag.version() >= DagVersion::PROPERTIES;
+        let finder = has_owners.then(|| OwnerReader::new(&self.view)).transpose()?;
         while let Some(order) = reader.next_order(&self.view)? {
-            let owners = match self.state.dag.version() >= DagVersion::PROPERTIES {
-                true => release::owners(&self.view, &order.forwards)?,
-                false => Vec::new(),
+            let owners = match &finder {
+                Some(finder) => finder.owners(&self.view, &order.forwards)?,
+                None => Vec::new(),
             };
             let order =
                 Order::MergeAccounts(MergeAccounts { parted_ms, ignores_eras, owners, ..order });
