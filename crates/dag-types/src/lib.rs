@@ -40,6 +40,7 @@ pub mod kinds;
 mod lineage;
 mod log_id;
 mod mutant;
+pub mod parking;
 pub mod probe;
 mod registry;
 pub mod request;

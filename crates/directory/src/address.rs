@@ -9,11 +9,10 @@
 
 use alloc::string::String;
 
-use dag_types::MailboxId;
+pub use dag_types::parking::is_parked;
+use dag_types::{MailboxId, parking};
 use thiserror::Error;
 
-/// The domain of [`parked`] addresses. RFC 2606 keeps it out of the DNS.
-pub const PARKING_DOMAIN: &str = "parked.holdfast.invalid";
 /// Octets that the part before the `@` may have (RFC 5321 section 4.5.3.1.1).
 pub const LOCAL_BYTES_MAX: usize = 64;
 /// Octets that the domain may have (RFC 5321 section 4.5.3.1.2).
@@ -65,15 +64,9 @@ impl Address {
     }
 }
 
-/// The address of a mailbox that a merge has left without any other. No mail arrives for it, and it is nobody's login
-/// name.
+/// The address of a mailbox that a merge has left without any other. See [`parking`].
 pub fn parked(mailbox: MailboxId) -> Address {
-    Address(alloc::format!("{mailbox}@{PARKING_DOMAIN}").to_ascii_lowercase())
-}
-
-/// Whether this is a [`parked`] address.
-pub fn is_parked(text: &str) -> bool {
-    text.rsplit_once('@').is_some_and(|(_, domain)| domain.eq_ignore_ascii_case(PARKING_DOMAIN))
+    Address(alloc::format!("{mailbox}@{}", parking::DOMAIN).to_ascii_lowercase())
 }
 
 fn check(part: &'static str, text: &str, max: usize) -> Result<(), Error> {

@@ -44,7 +44,9 @@ pub fn apply<V: StateView>(
         Order::Place(order) => placing::place(&mut change, command.at_ms, order)?,
         Order::SetAccounts(order) => accounts::set_accounts(&mut change, command.at_ms, order)?,
         Order::SetDomains(order) => accounts::set_domains(&mut change, order)?,
-        Order::SetForwards(order) => accounts::set_forwards(&mut change, order)?,
+        Order::SetForwards(order) => {
+            accounts::set_forwards(&mut change, order, command.stamp.is_some())?
+        }
         Order::MergeAccounts(order) => {
             accounts::merge::merge(&mut change, order, command.stamp.is_some())?
         }

@@ -622,3 +622,33 @@ fn two_different_new_addresses_keep_the_forwards_that_their_sites_gave_them() {
     let site = merged(serving, &lost, &shared);
     assert_eq!([HR, CAT].map(|it| site.resolve(it).targets), [[HR, PRIVATE], [CAT, PRIVATE]]);
 }
+
+/// Both sites have added Cat. The lost site's one is the mailbox 3, which has a forward and is on a list.
+fn with_parked_member() -> (Site, String) {
+    let mut serving = common();
+    let mut lost = serving.clone();
+    lost.create(3, CAT);
+    lost.forward(CAT, &[CAT, PRIVATE]);
+    lost.forward(HR, &[CAT, BOB]);
+    serving.create(4, CAT);
+    serving.merge_all(&lost, &[]);
+    (serving, address::parked(id(3)).as_str().into())
+}
+
+#[test]
+fn a_parked_mailbox_gets_no_mail_and_keeps_its_forwards_for_its_next_address() {
+    let (mut site, parked) = with_parked_member();
+    assert_eq!(site.resolve(&parked), Default::default());
+    assert_eq!([HR, CAT].map(|it| site.resolve(it).targets), [[BOB], [CAT]]);
+    site.rename(3, &parked, "x@a.example");
+    assert_eq!(site.resolve(HR).targets, [BOB, "x@a.example", PRIVATE]);
+}
+
+#[test]
+fn the_account_and_the_forward_of_a_parked_mailbox_add_no_domain() {
+    let (mut site, parked) = with_parked_member();
+    site.set(AccountChange { remove: true, ..password(&parked, "") }).unwrap();
+    site.set(password(&parked, "restored")).unwrap();
+    site.forward(&parked, &[NEWER]);
+    assert!(!accounts::is_hosted(&site.state, "parked.holdfast.invalid").unwrap());
+}

@@ -24,7 +24,7 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::folder::api_folder;
-use super::locate::{by_address, forms, stored_form};
+use super::locate::{by_address, check_new, forms, stored_form};
 use super::{
     MailboxServer, Place, Seen, check_is_mailbox_database, check_request_id, restoring, unexpected,
 };
@@ -111,7 +111,7 @@ impl MailboxServer {
         restoring::check_not_restoring(&self.node)?;
         restoring::check_not_holding(&self.node, DatabaseId(request.database_id))?;
         request.address = stored_form(&self.node, &request.address)?;
-        super::probe::check_not_reserved(&request.address)?;
+        check_new(&request.address)?;
         let reserved = match self.reserve(&request, deadline).await {
             Err(problem) if problem.reason == Reason::MailboxExists => {
                 if !self.forget_if_removed(&request.address, deadline).await? {

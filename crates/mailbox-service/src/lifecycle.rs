@@ -176,7 +176,7 @@ impl MailboxServer {
         for text in request.add.iter_mut().chain(&mut request.remove) {
             *text = stored_form(&self.node, text)?;
         }
-        request.add.iter().try_for_each(|text| probe::check_not_reserved(text))?;
+        request.add.iter().try_for_each(|text| super::locate::check_new(text))?;
         let Known { record, token, .. } = self.find_mailbox(&request.mailbox, deadline).await?;
         let (had, added, removed) =
             (record.texts().count(), request.add.len(), request.remove.len());

@@ -13,7 +13,7 @@ use dag_node::node::Node;
 use dag_node::request::admission::Kind;
 use dag_node::request::{calls, status};
 use dag_node::store::machine::{ReadFault, View};
-use dag_types::{DatabaseId, MailboxId, probe};
+use dag_types::{DatabaseId, MailboxId, parking, probe};
 use directory::address::Address;
 use directory::{MailboxRecord, query};
 use storage::state::StateRead;
@@ -114,7 +114,12 @@ pub(super) fn known_here(node: &Node, mailbox: MailboxId) -> Result<DatabaseId, 
 fn wanted(subject: Option<Subject>) -> Result<Wanted, Problem> {
     match subject.ok_or_else(|| super::missing("mailbox"))? {
         Subject::MailboxId(id) => Ok(Wanted::Id(dag_api::convert::mailbox_id(&id)?)),
-        Subject::Address(text) => Ok(Wanted::Address(forms(&text)?)),
+        Subject::Address(text) => {
+            let mut forms = forms(&text)?;
+            // A gateway rejects a parked address, and would not recognize another spelling of it.
+            forms.retain(|form| parking::is_parked(form.as_str()) == parking::is_parked(&text));
+            Ok(Wanted::Address(forms))
+        }
     }
 }
 
@@ -137,6 +142,20 @@ pub(super) fn forms(text: &str) -> Result<Vec<Address>, Problem> {
         })
     };
     names::addresses(text).iter().map(parse).collect()
+}
+
+/// Rejects an address, in any spelling, that no caller may give to a mailbox.
+pub(super) fn check_new(text: &str) -> Result<(), Problem> {
+    let address = names::address(text);
+    super::probe::check_not_reserved(&address)?;
+    if !parking::is_parked(&address) {
+        return Ok(());
+    }
+    let text = format!(
+        "the domain {} is reserved for mailboxes that a merge has parked; use another domain",
+        parking::DOMAIN
+    );
+    Err(Problem::new(Reason::InvalidRequest, text).check("address"))
 }
 
 /// The mailbox of an address, and the form in which it has it.
@@ -228,6 +247,19 @@ fn link_kind(kind: LinkKind) -> api::LineageKind {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_spelling_of_a_parked_address_is_new_and_only_the_plain_one_is_located() {
+        let (plain, wide) = ("m@Parked.Holdfast.invalid", "m@\u{ff50}arked.holdfast.invalid");
+        for (text, is_located) in [(plain, true), (wide, false)] {
+            assert_eq!(check_new(text).unwrap_err().reason, Reason::InvalidRequest);
+            let Ok(Wanted::Address(forms)) = wanted(Some(Subject::Address(text.into()))) else {
+                panic!("{text} is not an address");
+            };
+            assert_eq!(forms.iter().any(|it| parking::is_parked(it.as_str())), is_located);
+        }
+        assert!(check_new("m@parked.example.org").is_ok());
+    }
 
     #[test]
     fn a_question_without_a_readable_subject_is_refused() {

@@ -11,9 +11,7 @@ use super::order::{
     APP_PASSWORDS_MAX, AccountChange, DomainChange, Effect, Expectation, ItemResult, ItemResults,
     Refusal, SetAccounts,
 };
-use super::record::{
-    ACCOUNTS, AccountRecord, AppPassword, Stamp, account, is_hosted, key, page, row,
-};
+use super::record::{ACCOUNTS, AccountRecord, AppPassword, Stamp, account, key, page, row};
 use super::reservation::{self, Home};
 use super::{feed, names};
 use crate::apply::Verdict;
@@ -123,7 +121,8 @@ fn set_account<V: StateView>(
             effect => effect,
         };
     }
-    let lacks_domain = effect == Effect::Created && !is_hosted(&*change, &item.domain)?;
+    let lacks_domain = effect == Effect::Created
+        && names::lacks_domain(&*change, &item.domain, order.marks_domains)?;
     if lacks_domain && (!order.add_domains || item.domain.is_empty()) {
         return Ok(Err(Refusal::DomainNotHosted));
     }

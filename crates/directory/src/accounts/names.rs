@@ -3,8 +3,8 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::StateView;
 use dag_types::change::{Change, Fault};
+use dag_types::{StateView, parking};
 
 use super::order::{
     DomainChange, Effect, Expectation, ForwardChange, ItemResult, ItemResults, Refusal, SetDomains,
@@ -20,6 +20,16 @@ use crate::response::Outcome;
 /// After one order has looked at this many addresses in search of loops, it postpones its other items. Logins wait
 /// while an order is applied.
 const ADDRESSES_PER_ORDER: usize = 20_000;
+
+/// Whether a domain has to be added for an account or a forward. With `knows_parking`, from DAG version 4, a parked
+/// mailbox can have both without one.
+pub(super) fn lacks_domain<V: StateView>(
+    view: &V,
+    domain: &str,
+    knows_parking: bool,
+) -> Result<bool, Fault<V::Error>> {
+    Ok(!(knows_parking && domain == parking::DOMAIN || is_hosted(view, domain)?))
+}
 
 pub(crate) fn set_domains<V: StateView>(
     change: &mut Change<'_, V>,
@@ -60,11 +70,18 @@ pub(super) fn set_domain<V: StateView>(
 pub(crate) fn set_forwards<V: StateView>(
     change: &mut Change<'_, V>,
     order: &SetForwards,
+    knows_parking: bool,
 ) -> Verdict<V::Error> {
     let mut results = ItemResults::default();
     let mut visited = 0;
     for item in &order.changes {
-        let result = set_forward(change, order, item, &mut visited, &mut results.added_domains)?;
+        let result = set_forward(
+            change,
+            (order, knows_parking),
+            item,
+            &mut visited,
+            &mut results.added_domains,
+        )?;
         results.items.push(result);
     }
     Ok(Ok(Outcome::Items(results)))
@@ -72,7 +89,7 @@ pub(crate) fn set_forwards<V: StateView>(
 
 fn set_forward<V: StateView>(
     change: &mut Change<'_, V>,
-    order: &SetForwards,
+    (order, knows_parking): (&SetForwards, bool),
     item: &ForwardChange,
     visited: &mut usize,
     added_domains: &mut Vec<String>,
@@ -102,7 +119,7 @@ fn set_forward<V: StateView>(
     }
     new.source.clone_from(&item.source);
     new.targets.clone_from(&item.targets);
-    let lacks_domain = !is_hosted(&*change, domain)?;
+    let lacks_domain = lacks_domain(&*change, domain, knows_parking)?;
     if lacks_domain && !order.add_domains {
         return Ok(Refusal::DomainNotHosted.into());
     }

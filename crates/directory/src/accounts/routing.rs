@@ -151,6 +151,9 @@ pub fn resolve<V: StateView>(
     address: &Target,
     spelling: &Spelling<'_>,
 ) -> Result<Resolution, Fault<V::Error>> {
+    if address::is_parked(&address.folded) {
+        return Ok(Resolution::default());
+    }
     let router = Router { view, spelling, proposed: None };
     let mailbox = router.mailbox(&address.folded)?;
     let mut resolution = Resolution::default();

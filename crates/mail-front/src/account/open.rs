@@ -1,6 +1,7 @@
 //! Opens the mailbox of a user who has been authenticated.
 
 use dag_client::{Reason, v1 as api};
+use dag_types::parking;
 use tokio::time::timeout;
 
 use super::{Account, Error, Refusal, Result};
@@ -37,9 +38,12 @@ impl<'a> Account<'a> {
             .users
             .take(address.clone())
             .ok_or_else(|| Error::refused(Refusal::Limit, "too many connections for this user"))?;
+        let missing =
+            || Error::Refused(Refusal::NoMailbox, format!("there is no mailbox for {address}"));
         // Never from a cache: the address may be somebody else's by now. Any node knows where a probe mailbox is.
         let found = match identity.admission {
             Some(admission) => Ok(admission.place),
+            None if parking::is_parked(&address) => return Err(missing()),
             None if is_reading_room || identity.is_probe => client.locate_anywhere(&address).await,
             None => match client.locate(&address).await {
                 Err(error)
@@ -51,8 +55,6 @@ impl<'a> Account<'a> {
                 found => found,
             },
         };
-        let missing =
-            || Error::Refused(Refusal::NoMailbox, format!("there is no mailbox for {address}"));
         let place = found.map_err(|error| match Error::of_read(error) {
             Error::Refused(Refusal::NotFound | Refusal::Invalid, _) => missing(),
             other => other,

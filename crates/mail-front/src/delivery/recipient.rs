@@ -3,6 +3,7 @@
 use std::pin::pin;
 
 use dag_client::Place;
+use dag_types::parking;
 use tokio::time::timeout;
 
 use super::error::{Error, Refusal, Result};
@@ -37,6 +38,9 @@ impl Recipient {
             }
         };
         let as_given = format!("{local}@{domain}");
+        if parking::is_parked(&as_given) {
+            return Err(Error::Refused(Refusal::NoMailbox));
+        }
         let local = local.trim_matches('"');
         let mut address = format!("{local}@{domain}");
         let mut detail = None;

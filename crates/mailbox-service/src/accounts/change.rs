@@ -399,7 +399,9 @@ fn locate(
     }
     let primary = found.as_ref().map_or(&item.address, |(record, _)| &record.address);
     item.domain = input::domain_of(primary);
-    if found.is_none() && !item.address.is_empty() && !item.remove {
+    // A new mailbox can replace a deleted one.
+    let may_be_new = found.as_ref().is_none_or(|(record, _)| !record.is_live());
+    if may_be_new && !item.address.is_empty() && !item.remove {
         return Ok(input::domain(&item.domain).map(|_| item));
     }
     Ok(Ok(item))

@@ -6,14 +6,14 @@ use std::net::IpAddr;
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::store::machine::View;
-use dag_types::MailboxId;
+use dag_types::{MailboxId, parking};
 use directory::accounts::{
     APP_PASSWORDS_MAX, AccountChange, Expectation, ForwardChange, NewAppPassword, Target, TextList,
 };
 use directory::address::Address;
 use directory::{MailboxRecord, query};
 
-use super::super::probe;
+use super::super::{locate, probe};
 use super::Fault;
 use crate::names;
 
@@ -75,10 +75,7 @@ pub(super) fn domain(text: &str) -> Result<String, Problem> {
         invalid("domain", text)
     })?;
     let address = format!("postmaster@{ascii}");
-    probe::check_not_reserved(&address)?;
-    if directory::address::is_parked(&address) {
-        return Err(invalid("domain", "this domain is reserved for parked mailboxes"));
-    }
+    locate::check_new(&address)?;
     Ok(domain_of(&address))
 }
 
@@ -88,7 +85,10 @@ pub(super) fn source(text: &str) -> Result<String, Problem> {
         return Ok(format!("@{}", domain(name)?));
     }
     let folded = address(text)?.folded;
-    domain(&domain_of(&folded))?;
+    // A parked mailbox keeps its forward, which can be removed and restored.
+    if !parking::is_parked(&folded) {
+        domain(&domain_of(&folded))?;
+    }
     Ok(folded)
 }
 

@@ -9,7 +9,7 @@ use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason, Token};
 use dag_node::request::admission::Kind;
 use dag_node::store::machine::View;
-use dag_types::{DagVersion, MailboxId, Millis};
+use dag_types::{DagVersion, MailboxId, Millis, parking};
 use directory::accounts::routing::{self, ADDRESSES_MAX, Resolution, Spelling};
 use directory::accounts::{
     self, ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord,
@@ -273,10 +273,14 @@ fn find_logins(
 ) -> Result<Vec<api::Login>, Fault> {
     let mut logins = Vec::new();
     let mut bytes = 0;
+    let is_open = |it: &MailboxRecord| it.is_live() && !it.texts().all(parking::is_parked);
     for user in users {
         let (state, account) = match User::parse(user) {
             Err(_) => (api::LoginState::NotFound, None),
-            Ok(user) => match find_account(view, &user)?.filter(|(mailbox, _)| mailbox.is_live()) {
+            Ok(User::Address(address)) if parking::is_parked(&address.folded) => {
+                (api::LoginState::NotFound, None)
+            }
+            Ok(user) => match find_account(view, &user)?.filter(|(mailbox, _)| is_open(mailbox)) {
                 None => (absent, None),
                 Some((mailbox, account)) => (
                     api::LoginState::Found,

@@ -207,7 +207,7 @@ async fn deleted_and_held_mail_is_kept(
     let again = entry(list, "purged-address", &at("again"))?;
     repeat(cluster, again)?;
     ensure!(login(client, &at("again")).await?.is_none());
-    expect(client, field(again, "address")?, "alpha", &["alpha"]).await
+    expect(client, field(again, "address")?, "", &["alpha"]).await
 }
 
 async fn strangers_are_parked_until_they_are_joined(
@@ -220,13 +220,20 @@ async fn strangers_are_parked_until_they_are_joined(
     for name in ["jo", "twice"] {
         let parked = field(entry(list, "address", &at(name))?, "address")?;
         ensure!(parked.ends_with("@parked.holdfast.invalid"), "{parked}");
-        expect(client, parked, "alpha", &["alpha"]).await?;
+        expect(client, parked, "", &["alpha"]).await?;
+        ensure!(login(client, parked).await?.is_none(), "{parked} can log in");
     }
+    for command in ["mailbox create", "mailbox add-address boss@example.org"] {
+        ask::refused(cluster, &format!("{command} new@parked.holdfast.invalid"))?;
+    }
+    let jo = field(entry(list, "address", &at("jo"))?, "mailbox_id")?;
+    run(cluster, &[&format!("mailbox add-address {jo} joanna@")])?;
+    expect(client, &at("joanna"), "alpha", &["alpha"]).await?;
     let twice = entry(list, "address", &at("twice"))?;
     for stored in [1, 0] {
         ensure!(repeat(cluster, twice)?["stored"] == stored);
     }
-    ensure!(login(client, field(twice, "address")?).await?.is_none());
+    ensure!(client.locate(field(twice, "address")?).await.is_err());
     ensure!(entry(&ask::json(cluster, "site unmerged")?, "address", &at("twice")).is_err());
     expect(client, &at("twice"), "beta", &["beta", "alpha"]).await
 }
