@@ -652,3 +652,17 @@ fn the_account_and_the_forward_of_a_parked_mailbox_add_no_domain() {
     site.forward(&parked, &[NEWER]);
     assert!(!accounts::is_hosted(&site.state, "parked.holdfast.invalid").unwrap());
 }
+
+#[test]
+fn the_report_tells_that_a_forward_has_an_address() {
+    let mut serving = common();
+    let mut lost = serving.clone();
+    lost.readdress(1, &[CAT, HR], &[]);
+    serving.forward(CAT, &[BOB]);
+    serving.readdress(2, &[HR], &[]);
+    serving.forward(HR, &[ANN]);
+    serving.merge_all(&lost, &[]);
+    let changes = report::page(&serving.state, &[], 9).unwrap().changes;
+    let causes = BTreeSet::from_iter(changes.iter().map(|it| (&it.text[..], it.number)));
+    assert_eq!(causes, [(CAT, 1), (HR, 0)].into());
+}

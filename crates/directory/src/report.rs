@@ -89,7 +89,8 @@ change_kinds! {
     MissingMessage = 18, "missing-message";
     /// A change of the account gave way to a later one.
     Account = 19, "account";
-    /// The mailbox did not get the address `text`, which the mailbox `other` may have.
+    /// The mailbox did not get the address `text`, which the mailbox `other` may have. If `number` is 1, no mailbox
+    /// has it, and it is the source of a forward.
     Address = 20, "address";
     /// The mailbox keeps the address `text`.
     AddressRemoval = 21, "address-removal";

@@ -104,10 +104,15 @@ fn explain(kind: ChangeKind, change: &UnmergedChange, folder: &str) -> Explanati
         ChangeKind::Account => {
             with("a change of its account gave way to a later one", format!("user show {address}"))
         }
-        ChangeKind::Address if other.is_empty() => with(
+        ChangeKind::Address if *number == 1 => with(
             &format!(
-                "it had the address {text}; check `dagctl forward list` for a forward of it first"
+                "it had the address {text}, which has a forward here; see `dagctl forward resolve {}`",
+                quoted(text)
             ),
+            format!("forward remove {0} && dagctl mailbox add-address {id} {0}", quoted(text)),
+        ),
+        ChangeKind::Address if other.is_empty() => with(
+            &format!("it had the address {text}"),
             format!("mailbox add-address {id} {}", quoted(text)),
         ),
         ChangeKind::Address if directory::address::is_parked(&change.address) => with(
