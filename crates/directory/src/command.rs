@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::Stamp;
 
+use super::accounts::release::Join;
 use super::accounts::{MergeAccounts, SetAccounts, SetDomains, SetForwards};
 use super::holds::{ConfirmHolds, SetHolds};
 use super::merge::MergeMailboxes;
@@ -24,7 +25,7 @@ pub struct Command {
     /// What.
     #[prost(
         oneof = "Order",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
     )]
     pub order: Option<Order>,
 }
@@ -89,6 +90,9 @@ pub enum Order {
     /// A database has all recorded holds.
     #[prost(message, tag = "28")]
     ConfirmHolds(ConfirmHolds),
+    /// A mailbox takes the place of another in forwards.
+    #[prost(message, tag = "29")]
+    Join(Join),
 }
 
 /// Enters mailboxes from a backup, or points their entries at another database. See [`super::placing`].

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 
 use super::*;
+use crate::accounts::release::Join;
 use crate::accounts::scene::{ANN, BOB, Site, password};
 use crate::accounts::{self, AccountChange};
 use crate::holds::{self, ConfirmHolds, SetHolds};
@@ -41,6 +42,7 @@ pub(crate) fn samples(mailbox: Bytes) -> Vec<Order> {
         merge(Step::Claim),
         Order::DismissReport(DismissReport { mailbox: mailbox.clone() }),
         Order::ReportChanges(ReportChanges { changes: vec![change] }),
+        Order::Join(Join { source: mailbox.clone(), target: bytes(2) }),
         Order::SetHolds(SetHolds { mailboxes: vec![mailbox], is_held: true }),
         Order::ConfirmHolds(ConfirmHolds { database: 16, generation: 2 }),
     ]
@@ -665,4 +667,19 @@ fn the_report_tells_that_a_forward_has_an_address() {
     let changes = report::page(&serving.state, &[], 9).unwrap().changes;
     let causes = BTreeSet::from_iter(changes.iter().map(|it| (&it.text[..], it.number)));
     assert_eq!(causes, [(CAT, 1), (HR, 0)].into());
+}
+
+#[test]
+fn a_joined_mailbox_leaves_its_place_in_forwards_to_the_other() {
+    let (mut site, parked) = with_parked_member();
+    site.forward("both@a.example", &[CAT, &parked]);
+    site.retire(3, true);
+    for written in [3, 0] {
+        site.order(Order::Join(Join { source: bytes(3), target: bytes(4) }));
+        assert_eq!(site.written, written);
+    }
+    let targets = |source| accounts::forward(&site.state, source).unwrap().unwrap().targets;
+    assert_eq!(targets(HR), [CAT, BOB].map(accounts::scene::target));
+    assert_eq!(targets("both@a.example"), [CAT].map(accounts::scene::target));
+    assert_eq!(site.resolve(CAT).targets, [CAT]);
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId};
+use directory::accounts::release::Join;
 use directory::address::Address;
 use directory::report::DismissReport;
 use directory::{MailboxRecord, Order, Rejection, Retire, moves, placing};
@@ -76,7 +77,7 @@ impl Node {
             let (object, change) =
                 (format!("mailbox {id}"), format!("into mailbox {}", target.id()));
             let begun = self.audit_change(caller, "join mailbox", object, change).await.in_steps();
-            let deleted = delete(&anywhere, &source).await;
+            let deleted = replace(&anywhere, &source, &target).await;
             begun.end(&deleted, by()).await;
             deleted?;
         }
@@ -167,7 +168,12 @@ impl Node {
     }
 }
 
-async fn delete(anywhere: &Anywhere, source: &MailboxRecord) -> Result<(), Problem> {
+/// Deletes the source, and gives its place in forwards to the target.
+async fn replace(
+    anywhere: &Anywhere,
+    source: &MailboxRecord,
+    target: &MailboxRecord,
+) -> Result<(), Problem> {
     let delete = DeleteMailbox { despite_hold: true, ..DeleteMailbox::new(source.id()) };
     let kept_until_ms = match anywhere.unless_moving(source.database(), delete).await? {
         Outcome::MailboxDeleted(deleted) => deleted.kept_until_ms,
@@ -175,7 +181,9 @@ async fn delete(anywhere: &Anywhere, source: &MailboxRecord) -> Result<(), Probl
         _ => return Err(Problem::new(Reason::Internal, "the deletion has no result")),
     };
     let retire = Retire { mailbox: source.mailbox.clone(), kept_until_ms, only_if_deleted: false };
-    anywhere.directory(Order::Retire(retire), by()).await.map(drop)
+    anywhere.directory(Order::Retire(retire), by()).await?;
+    let join = Join { source: source.mailbox.clone(), target: target.mailbox.clone() };
+    anywhere.directory(Order::Join(join), by()).await.map(drop)
 }
 
 fn not_found(name: &str) -> Problem {

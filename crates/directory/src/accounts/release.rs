@@ -28,7 +28,9 @@ use dag_types::{MailboxId, StateView};
 
 use super::record::{FORWARDS, ForwardRecord, Stamp, Target, key, name_id, page, row};
 use crate::address::{self, Address};
+use crate::apply::Verdict;
 use crate::record::MailboxRecord;
+use crate::response::{Altered, NoMailbox, Outcome, Rejection};
 use crate::table::{ADDRESSES, MAILBOXES, RELEASES};
 use crate::{query, stamps};
 
@@ -55,6 +57,17 @@ pub struct Owner {
     /// It was the mailbox's primary address.
     #[prost(bool, tag = "3")]
     pub is_primary: bool,
+}
+
+/// An operator has joined two mailboxes, so the forwards that list the first one list the second instead.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Join {
+    /// Sixteen bytes. It keeps its addresses and its own forwards.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub source: Bytes,
+    /// Sixteen bytes.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub target: Bytes,
 }
 
 /// An address's departure from a mailbox.
@@ -113,6 +126,22 @@ pub(crate) fn apply<V: StateView>(change: &mut Change<'_, V>) -> Result<(), Faul
         change.put(key(RELEASES, &name_id(address)), &record);
     }
     rewrite_forwards(change, &departures)
+}
+
+pub(crate) fn join<V: StateView>(change: &mut Change<'_, V>, order: &Join) -> Verdict<V::Error> {
+    let listed = |id| query::by_id(&*change, MailboxId::from_slice(id).unwrap_or_default());
+    let (Some(source), Some(target)) = (listed(&order.source)?, listed(&order.target)?) else {
+        return Ok(Err(Rejection::NoMailbox(NoMailbox {})));
+    };
+    let mut departures = Departures::default();
+    for text in source.texts() {
+        departures.add(&*change, &text.to_ascii_lowercase(), target.mailbox.clone(), false)?;
+    }
+    rewrite_all(change, |view, forward| match departures.of(view, &forward.source)? {
+        Some(_) => Ok(forward.targets.clone()),
+        None => departures.targets(view, forward),
+    })?;
+    Ok(Ok(Outcome::Altered(Altered::default())))
 }
 
 fn rewrite_forwards<V: StateView>(

@@ -167,6 +167,7 @@ async fn change_alpha(cluster: &ScratchCluster, alpha: &Client) -> anyhow::Resul
     let new = ["a", "jo", "x", "twice", "again", "brief"];
     add(alpha, "alpha", &new).await?;
     send(alpha, "alpha", &new).await?;
+    run(cluster, &["forward add team@ twice@"])?;
     send(alpha, "alpha", &["hr", "held", "paused", "gone"]).await?;
     mail::expunge(alpha, &at("held"), UidSet::range(1, 2)).await?;
     run(cluster, &["mailbox delete brief@"])
@@ -234,6 +235,8 @@ async fn strangers_are_parked_until_they_are_joined(
         ensure!(repeat(cluster, twice)?["stored"] == stored);
     }
     ensure!(client.locate(field(twice, "address")?).await.is_err());
+    let team = ask::json(cluster, "forward resolve team@example.org")?;
+    ensure!(team["targets"][0] == at("twice"), "{team:#}");
     ensure!(entry(&ask::json(cluster, "site unmerged")?, "address", &at("twice")).is_err());
     expect(client, &at("twice"), "beta", &["beta", "alpha"]).await
 }
