@@ -110,6 +110,8 @@ change_kinds! {
     DagHook = 28, "dag-hook";
     /// The forward that `text` gives as its source and its targets, one on each line. Without targets it was removed.
     Forward = 29, "forward";
+    /// The mailbox was on hold with `number` messages, and is purged.
+    PurgedHold = 30, "purged-hold";
 }
 
 /// One entry of the report. Its values are those of the lost site.

@@ -148,6 +148,12 @@ fn explain(kind: ChangeKind, change: &UnmergedChange, folder: &str) -> Explanati
             "it was purged, and is only deleted because it has a hold or newer mail",
             format!("mailbox purge {id} --apply"),
         ),
+        ChangeKind::PurgedHold => with(
+            &format!(
+                "it was on litigation hold with {messages}, which only the old copy has; export that copy"
+            ),
+            "site status".into(),
+        ),
         ChangeKind::Forward => {
             let words = text.lines().map(quoted).collect::<Vec<_>>().join(" ");
             match text.contains('\n') {

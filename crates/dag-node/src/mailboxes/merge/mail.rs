@@ -235,10 +235,11 @@ impl OldCopy<'_> {
         let is_held = query::history(&self.view, id)?.is_on_hold;
         let after_ms = parted_ms.filter(|_| !is_held).unwrap_or(0);
         let number = query::count_received(&self.view, id, after_ms)?;
-        (count.missing, count.conflicts) = (number, number);
-        let missing =
-            UnmergedChange { number, ..UnmergedChange::new(id, ChangeKind::MissingMessage) };
-        Ok(report(self.anywhere, (number > 0).then_some(missing).as_slice()).await?)
+        (count.missing, count.conflicts) = (number, number + u64::from(is_held));
+        let kinds = [(number > 0, ChangeKind::MissingMessage), (is_held, ChangeKind::PurgedHold)];
+        let entry = |(_, kind)| UnmergedChange { number, ..UnmergedChange::new(id, kind) };
+        let changes: Vec<_> = kinds.into_iter().filter(|it| it.0).map(entry).collect();
+        Ok(report(self.anywhere, &changes).await?)
     }
 }
 

@@ -10,11 +10,13 @@ use dag_admin::view::sites::{KeptLine, kept_copies};
 use dag_admin::view::unmerged::{UnmergedLine, line};
 use dag_api::admin::v1::{ListUnmergedChangesRequest, ReleaseOldCopiesRequest, UnmergedChange};
 use dag_types::{DatabaseId, MailboxId};
+use directory::report::ChangeKind;
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, Plan, show_plan_for, typed_command};
-use crate::failure::Result;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
 use crate::output::Form;
 
 const ATTEMPT: Duration = Duration::from_secs(10);
@@ -25,6 +27,9 @@ pub struct ReleaseArgs {
     /// Perform the release
     #[arg(long, conflicts_with = "plan")]
     apply: bool,
+    /// Also release old copies with mail on litigation hold
+    #[arg(long)]
+    despite_hold: bool,
     #[command(flatten)]
     how: ChangeArgs,
 }
@@ -37,6 +42,10 @@ struct Released {
 
 /// Lists every change that a merge has not applied.
 pub async fn list(admin: &Admin, form: Form) -> Result {
+    form.print(&lines(changes(admin).await?, admin).await?, |lines| show(lines))
+}
+
+async fn changes(admin: &Admin) -> Result<Vec<UnmergedChange>> {
     let nodes = ActiveCopies::new(admin, &admin.get_status().await?)?;
     let (what, directory) = ("Cannot list the unmerged changes.", DatabaseId::DIRECTORY.0);
     let (mut request, mut changes) = (ListUnmergedChangesRequest::default(), Vec::new());
@@ -45,7 +54,7 @@ pub async fn list(admin: &Admin, form: Form) -> Result {
             nodes.call(what, directory, ATTEMPT, &request, Client::list_unmerged_changes).await?;
         changes.extend(page.changes);
         if page.next_page_token.is_empty() {
-            return form.print(&lines(changes, admin).await?, |lines| show(lines));
+            return Ok(changes);
         }
         request.page_token = page.next_page_token;
     }
@@ -103,12 +112,26 @@ pub async fn release(args: ReleaseArgs, admin: &Admin, form: Form) -> Result {
     let released_copies = kept_copies(&admin.get_status().await?);
     let request = ReleaseOldCopiesRequest { plan_only: !args.apply, reason: args.how.reason };
     let what = "The old copies were not released.";
+    let is_held = |it: &UnmergedChange| it.kind == ChangeKind::PurgedHold.code() && it.number > 0;
+    let held = changes(admin).await?.into_iter().filter(is_held);
+    let held: Vec<String> = held
+        .map(|it| {
+            format!(
+                "only an old copy has the mailbox {}, which is on litigation hold",
+                it.mailbox_id
+            )
+        })
+        .collect();
+    if !held.is_empty() && !args.despite_hold {
+        let refusal = Failure::new(Exit::Refused, what).why(held.join("; "));
+        return Err(refusal.next("export its mail, and then add --despite-hold"));
+    }
     let answer = admin.change(what, ATTEMPT, &request, Client::release_old_copies).await;
     if !args.apply {
         let mut plan = Plan::new("The list of unmerged changes", "be dismissed", Vec::new());
         let warning =
             |kept: &KeptLine| format!("this old copy goes to the trash: {}", kept.words());
-        plan.warnings = released_copies.iter().map(warning).collect();
+        plan.warnings = released_copies.iter().map(warning).chain(held).collect();
         return show_plan_for(
             &plan.judged(answer.map(|_| false))?,
             &format!("{} --apply", typed_command()),

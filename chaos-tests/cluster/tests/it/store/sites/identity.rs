@@ -76,7 +76,8 @@ async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Re
     let mut cluster = Scratch::shape("two-site").formed().await?;
     fill(&cluster)?;
     let alpha = ALPHA.client(&cluster)?;
-    let names = ["a", "boss", "x", "held", "paused", "left", "right", "busy", "idle", "gone"];
+    let names =
+        ["a", "boss", "x", "held", "paused", "left", "right", "busy", "idle", "gone", "sued"];
     add(&alpha, "common", &names).await?;
     send(&alpha, "common", &names).await?;
     run(
@@ -105,7 +106,7 @@ async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Re
         &cluster,
         &["mailbox add-address boss@ jo@", "mailbox delete paused@", "dag set --copy-queue-max 99"],
     )?;
-    ["again", "gone"].into_iter().try_for_each(|name| purge(&cluster, &at(name)))?;
+    ["again", "gone", "sued"].into_iter().try_for_each(|name| purge(&cluster, &at(name)))?;
 
     cluster.restart(&ALPHA.names()).await?;
     let merged = BETA.wait_for_return(&cluster, ALPHA)?["merged"].clone();
@@ -126,7 +127,11 @@ async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Re
         ask::items(&list).any(|it| it["kind"] == "missing-message" && it["number"] == 1),
         "{list:#}"
     );
-    ensure!(merged["kept_copies"][0]["missing_messages"] == 1, "{merged:#}");
+    // One message of each of the two purged mailboxes is missing.
+    let kept = ask::items(&merged["kept_copies"]).filter(|it| it["node"] == "a1");
+    let missing: u64 = kept.filter_map(|it| it["missing_messages"].as_u64()).sum();
+    ensure!(missing == 2, "{merged:#}");
+    ensure!(entry(&list, "purged-hold", "")?["number"] == 1, "{list:#}");
     let database = field(&merged["kept_copies"][0], "database")?;
     let folder =
         cluster.node("a1")?.folder.join(if database == "DB1" { "copies/16" } else { "copies/17" });
@@ -135,8 +140,9 @@ async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Re
         anyhow::Ok(names.into_iter().any(|name| name.to_string_lossy().starts_with("gen-1-")))
     };
     expect_whole(&cluster)?;
+    ask::refused(&cluster, "site release --apply")?;
     ensure!(has_old_copy()?);
-    ask::json(&cluster, "site release --apply")?;
+    ask::json(&cluster, "site release --apply --despite-hold")?;
     ensure!(ask::items(&ask::json(&cluster, "site unmerged")?).next().is_none());
     wait::until(std::time::Duration::from_secs(90), || {
         wait::expect(!has_old_copy()?, || "it is kept")
@@ -160,6 +166,7 @@ async fn change_alpha(cluster: &ScratchCluster, alpha: &Client) -> anyhow::Resul
             "mailbox add-address spare@ right@",
             "mailbox remove-address right@ spare@",
             "mailbox set-quota held@ --hold true",
+            "mailbox set-quota sued@ --hold true",
             "dag set --expunge-trash 0",
         ],
     )?;
