@@ -683,3 +683,17 @@ fn a_joined_mailbox_leaves_its_place_in_forwards_to_the_other() {
     assert_eq!(targets("both@a.example"), [CAT].map(accounts::scene::target));
     assert_eq!(site.resolve(CAT).targets, [CAT]);
 }
+
+#[test]
+fn a_list_gets_its_member_back_when_a_later_pass_has_listed_that_mailbox() {
+    let mut serving = common();
+    let mut lost = serving.clone();
+    lost.create(3, CAT);
+    lost.forward(HR, &[CAT]);
+    serving.create(4, CAT);
+    serving.merge(&lost, 0);
+    assert!(!serving.resolve(HR).is_forwarded);
+    serving.merge_all(&lost, &[]);
+    serving.rename(3, address::parked(id(3)).as_str(), "x@a.example");
+    assert_eq!(serving.resolve(HR).targets, ["x@a.example"]);
+}

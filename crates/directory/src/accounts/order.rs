@@ -37,7 +37,8 @@ pub struct SetAccounts {
     /// renews older stamps even if it changes no value, because the lost site may have granted that access.
     #[prost(message, required, tag = "6")]
     pub unmerged_before: Stamp,
-    /// A domain that is added for an account with a `source_hash` is marked as synced. From DAG version 4.
+    /// A domain that is added for an account with a `source_hash` is marked as synced, and a parked mailbox needs no
+    /// domain. From DAG version 4.
     #[prost(bool, tag = "30")]
     pub marks_domains: bool,
 }

@@ -297,16 +297,21 @@ impl Departures {
         let mut at = old.at;
         for target in old.targets.iter().filter(|it| it.folded != *source) {
             let Some(departure) = self.of(view, &target.folded)? else { continue };
-            // An earlier pass of the merge may have taken it unchanged.
-            at = Stamp::default().after(old.at);
+            // An earlier pass of the merge may have taken it unchanged, and a later one may still list the mailbox.
+            if departure.successor.is_some()
+                || is_decided(view, &target.folded, &departure.mailbox)?
+            {
+                at = Stamp::default().after(old.at);
+            }
             if departure.receiver().is_none() {
                 note(&target.folded, departure)?;
             }
         }
-        if renamed.is_none() && at == old.at {
+        let targets = self.targets(view, old)?;
+        if renamed.is_none() && targets == old.targets {
             return Ok(Some(old.clone()));
         }
-        Ok(Some(record(renamed.map_or(source, |it| &it.folded), self.targets(view, old)?, at)))
+        Ok(Some(record(renamed.map_or(source, |it| &it.folded), targets, at)))
     }
 
     fn add<V: StateView>(
