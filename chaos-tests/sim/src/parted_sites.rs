@@ -4,7 +4,9 @@
 //! The seed also decides whether the common past is from before DAG version 4, whether the sites' clocks disagree, and
 //! whether a node is killed or the serving site is lost while the merge runs.
 
-mod ledger;
+// Public for the tests of its rules.
+#[doc(hidden)]
+pub mod ledger;
 mod operations;
 
 use dag_api::admin::v1 as api;

@@ -5,7 +5,7 @@
 //! | O1 | A password opens another person's mailbox, a mailbox has another person's message, or a disabled account is enabled. |
 //! | O2 | An acknowledged message is there twice, or is gone without an expunge or a purge that no hold forbids, and without a report. |
 //! | O3 | A second user reads a message that was closed to them at a site, although the other site did not open it. |
-//! | O4 | A hold is off that nobody has lifted. |
+//! | O4 | A hold is off that nobody has lifted, or its mail is purged without a report of the hold. |
 //! | O5 | The directory and a database disagree on a mailbox's addresses or its deletion. |
 //! | O6 | A forward that was set for one person applies to another, or a list loses a member without a report. |
 //! | O7 | A subscription is lost, or the serving site's purge is undone. |
@@ -38,14 +38,14 @@ pub(super) const READER: &str = "reader";
 const ALL: usize = 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Place {
+pub enum Place {
     Common,
     Lost,
     Serving,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Deed {
+pub enum Deed {
     Stored(String),
     Moved(String),
     Expunged { key: String, is_held: bool },
@@ -56,14 +56,14 @@ pub(super) enum Deed {
     Purged(MailboxId),
 }
 
-pub(super) struct Mail {
+pub struct Mail {
     pub owner: MailboxId,
     pub place: Place,
 }
 
 /// A person is known by the ID of the mailbox that was created for them.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub struct Ledger {
     pub persons: Vec<MailboxId>,
     pub passwords: BTreeMap<String, MailboxId>,
     /// For whom each private target and each list was set.
@@ -77,48 +77,48 @@ pub(super) struct Ledger {
 
 /// What a site has at one moment.
 #[derive(Default)]
-pub(super) struct Snapshot {
+pub struct Snapshot {
     pub entries: BTreeMap<MailboxId, Entry>,
     pub mailboxes: BTreeMap<MailboxId, Mailbox>,
     pub report: Vec<UnmergedChange>,
-    forwards: Vec<ForwardRecord>,
+    pub forwards: Vec<ForwardRecord>,
 }
 
 /// A mailbox in the directory.
-pub(super) struct Entry {
+pub struct Entry {
     pub database: DatabaseId,
     pub addresses: Vec<String>,
-    is_deleted: bool,
+    pub is_deleted: bool,
 }
 
 /// A mailbox in its database.
 #[derive(Default)]
-pub(super) struct Mailbox {
+pub struct Mailbox {
     pub is_deleted: bool,
     pub is_held: bool,
     pub folders: Vec<Folder>,
     pub messages: BTreeMap<String, Placement>,
-    addresses: Vec<String>,
+    pub addresses: Vec<String>,
     /// The keys of its messages and recoverable items.
-    keys: BTreeSet<String>,
-    doubled: Vec<String>,
+    pub keys: BTreeSet<String>,
+    pub doubled: Vec<String>,
 }
 
-pub(super) struct Folder {
+pub struct Folder {
     pub id: u32,
     /// The second user can read it.
-    is_open: bool,
+    pub is_open: bool,
     pub is_subscribed: bool,
 }
 
-pub(super) struct Placement {
+pub struct Placement {
     pub folder: u32,
     pub uid: u32,
 }
 
 impl Snapshot {
     /// Reads the side's active copies, or its newest ones where it has none.
-    pub fn of(world: &World, side: &Side) -> Self {
+    pub(super) fn of(world: &World, side: &Side) -> Self {
         let rows = |database| {
             let active = side.serving(world, database).map(|node| vec![node]);
             let nodes = active.unwrap_or_else(|| side.nodes.clone()).into_iter();
@@ -250,9 +250,7 @@ impl Ledger {
         }
         for &id in &self.persons {
             let states = snapshots.map(|it| it.mailboxes.get(&id).unwrap_or(&none));
-            let reported = merged.report.iter().filter(|it| it.mailbox == id.0[..]);
-            let reported = reported.filter(|it| it.kind() == ChangeKind::MissingMessage);
-            let mut broken = self.check_mail(id, states, reported.map(|it| it.number).sum());
+            let mut broken = self.check_mail(id, states, &merged.report);
             broken.extend(self.check_folders(id, states));
             broken.extend(self.check_lists(id, snapshots));
             let is_purged =
@@ -266,7 +264,17 @@ impl Ledger {
     }
 
     /// O2 and O4.
-    fn check_mail(&self, id: MailboxId, states: [&Mailbox; 4], reported: u64) -> Vec<String> {
+    fn check_mail(
+        &self,
+        id: MailboxId,
+        states: [&Mailbox; 4],
+        report: &[UnmergedChange],
+    ) -> Vec<String> {
+        let messages = |kind| -> u64 {
+            let entries = report.iter().filter(|it| it.mailbox == id.0[..] && it.kind() == kind);
+            entries.map(|it| it.number).sum()
+        };
+        let reported = messages(ChangeKind::MissingMessage);
         let [_, lost, serving, merged] = states;
         // The serving site can have lifted only a hold that it knew of.
         let lost_holds = lost.is_held
@@ -297,7 +305,9 @@ impl Ledger {
             found.push(format!("O2: {gone:?} are gone, and {reported} are reported"));
         }
         let is_purged = self.did(Place::Serving, Deed::Purged(id));
-        if (serving.is_held || lost_holds && !is_purged) && !merged.is_held {
+        let is_excused =
+            is_purged && (lost.keys.is_empty() || messages(ChangeKind::PurgedHold) > 0);
+        if (serving.is_held || lost_holds && !is_excused) && !merged.is_held {
             found.push("O4: the hold is off".into());
         }
         found

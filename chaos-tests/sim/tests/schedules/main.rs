@@ -3,6 +3,7 @@
 //! `SIM_SCHEDULES` sets how many seeds are run (12 without it), `SIM_SEED` the first one.
 
 mod late;
+mod ledger;
 mod parts;
 
 use std::path::Path;
