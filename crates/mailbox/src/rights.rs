@@ -72,11 +72,14 @@ pub fn effective(table: &RightsTable, identifiers: &[String]) -> u32 {
     given & !taken
 }
 
+/// The rights in the entry with exactly this identifier; 0 if there is none.
+pub(crate) fn of_entry(table: &RightsTable, identifier: &str) -> u32 {
+    table.entries.iter().find(|it| it.identifier == identifier).map_or(0, |it| it.rights)
+}
+
 /// Whether `inner` allows nobody more than `outer` does, whichever groups they are in.
 pub fn is_within(inner: &RightsTable, outer: &RightsTable) -> bool {
-    let of = |table: &RightsTable, identifier: &str| {
-        table.entries.iter().find(|it| it.identifier == identifier).map_or(0, |it| it.rights)
-    };
+    let of = of_entry;
     let grants = || inner.entries.iter().filter(|it| !it.identifier.starts_with('-'));
     let given = grants().fold(0, |all, it| all | it.rights);
     let mut denials = outer.entries.iter().filter(|it| it.identifier.starts_with('-'));

@@ -111,7 +111,7 @@ impl Anywhere {
     ) -> Result<Vec<History>, Problem> {
         let mailbox_ids = ids.iter().copied().map(id_bytes).collect();
         match self
-            .unless_moving(database, ReadHistories { mailbox_ids, emails: Vec::new() })
+            .unless_moving(database, ReadHistories { mailbox_ids, ..Default::default() })
             .await?
         {
             Outcome::Histories(found) if found.mailboxes.len() == ids.len() => Ok(found.mailboxes),

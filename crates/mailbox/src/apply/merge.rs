@@ -56,14 +56,18 @@ pub(super) fn histories<V: MailboxView>(
         query::history(transaction.before(), parse_mailbox_id(id)?).map_err(Stop::Fault)
     };
     let mailboxes = command.mailbox_ids.iter().map(history).collect::<Result<_, V>>()?;
-    let mut missing_emails = Vec::new();
+    let first = || parse_mailbox_id(command.mailbox_ids.first().map_or(&[], |id| id));
+    let (mut missing_emails, mut rights) = (Vec::new(), None);
     for email in &command.emails {
-        let id = parse_mailbox_id(command.mailbox_ids.first().map_or(&[], |id| id))?;
-        if transaction.get::<Marker>(&keys::email(id, *email))?.is_none() {
+        if transaction.get::<Marker>(&keys::email(first()?, *email))?.is_none() {
             missing_emails.push(*email);
         }
     }
-    Ok(Histories { mailboxes, missing_emails })
+    let folder = command.rights_on;
+    if folder != 0 && transaction.get::<Marker>(&keys::folder(first()?, folder))?.is_some() {
+        rights = Some(transaction.get(&keys::rights(first()?, folder))?.unwrap_or_default());
+    }
+    Ok(Histories { mailboxes, missing_emails, rights })
 }
 
 pub(super) fn email<V: MailboxView>(

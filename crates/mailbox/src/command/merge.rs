@@ -24,6 +24,9 @@ pub struct ReadHistories {
     /// Also asks which of these emails the first mailbox no longer has.
     #[prost(uint64, repeated, tag = "2")]
     pub emails: Vec<u64>,
+    /// Unless it is 0, also asks for the rights on this folder of the first mailbox. Earlier releases ignore it.
+    #[prost(uint32, tag = "3")]
+    pub rights_on: u32,
 }
 
 /// Up to where an old copy's mailbox and the one that serves are the same. Zero: they were made apart.

@@ -3,6 +3,7 @@
 
 mod folders;
 mod groups;
+mod rights;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use dag_types::MailboxId;
 
 use self::folders::{Folders, NO_FOLDER};
+use self::rights::Narrowing;
 use super::{Body, need, read};
 use crate::apply::INBOX;
 use crate::command::{
@@ -115,6 +117,8 @@ pub struct OldMailbox {
     /// Without those commands: the hold that has to be set first.
     hold: Option<UpdateMailbox>,
     folders: Folders,
+    /// Without those commands: the rights that have to be narrowed after that.
+    rights: Narrowing,
     /// Folders of the common past that it has deleted, and whether it has deleted any other.
     deleted_folders: (Vec<u32>, bool),
     /// It was put on hold after the common past, so the serving copy may have expunged what it has to keep.
@@ -157,6 +161,7 @@ impl OldMailbox {
             has_properties: false,
             hold: None,
             folders: Folders { ids, is_join: id != into, ..Folders::default() },
+            rights: Narrowing::default(),
             deleted_folders: (Vec::new(), false),
             is_held: false,
             adds_only: false,
@@ -223,6 +228,7 @@ impl OldMailbox {
         let mailbox = read::<MailboxRecord, V>(view, &keys::mailbox(id))?.unwrap_or_default();
         (self.has_properties, self.hold, self.count.conflicts) = (true, None, 0);
         self.unmerged.clear();
+        self.rights.folders.clear();
         if mailbox.highest_modseq <= common.modseq {
             return Ok(self);
         }
@@ -396,6 +402,10 @@ impl OldMailbox {
         profile: FolderProfile,
     ) -> Result<(), V::Error> {
         let common = self.common;
+        if profile.modseq.max(record.created_modseq) > common.modseq {
+            let rights = read(view, &keys::rights(self.id, folder))?;
+            self.rights.folders.insert(folder, rights.unwrap_or_default());
+        }
         if record.created_modseq > common.modseq {
             let FolderProfile { parent, name, special_use, subscribed, modseq: _ } = profile;
             let (mailbox_id, uid_validity) = (id_bytes(self.into), record.uid_validity);
@@ -429,13 +439,13 @@ impl OldMailbox {
 
     /// The command whose answer is needed now; none: all is merged.
     pub fn next<V: MailboxView>(&self, view: &V) -> Result<Option<Operation>, V::Error> {
-        if let Some(first) = self.hold.clone().map(Operation::from).or_else(|| self.folders.next())
-        {
+        let first = self.hold.clone().map(Operation::from).or_else(|| self.folders.next());
+        if let Some(first) = first.or_else(|| self.rights.next(self.into, &self.folders)) {
             return Ok(Some(first));
         }
         if !self.questioned.is_empty() {
             let (mailbox_ids, emails) = (alloc::vec![id_bytes(self.into)], self.questioned.clone());
-            return Ok(Some(ReadHistories { mailbox_ids, emails }.into()));
+            return Ok(Some(ReadHistories { mailbox_ids, emails, rights_on: 0 }.into()));
         }
         if let Some(expunge) = self.expunges.front() {
             return Ok(Some(expunge.clone().into()));
@@ -461,7 +471,10 @@ impl OldMailbox {
         if self.hold.take().is_some() {
             return Ok(());
         }
-        if let Some(unmerged) = self.folders.answered(outcome) {
+        let unmerged = self.folders.answered(outcome);
+        if let Some(unmerged) =
+            unmerged.or_else(|| self.rights.answered(self.into, &self.folders, outcome))
+        {
             self.list(unmerged);
             return Ok(());
         }

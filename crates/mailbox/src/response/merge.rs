@@ -8,6 +8,7 @@ use prost::Message;
 use super::StoredAt;
 use crate::command::CommonPast;
 use crate::properties::Property;
+use crate::records::RightsTable;
 
 /// Of the mailboxes that were asked for, in their order.
 #[derive(Clone, PartialEq, Message)]
@@ -18,6 +19,9 @@ pub struct Histories {
     /// The emails that were asked for and are gone.
     #[prost(uint64, repeated, tag = "2")]
     pub missing_emails: Vec<u64>,
+    /// The rights that were asked for, if that folder exists.
+    #[prost(message, optional, tag = "3")]
+    pub rights: Option<RightsTable>,
 }
 
 /// Whether a database has a mailbox.

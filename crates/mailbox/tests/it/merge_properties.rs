@@ -170,6 +170,38 @@ fn a_private_folder_stays_private_with_and_without_stamps() {
 }
 
 #[test]
+fn no_folder_is_wider_than_it_was_in_a_dag_without_properties() {
+    let shared = [grant(ARCHIVE, "bob", "lr").into(), grant(INBOX, "eve", "lr").into()];
+    let (mut dallas, mut serving) = parted_after(shared.into());
+    for world in [&mut dallas, &mut serving] {
+        act(world, create_folder(ANNA, 0, "Both"));
+    }
+    for name in ["Private", "Team"] {
+        act(&mut dallas, create_folder(ANNA, ARCHIVE, name));
+    }
+    for change in [grant(4, "bob", ""), grant(5, "-dan", "r"), grant(INBOX, "eve", "l")] {
+        act(&mut dallas, change);
+    }
+    act(&mut dallas, append(ANNA, 4, "secret"));
+    let all = query::list_folders(&serving.view, id(ANNA), None, 9).unwrap().items;
+    for folder in all.iter().filter(|it| it.id != INBOX) {
+        act(&mut serving, grant(folder.id, "carl", "lr"));
+    }
+    let expected = [
+        "/Archive bob=lr carl=lr",
+        "/Both",
+        "/INBOX eve=l",
+        "Archive/Private",
+        "Archive/Team -dan=r bob=lr",
+    ];
+    for conflicts in [2, 1] {
+        assert_eq!(merge_by(&dallas, &mut serving, PROPERTIES_MERGE - 1).0.conflicts, conflicts);
+        assert_eq!(folders(&serving, ANNA), expected);
+    }
+    assert_eq!(shown(&serving), shown(&dallas));
+}
+
+#[test]
 fn rights_that_both_sites_changed_end_no_wider_than_either() {
     let (mut dallas, mut serving) = parted_after(vec![grant(ARCHIVE, "bob", "lr").into()]);
     for (world, bob, denied) in [(&mut dallas, "lrw", "r"), (&mut serving, "li", "s")] {

@@ -4,7 +4,7 @@
 //! Renames come before new folders, which may have taken the former names, and subscribed names come last. A rename
 //! whose name is taken is tried again after others have succeeded.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use crate::apply::INBOX;
@@ -22,6 +22,8 @@ pub(super) struct Folders {
     pub(super) ids: BTreeMap<u32, u32>,
     /// The folders that only the old copy has, each with its properties.
     pub(super) new: BTreeMap<u32, (MergeFolder, Option<MergeProperties>)>,
+    /// Those of them whose names a folder of the serving copy had already.
+    pub(super) joined: BTreeSet<u32>,
     /// The properties of the mailbox, and of the folders that both have.
     pub(super) changed: VecDeque<MergeProperties>,
     /// The two are different mailboxes, which an operator joins.
@@ -86,6 +88,7 @@ impl Folders {
     /// The folder's properties follow, because a copy that lags behind may have created it with earlier ones.
     fn created(&mut self, old: u32, merged: &FolderMerged) {
         self.ids.insert(old, merged.folder);
+        self.joined.extend(merged.existed.then_some(old));
         let Some((_, Some(mut command))) = self.new.remove(&old) else { return };
         if merged.existed {
             command.is_joined = self.is_join || old != INBOX;
