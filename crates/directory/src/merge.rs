@@ -338,6 +338,9 @@ impl<V: StateView> Merge<'_, '_, V> {
     fn withhold(&mut self, id: MailboxId, text: &str) -> Result<(), V> {
         let other = self.owner(text)?.map(|owner| owner.mailbox).unwrap_or_default();
         let number = u64::from(other.is_empty() && self.is_forwarded(text)?);
+        if !other.is_empty() {
+            crate::accounts::release::contest(self.change, text)?;
+        }
         let change = UnmergedChange::new(id, ChangeKind::Address);
         self.report(UnmergedChange { text: text.into(), other, number, ..change })
     }

@@ -181,6 +181,8 @@ fn a_mailbox_whose_address_is_taken_is_parked_with_its_own_account() {
     assert_eq!([CAT, HR].map(|it| serving.account(it).unwrap().password_hash), ["5", "1"]);
     assert_eq!(serving.account(address::parked(id(3)).as_str()).unwrap().password_hash, "3");
     assert_eq!(serving.reported(), [(3, ChangeKind::Address), (4, ChangeKind::Address)]);
+    let cat = address::Address::parse(CAT).unwrap();
+    assert!(crate::accounts::release::has_former_owner(&serving.state, &cat).unwrap());
     serving.readdress(1, &[], &[HR]);
     serving.readdress(4, &[HR], &[]);
     assert_eq!(serving.reported(), [(3, ChangeKind::Address)]);

@@ -105,6 +105,17 @@ pub fn has_former_owner<V: StateView>(
     Ok(former.had_others || owner.is_none_or(|owner| owner.mailbox != former.mailbox))
 }
 
+/// Records that a lost site has given an address to another mailbox, for which its rights were meant.
+pub(crate) fn contest<V: StateView>(
+    change: &mut Change<'_, V>,
+    address: &str,
+) -> Result<(), Fault<V::Error>> {
+    let folded = address.to_ascii_lowercase();
+    let known = released(&*change, &folded)?.unwrap_or_default();
+    change.put(key(RELEASES, &name_id(&folded)), &ReleaseRecord { had_others: true, ..known });
+    Ok(())
+}
+
 /// Applies the rule to every address that the command has taken from a mailbox.
 pub(crate) fn apply<V: StateView>(change: &mut Change<'_, V>) -> Result<(), Fault<V::Error>> {
     let mut departures = Departures::default();
