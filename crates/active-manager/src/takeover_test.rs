@@ -174,19 +174,21 @@ fn a_loss_is_named_until_every_node_has_merged() {
 #[test]
 fn an_old_copy_with_missing_mail_is_kept_until_it_is_released() {
     use crate::control::merge::{KeptCopy, MergeResult, ReleaseOldCopies};
-    let mut scene = without(&[1, 2]);
-    form(&mut scene, ("B", 3), "A");
-    reform(&mut scene, 3);
-    let kept = alloc::vec![KeptCopy { database: 16, generation: 1, missing: 2 }];
-    let (round, result) = (scene.control.pending_merge(NodeId(1)).unwrap(), MergeResult::default());
-    scene.done(Order::EndMerge(EndMerge {
-        node: 1,
-        round,
-        result: MergeResult { kept, ..result },
-    }));
-    assert!(scene.control.keeps_copy(NodeId(1), DatabaseId(16), dag_types::Generation(1)));
-    assert_eq!([1, 2].map(|node| scene.control.kept_copies(NodeId(node)).len()), [1, 0]);
-    scene.done(Order::ReleaseOldCopies(ReleaseOldCopies {}));
-    assert!(scene.control.kept_copies(NodeId(1)).is_empty());
-    assert!(scene.control.pending_merge(NodeId(2)).is_some());
+    let kept = KeptCopy { database: 16, generation: 1, missing: 2 };
+    for result in [
+        MergeResult { kept: alloc::vec![kept], ..MergeResult::default() },
+        MergeResult { unreadable: alloc::vec![kept.note()], ..MergeResult::default() },
+    ] {
+        let mut scene = without(&[1, 2]);
+        form(&mut scene, ("B", 3), "A");
+        reform(&mut scene, 3);
+        let round = scene.control.pending_merge(NodeId(1)).unwrap();
+        scene.done(Order::EndMerge(EndMerge { node: 1, round, result }));
+        assert!(scene.control.keeps_copy(NodeId(1), DatabaseId(16), dag_types::Generation(1)));
+        assert_eq!(scene.control.kept_copies(NodeId(1)), [kept]);
+        assert!(scene.control.kept_copies(NodeId(2)).is_empty());
+        scene.done(Order::ReleaseOldCopies(ReleaseOldCopies {}));
+        assert!(scene.control.kept_copies(NodeId(1)).is_empty());
+        assert!(scene.control.pending_merge(NodeId(2)).is_some());
+    }
 }

@@ -73,7 +73,7 @@ pub struct MergeResult {
     /// Such mailboxes beyond that.
     #[prost(uint64, tag = "4")]
     pub unlisted: u64,
-    /// Copies that could not be read, and why.
+    /// Copies that could not be read, and why. Before DAG version 4, also the [notes](KeptCopy::note) of kept copies.
     #[prost(string, repeated, tag = "5")]
     pub unreadable: Vec<String>,
     /// The node stopped while it merged, so `messages` and `changes` may be too low. From DAG version 4, like the
@@ -100,9 +100,28 @@ pub struct KeptCopy {
     /// Its generation.
     #[prost(uint32, tag = "2")]
     pub generation: u32,
-    /// The messages that are known to be missing; 0 if a mailbox could not be read.
+    /// The messages that are known to be missing; 0 if a part of the copy could not be read.
     #[prost(uint64, tag = "3")]
     pub missing: u64,
+}
+
+impl KeptCopy {
+    /// The text that stands for it before DAG version 4, whose records have no field for it. Earlier releases show it.
+    pub fn note(&self) -> String {
+        let Self { database, generation, missing } = self;
+        format!("kept: database {database}, generation {generation}, known missing {missing}")
+    }
+
+    /// The copy that a text stands for, if it is a [note](Self::note).
+    pub fn of_note(text: &str) -> Option<Self> {
+        let (database, rest) = text.strip_prefix("kept: database ")?.split_once(", generation ")?;
+        let (generation, missing) = rest.split_once(", known missing ")?;
+        Some(Self {
+            database: database.parse().ok()?,
+            generation: generation.parse().ok()?,
+            missing: missing.parse().ok()?,
+        })
+    }
 }
 
 /// See [`Order::ReleaseOldCopies`](super::Order::ReleaseOldCopies). It concerns the nodes that have finished merging.
@@ -115,7 +134,13 @@ impl MergeResult {
 
     /// Whether it waits for an operator.
     pub fn awaits_release(&self) -> bool {
-        !self.is_released && (self.has_report || !self.kept.is_empty())
+        !self.is_released && (self.has_report || self.kept_copies().next().is_some())
+    }
+
+    /// The copies that were kept, in whichever DAG version the merge has ended.
+    pub fn kept_copies(&self) -> impl Iterator<Item = KeptCopy> {
+        let noted = self.unreadable.iter().filter_map(|text| KeptCopy::of_note(text));
+        self.kept.iter().copied().chain(noted)
     }
 }
 
@@ -163,10 +188,10 @@ impl ControlState {
     }
 
     /// The old copies that a node keeps because mail of them is missing.
-    pub fn kept_copies(&self, node: NodeId) -> &[KeptCopy] {
+    pub fn kept_copies(&self, node: NodeId) -> Vec<KeptCopy> {
         let result =
             self.merges.iter().find(|merge| merge.node == node.0).and_then(|it| it.result.as_ref());
-        result.filter(|result| !result.is_released).map_or(&[], |result| &result.kept)
+        result.into_iter().filter(|it| !it.is_released).flat_map(MergeResult::kept_copies).collect()
     }
 
     /// When a database continued without the site whose old copies are merged. None if that is not known, as after a

@@ -54,12 +54,13 @@ impl Node {
             let address = record.map(|record| record.address).unwrap_or_default();
             api::MergeConflicts { mailbox_id: id.to_string(), address, changes: known.changes }
         };
-        let kept = |copy: &KeptCopy| api::KeptOldCopy {
+        let kept = |copy: KeptCopy| api::KeptOldCopy {
             database_name: state
                 .database(DatabaseId(copy.database))
                 .map_or_else(|| copy.database.to_string(), |it| it.name.clone()),
             missing_messages: copy.missing,
         };
+        let unreadable = result.unreadable.iter().filter(|text| KeptCopy::of_note(text).is_none());
         let pending = state.pending_merge(NodeId(merge.node)).is_some();
         api::MergeStatus {
             node_id: merge.node,
@@ -69,10 +70,10 @@ impl Node {
             changes: result.changes,
             conflicts: result.conflicts.iter().map(conflicts).collect(),
             unlisted_mailboxes: result.unlisted,
-            unreadable: result.unreadable,
+            unreadable: unreadable.cloned().collect(),
             interrupted: result.was_interrupted,
             has_report: result.has_report,
-            kept_copies: result.kept.iter().map(kept).collect(),
+            kept_copies: result.kept_copies().map(kept).collect(),
             released: result.is_released,
         }
     }
