@@ -12,7 +12,6 @@ use std::process::ExitCode;
 
 use dag_api::admin::v1::offline_response::Item;
 use dag_api::admin::v1::{OfflineMessage, OfflineRefusal, OfflineRequest, OfflineResponse};
-use dag_api::mailbox::v1::Mailbox;
 use dag_api::pipe;
 use dag_node::request::text::need_folder_id;
 use dag_node::store::machine::{ReadFault, View};
@@ -118,10 +117,14 @@ fn send_mailboxes(
     let state = copies.state(database).map_err(ReadFault::from)?;
     let (view, mut after) = (View(&*state), None);
     loop {
-        let page = stored::mailboxes(view, database, after, PAGE)?;
-        for mailbox in page.items {
-            if is_complete(view, &mailbox)? {
-                send(output, Item::Mailbox(mailbox))?;
+        let page = query::list_mailboxes(&view, after, PAGE)?;
+        for id in page.items.iter().map(|mailbox| mailbox.id) {
+            let Some(mailbox) = stored::mailbox_with_id(view, database, id)? else { continue };
+            match query::history(&view, id)?.presence() {
+                Presence::Live => send(output, Item::Mailbox(mailbox))?,
+                Presence::Deleted => send(output, Item::DeletedMailbox(mailbox))?,
+                // A mailbox that was being moved here has only some of its rows.
+                Presence::Absent => {}
             }
         }
         after = page.next;
@@ -129,12 +132,6 @@ fn send_mailboxes(
             return Ok(());
         }
     }
-}
-
-/// A mailbox that was being moved here has only some of its rows.
-fn is_complete(view: View<'_>, mailbox: &Mailbox) -> Result<bool, Fault> {
-    let id = dag_api::convert::mailbox_id(&mailbox.mailbox_id)?;
-    Ok(query::history(&view, id)?.presence() == Presence::Live)
 }
 
 fn answer(

@@ -28,10 +28,18 @@ pub fn mailboxes(
     let page = query::list_mailboxes(&view, after, size)?;
     let mut items = Vec::with_capacity(page.items.len());
     for known in page.items.iter().filter(|known| known.deleted.is_none()) {
-        let found = query::get_mailbox(&view, known.id)?;
-        items.extend(found.map(|mailbox| api_mailbox(database, mailbox)));
+        items.extend(mailbox_with_id(view, database, known.id)?);
     }
     Ok(Page { items, next: page.next })
+}
+
+/// A mailbox with its addresses, even if it was deleted.
+pub fn mailbox_with_id(
+    view: View<'_>,
+    database: DatabaseId,
+    id: MailboxId,
+) -> Result<Option<api::Mailbox>, ReadFault> {
+    Ok(query::get_mailbox(&view, id)?.map(|mailbox| api_mailbox(database, mailbox)))
 }
 
 /// The mailbox with this address or this id.

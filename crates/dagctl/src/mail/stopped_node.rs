@@ -24,6 +24,8 @@ pub struct StoppedNode {
     pub inventory: OfflineInventory,
     /// Its mailboxes, apart from deleted ones. One that was being moved may appear for both databases.
     pub mailboxes: Vec<Mailbox>,
+    /// The deleted ones that still have their mail.
+    pub deleted: Vec<Mailbox>,
     reader: RefCell<Reader>,
 }
 
@@ -65,13 +67,16 @@ impl StoppedNode {
             _ => return Err(broken("an unexpected response")),
         };
         reader.problems.clone_from(&inventory.problems);
-        let mut mailboxes = Vec::new();
+        let (mut mailboxes, mut deleted) = (Vec::new(), Vec::new());
         reader.until_end("", |item| {
-            let Item::Mailbox(mailbox) = item else { return Err(broken("expected a mailbox")) };
-            mailboxes.push(mailbox);
+            match item {
+                Item::Mailbox(mailbox) => mailboxes.push(mailbox),
+                Item::DeletedMailbox(mailbox) => deleted.push(mailbox),
+                _ => return Err(broken("expected a mailbox")),
+            }
             Ok(())
         })?;
-        Ok(Self { inventory, mailboxes, reader: RefCell::new(reader) })
+        Ok(Self { inventory, mailboxes, deleted, reader: RefCell::new(reader) })
     }
 
     /// The folders of a mailbox.

@@ -147,7 +147,8 @@ fn choose<'a>(node: &'a StoppedNode, address: &str) -> Result<Vec<&'a Mailbox>> 
         address == ALL || mailbox.mailbox_id == wanted || mailbox.addresses.contains(&wanted)
     };
     let mut by_id = BTreeMap::<&str, &Mailbox>::new();
-    for mailbox in node.mailboxes.iter().filter(is_wanted) {
+    let deleted = node.deleted.iter().filter(|mailbox| mailbox.mailbox_id == wanted);
+    for mailbox in node.mailboxes.iter().filter(is_wanted).chain(deleted) {
         let known = by_id.entry(&mailbox.mailbox_id).or_insert(mailbox);
         if mailbox.highest_modseq > known.highest_modseq {
             *known = mailbox;
