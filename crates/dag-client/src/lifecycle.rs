@@ -85,7 +85,7 @@ impl Client {
             update.mailbox = self.reference(update.mailbox.as_ref(), place);
             call(attempt, Change::Update(update))
         };
-        self.ask_mailbox(&name.into(), call).await
+        self.ask_mailbox(&name_of(name), call).await
     }
 
     /// Asks the directory's active node until it answers. What was known of the mailbox is forgotten.

@@ -13,12 +13,12 @@ use dag_admin::connect::{cannot, connect};
 use dag_admin::folders::path;
 use dag_api::admin::v1::{GetStatusResponse, ListMailboxesRequest, MailboxEntry};
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
-use dag_client::FieldMask;
 use dag_client::v1::{
     ChangeMailboxAddressesRequest, Folder, GetQuotaRequest, MailboxSettings, Quota, QuotaResource,
     UpdateMailboxRequest,
 };
-use dag_types::DatabaseId;
+use dag_client::{FieldMask, MailboxName};
+use dag_types::{DatabaseId, MailboxId};
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
@@ -38,7 +38,7 @@ pub enum MailboxCommand {
     Create(CreateArgs),
     /// Show a mailbox's settings, quota and folders
     Show {
-        /// Address of the mailbox
+        /// Address or ID of the mailbox
         address: String,
     },
     /// Set a mailbox's quotas, retention period and litigation hold
@@ -130,7 +130,7 @@ pub enum MailboxCommand {
 /// What changes. 0 is "no bound".
 #[derive(Debug, clap::Args)]
 pub struct SetQuotaArgs {
-    /// Address of the mailbox
+    /// Address or ID of the mailbox
     address: String,
     /// Maximum total size of all messages, for example 500MiB or 5GB
     #[arg(long, value_name = "SIZE", value_parser = units::size::bytes)]
@@ -155,6 +155,10 @@ pub struct SetQuotaArgs {
     /// Litigation hold: while it is true, nothing is permanently removed
     #[arg(long, value_name = "BOOL")]
     hold: Option<bool>,
+    /// Identifier that has all rights on all folders when a front end acts for it. An empty one
+    /// removes the owner
+    #[arg(long, value_name = "IDENTIFIER")]
+    owner: Option<String>,
     /// Show what would be done without changing anything
     #[arg(long)]
     plan: bool,
@@ -250,14 +254,19 @@ struct ShownFolder {
     uid_next: u32,
 }
 
+/// The mailbox with this ID or address.
+fn named(text: &str) -> MailboxName {
+    text.parse::<MailboxId>().map_or_else(|_| text.into(), MailboxName::Id)
+}
+
 /// Shows one mailbox.
 pub async fn show_one(address: &str, admin: &Admin, form: Form) -> Result {
     let client = connect(admin).await?;
     let read = || cannot(format!("read mailbox {address}"));
-    let mailbox = client.mailbox(address).await.map_err(read())?;
-    let quotas = client.quota(address, GetQuotaRequest::default()).await;
+    let mailbox = client.mailbox(named(address)).await.map_err(read())?;
+    let quotas = client.quota(named(address), GetQuotaRequest::default()).await;
     let quotas = quotas.map_err(read())?.quotas;
-    let folders = client.folders(address).await.map_err(read())?;
+    let folders = client.folders(named(address)).await.map_err(read())?;
     let settings = mailbox.settings.unwrap_or_default();
     let quota = |quota: Quota| ShownQuota {
         resource: resource(quota.resource()),
@@ -351,7 +360,7 @@ pub async fn set_quota(args: &SetQuotaArgs, admin: &Admin, form: Form) -> Result
             .await;
     }
     let client = connect(admin).await?;
-    let updated = client.update_mailbox(args.address.as_str(), request).await;
+    let updated = client.update_mailbox(named(&args.address), request).await;
     updated.map_err(cannot(format!("change mailbox {}", args.address)))?;
     show_one(&args.address, admin, form).await
 }
@@ -371,6 +380,7 @@ fn changed(args: &SetQuotaArgs) -> (MailboxSettings, Vec<String>) {
     note(args.append_limit.is_some(), "append_limit_bytes");
     note(args.retention_days.is_some(), "retention_ms");
     note(args.hold.is_some(), "litigation_hold");
+    note(args.owner.is_some(), "owner");
     let settings = MailboxSettings {
         quota_bytes: args.storage.unwrap_or_default(),
         quota_messages: args.messages.unwrap_or_default(),
@@ -379,7 +389,7 @@ fn changed(args: &SetQuotaArgs) -> (MailboxSettings, Vec<String>) {
         append_limit_bytes: args.append_limit.unwrap_or_default(),
         retention_ms: args.retention_days.unwrap_or_default().saturating_mul(DAY_MS),
         litigation_hold: args.hold.unwrap_or_default(),
-        owner: String::new(),
+        owner: args.owner.clone().unwrap_or_default(),
     };
     (settings, mask)
 }

@@ -2,6 +2,8 @@
 
 use dag_admin::connect::{cannot, connect};
 use dag_admin::plan::unmounted_warning;
+use dag_admin::words::quoted;
+use dag_api::Reason;
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
 use dag_client::Client;
 use dag_client::v1::{
@@ -113,6 +115,13 @@ pub async fn undelete(mailbox: String, is_plan: bool, admin: &Admin, form: Form)
 pub async fn purge(mailbox: String, apply: bool, admin: &Admin, form: Form) -> Result {
     let request = PurgeMailboxRequest { mailbox: mailbox.clone() };
     let advised = |failure: Failure| match failure.check.as_deref() {
+        _ if failure.reason == Some(Reason::HoldActive.as_str()) => {
+            let mailbox = quoted(&mailbox);
+            failure.next(format!(
+                "dagctl mailbox undelete {mailbox} && dagctl mailbox set-quota {mailbox} --hold \
+                 false && dagctl mailbox delete {mailbox}    (only if the hold may be lifted)"
+            ))
+        }
         Some("versions") | None => failure,
         Some(_) => failure.next(format!("dagctl mailbox delete {mailbox}")),
     };
