@@ -112,6 +112,14 @@ change_kinds! {
     Forward = 29, "forward";
     /// The mailbox was on hold with `number` messages, and is purged.
     PurgedHold = 30, "purged-hold";
+    /// The roles with the bits `number` were granted to the name `text`.
+    DagGrant = 31, "dag-grant";
+    /// The roles with the bits `number` were revoked from the name `text`.
+    DagRevocation = 32, "dag-revocation";
+    /// The name `text` was blocked, or unblocked if `number` is 0.
+    DagBlock = 33, "dag-block";
+    /// The old copy `text` of the database `number` could not be read in full.
+    DamagedCopy = 34, "damaged-copy";
 }
 
 /// One entry of the report. Its values are those of the lost site.
@@ -135,6 +143,23 @@ pub struct UnmergedChange {
     /// See [`ChangeKind`].
     #[prost(bytes = "bytes", tag = "6")]
     pub other: Bytes,
+    /// The copy that has the missing messages, or that is damaged.
+    #[prost(message, optional, tag = "7")]
+    pub old_copy: Option<OldCopyPlace>,
+}
+
+/// Where an old copy is stored.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct OldCopyPlace {
+    /// The name of its node.
+    #[prost(string, tag = "1")]
+    pub node: String,
+    /// The data directory of that node.
+    #[prost(string, tag = "2")]
+    pub data_directory: String,
+    /// The directory of the copy.
+    #[prost(string, tag = "3")]
+    pub directory: String,
 }
 
 /// Adds entries to the report. One of the kind [`ChangeKind::Purge`] also spares its mailbox.
@@ -216,7 +241,7 @@ pub(crate) fn add<V: StateView>(
     // Each node counts the same messages, and one that lagged behind counts fewer.
     if matches!(entry.kind(), ChangeKind::MessageChange | ChangeKind::MissingMessage) {
         let known: Option<UnmergedChange> = read(&*change, &entry.key(), WHAT)?;
-        entry.number = entry.number.max(known.map_or(0, |known| known.number));
+        entry = known.filter(|known| known.number > entry.number).unwrap_or(entry);
     }
     change.put(entry.key(), &entry);
     Ok(())

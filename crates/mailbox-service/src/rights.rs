@@ -115,7 +115,8 @@ pub(super) fn check_actor(node: &Node, place: Place, actor: &[String]) -> Result
         let Some((owner, address)) = owner else { continue };
         let stamps = stamps::of(&View(&*view), &owner.mailbox).map_err(unreadable)?;
         let owned_ms = stamps.has_address_since_ms(&address).saturating_sub(CLOCKS_DIFFER_MS);
-        if owned_ms > 0 && granted_since_ms(node, place, identifier)?.is_some_and(|at| at < owned_ms)
+        if owned_ms > 0
+            && granted_since_ms(node, place, identifier)?.is_some_and(|at| at < owned_ms)
         {
             return denied(
                 "this mailbox names an address of the actor in a right, or as its owner, since \

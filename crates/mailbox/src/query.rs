@@ -31,8 +31,8 @@ pub use batches::{Batch, next_batch};
 pub use bodies::{Body, BodyRow, body_rows, get_body, list_bodies};
 pub use changes::{Change, ChangeKind, Changes, ChangesSince, FeedPosition, changes_since};
 pub use folders::{
-    FolderChange, FolderChanges, folder_changes_since, granted_since_ms, list_subscribed_names, rights_of,
-    rights_table,
+    FolderChange, FolderChanges, folder_changes_since, granted_since_ms, list_subscribed_names,
+    rights_of, rights_table,
 };
 pub use items::{Item, get_item, list_items};
 pub use manifest::manifest_rows;

@@ -318,6 +318,16 @@ pub(super) fn apply<V: StateView>(
     Ok(Verdict::Audited)
 }
 
+/// What a name had before the change that a row of [`apply`] records. None for any other row.
+pub(super) fn before(row: &AuditRow) -> Option<GrantRecord> {
+    use AccessChange::{Block, Grant, Revoke, Unblock};
+    [Grant, Revoke, Block, Unblock].into_iter().find(|change| change.verb() == row.action)?;
+    let (shown, _) = row.change.split_once(" -> ")?;
+    let roles: Vec<Role> = shown.split([',', ' ']).filter_map(Role::named).collect();
+    let blocked = shown.ends_with("(blocked)");
+    Some(GrantRecord { name: row.object.clone(), roles: Roles::of(&roles).0, blocked })
+}
+
 #[cfg(test)]
 #[path = "access_test.rs"]
 mod tests;

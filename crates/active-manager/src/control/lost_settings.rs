@@ -1,14 +1,17 @@
-//! Finds the DAG's settings that only a lost branch of the control log has changed.
+//! Finds the DAG's settings and grants that only a lost branch of the control log has changed.
 //!
 //! The two branches keep no common state, so a difference alone does not tell which of them has made it. The audit
 //! does: a setting counts if a row that only the old copy has names it.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::StateView;
 use dag_types::change::Fault;
+use dag_types::{Roles, StateView};
 
+use super::access::{self, GrantRecord};
 use super::activation::{Hook, Settings};
 use super::audit::SET_SETTINGS;
 use super::record::AuditRow;
@@ -29,6 +32,12 @@ pub enum LostSetting {
     },
     /// A hook that it has added or changed, or with a timeout of 0 one that it has removed.
     Hook(Hook),
+    /// Roles that it has granted to a name.
+    Grant(String, Roles),
+    /// Roles that it has revoked from a name.
+    Revocation(String, Roles),
+    /// A name that it has blocked, or with false one that it has unblocked.
+    Block(String, bool),
 }
 
 /// Compares an old copy of the control group with the current one.
@@ -37,8 +46,37 @@ pub fn find<V: StateView>(old: &V, current: &V) -> Result<Vec<LostSetting>, Faul
         return Ok(Vec::new());
     };
     let (mut rows, known) = (audit(old, 0, ROWS_MAX)?, audit(current, 0, ROWS_MAX)?);
-    rows.retain(|row| row.accepted && row.action == SET_SETTINGS && !known.contains(row));
-    Ok(differences(&lost.settings, &now.settings, &rows))
+    let is_wanted = |row: &AuditRow| row.action == SET_SETTINGS || access::before(row).is_some();
+    rows.retain(|row| row.accepted && is_wanted(row) && !known.contains(row));
+    let mut found = differences(&lost.settings, &now.settings, &rows);
+    found.extend(access_changes(&access::grants(old)?, &access::grants(current)?, &rows));
+    Ok(found)
+}
+
+/// The value that an option of `dagctl dag set` has.
+pub fn value_of(settings: &Settings, option: &str) -> Option<u64> {
+    values(settings).into_iter().find(|it| it.1 == option).map(|it| it.2)
+}
+
+/// The first row of each name tells what it had when the branches parted.
+fn access_changes(
+    lost: &[GrantRecord],
+    now: &[GrantRecord],
+    rows: &[AuditRow],
+) -> Vec<LostSetting> {
+    let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+    for common in rows.iter().filter_map(access::before).filter(|it| seen.insert(it.name.clone())) {
+        let [lost, now] = [lost, now]
+            .map(|all| all.iter().find(|it| it.name == common.name).cloned().unwrap_or_default());
+        let granted = Roles(lost.roles & !common.roles & !now.roles);
+        let revoked = Roles(!lost.roles & common.roles & now.roles);
+        let is_block_lost = lost.blocked != common.blocked && lost.blocked != now.blocked;
+        let name = || common.name.clone();
+        found.extend((!granted.is_empty()).then(|| LostSetting::Grant(name(), granted)));
+        found.extend((!revoked.is_empty()).then(|| LostSetting::Revocation(name(), revoked)));
+        found.extend(is_block_lost.then(|| LostSetting::Block(name(), lost.blocked)));
+    }
+    found
 }
 
 fn differences(lost: &Settings, now: &Settings, rows: &[AuditRow]) -> Vec<LostSetting> {
@@ -117,5 +155,46 @@ mod tests {
             [trash, LostSetting::Hook(Hook { timeout_ms: 0, ..hook })]
         );
         assert_eq!(differences(&lost, &now, &[]), []);
+    }
+
+    #[test]
+    fn only_the_roles_that_the_lost_branch_has_changed_are_listed() {
+        use dag_types::Role::{Mail, Support, Viewer};
+        let grant = |name: &str, roles: &[_], blocked| GrantRecord {
+            name: name.into(),
+            roles: Roles::of(roles).0,
+            blocked,
+        };
+        let row = |action: &str, name: &str, change: &str| AuditRow {
+            action: action.into(),
+            object: name.into(),
+            change: change.into(),
+            ..AuditRow::default()
+        };
+        let rows = [
+            row("revoke", "bob", "mail, viewer -> mail"),
+            row("grant", "bob", "mail -> support, mail"),
+            row("block", "eve", "no role -> no role (blocked)"),
+            row("unblock", "cat", "viewer (blocked) -> viewer"),
+            row("grant", "dan", ""),
+        ];
+        let lost = [
+            grant("bob", &[Mail, Support], false),
+            grant("cat", &[Viewer], false),
+            grant("eve", &[], true),
+        ];
+        // The serving branch has revoked a role of Bob, and has granted one to Dan.
+        let now = [
+            grant("bob", &[Viewer], false),
+            grant("cat", &[Viewer], true),
+            grant("dan", &[Viewer], false),
+        ];
+        let expected = [
+            LostSetting::Grant("bob".into(), Support.into()),
+            LostSetting::Revocation("bob".into(), Viewer.into()),
+            LostSetting::Block("eve".into(), true),
+            LostSetting::Block("cat".into(), false),
+        ];
+        assert_eq!(access_changes(&lost, &now, &rows), expected);
     }
 }

@@ -79,7 +79,7 @@ pub struct Merged {
 pub struct KeptLine {
     pub database: String,
     pub node: String,
-    /// Null: a mailbox of the copy could not be read.
+    /// Null: a part of the copy could not be read.
     pub missing_messages: Option<u64>,
 }
 

@@ -1,9 +1,20 @@
 //! The changes that a merge has not applied, each with the command that repeats it.
+//!
+//! Each change is compared with the present state. One that is in effect is not listed, and a command is given only if it
+//! works in that state.
 
-use dag_api::admin::v1::UnmergedChange;
+mod access;
+mod folders;
+mod remedy;
+
+use dag_api::admin::v1::{ListAccessResponse, OldCopyPlace, UnmergedChange};
+use dag_types::DatabaseId;
+use directory::address::is_parked;
 use directory::report::ChangeKind;
 use serde::Serialize;
 
+use self::remedy::{Explanation, by_hand, chain, operands, plain, with};
+use crate::manifest::{Manifest, Settings};
 use crate::words::{self, quoted};
 
 const DAY_MS: u64 = 86_400_000;
@@ -25,137 +36,193 @@ pub struct UnmergedLine {
     pub text: String,
     /// What happened, for people.
     pub description: String,
-    /// Null where only a mail client or the API can repeat the change.
+    /// What a person does, instead of the command or before it.
+    pub instruction: Option<String>,
+    /// Null where `dagctl` cannot repeat the change, or not yet.
     pub command: Option<String>,
+    /// The node that has the old copy, if the entry concerns one.
+    pub node: Option<String>,
 }
 
-/// `folder` is the path of the change's folder, if that is known.
-pub fn line(change: UnmergedChange, folder: Option<String>) -> UnmergedLine {
-    let name = folder
-        .as_ref()
-        .map_or_else(|| format!("with the ID {}", change.folder_id), |it| format!("\"{it}\""));
-    let (description, command) = match ChangeKind::of_code(&change.kind) {
-        Some(kind) => explain(kind, &change, &format!("the folder {name}")),
-        None => ("this version of dagctl does not know this kind of change".into(), None),
-    };
-    let present = |text: String| Some(text).filter(|text| !text.is_empty());
-    UnmergedLine {
-        mailbox_id: present(change.mailbox_id),
-        address: present(change.address),
-        kind: change.kind,
-        folder_id: present(change.folder_id),
-        folder,
-        number: change.number,
-        text: change.text,
-        description,
-        command: command.map(|command| format!("dagctl {command}")),
-    }
+/// What the changes of one mailbox, or of the whole DAG, are compared with.
+#[derive(Debug, Default)]
+pub struct Present {
+    /// None if it could not be read, or if no change [needs](needs_manifest) it.
+    pub mailbox: Option<Manifest>,
+    /// Empty unless a change [needs](needs_access) it.
+    pub access: ListAccessResponse,
 }
 
-/// A description, and the arguments of `dagctl`.
-type Explanation = (String, Option<String>);
+/// Whether a change is compared with the manifest of its mailbox. Only a live mailbox has one.
+pub fn needs_manifest(change: &UnmergedChange) -> bool {
+    use ChangeKind::{Account, Address, AddressRemoval, Forward, MessageChange, NoAddress};
+    let others = [Account, Address, AddressRemoval, Forward, MessageChange, NoAddress];
+    !change.address.is_empty()
+        && !change.deleted
+        && others.iter().all(|it| it.code() != change.kind)
+}
 
-fn explain(kind: ChangeKind, change: &UnmergedChange, folder: &str) -> Explanation {
-    let UnmergedChange { mailbox_id: id, number, text, other_mailbox_id: other, .. } = change;
-    let (address, messages) = (quoted(&change.address), words::messages(*number));
-    let set = |what: &str, option: &str, value: String| {
-        (
-            format!("{what} was set to {value}"),
-            Some(format!("mailbox set-quota {address} --{option} {value}")),
-        )
+/// Whether a change is compared with the DAG's grants.
+pub fn needs_access(change: &UnmergedChange) -> bool {
+    use ChangeKind::{DagBlock, DagGrant, DagRevocation};
+    matches!(ChangeKind::of_code(&change.kind), Some(DagGrant | DagRevocation | DagBlock))
+}
+
+/// The lines for the changes of one mailbox, or of the whole DAG, without those that are in effect.
+pub fn lines(changes: &[UnmergedChange], present: &Present) -> Vec<UnmergedLine> {
+    let line = |change: &UnmergedChange| {
+        let Explanation { description, instruction, command } =
+            match ChangeKind::of_code(&change.kind) {
+                Some(kind) => explain(kind, change, changes, present)?,
+                None => plain("this version of dagctl does not know this kind of change"),
+            };
+        let folder =
+            present.mailbox.as_ref().and_then(|it| folders::with_id(it, &change.folder_id));
+        let unless_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        Some(UnmergedLine {
+            mailbox_id: unless_empty(&change.mailbox_id),
+            address: unless_empty(&change.address),
+            kind: change.kind.clone(),
+            folder_id: unless_empty(&change.folder_id),
+            folder: folder.map(|folder| folder.path.clone()),
+            number: change.number,
+            text: change.text.clone(),
+            description,
+            instruction,
+            command: command.map(|command| format!("dagctl {command}")),
+            node: change.old_copy.as_ref().map(|place| place.node_name.clone()),
+        })
     };
-    let with = |description: &str, command: String| (description.to_owned(), Some(command));
-    let plain = |description: String| (description, None);
-    match kind {
-        ChangeKind::Settings => plain("its settings were changed".into()),
-        ChangeKind::QuotaBytes => set("the storage quota", "storage", number.to_string()),
-        ChangeKind::QuotaMessages => set("the message quota", "messages", number.to_string()),
-        ChangeKind::QuotaFolders => set("the folder quota", "folders", number.to_string()),
+    changes.iter().filter_map(line).collect()
+}
+
+/// Returns `None` if nothing is left to do.
+fn explain(
+    kind: ChangeKind,
+    change: &UnmergedChange,
+    all: &[UnmergedChange],
+    present: &Present,
+) -> Option<Explanation> {
+    let UnmergedChange { mailbox_id: id, number, text, .. } = change;
+    let (messages, mailbox) = (words::messages(*number), present.mailbox.as_ref());
+    let settings = mailbox.map(|mailbox| &mailbox.settings);
+    let is_gone = change.address.is_empty();
+    let set = |what: &str, option: &str, value: String, is_set: &dyn Fn(&Settings) -> bool| {
+        let description = format!("{what} was set to {value}");
+        (!is_gone && !settings.is_some_and(is_set)).then(|| match change.deleted {
+            true => by_hand(&description, "The mailbox is deleted, and cannot be changed."),
+            false => with(&description, format!("mailbox set-quota {id} --{option} {value}")),
+        })
+    };
+    let limit = |what, option, has: fn(&Settings) -> u64| {
+        set(what, option, number.to_string(), &|it| has(it) == *number)
+    };
+    let is_held = settings.map_or(change.on_hold, |it| it.litigation_hold);
+    let (lift, delete) =
+        (format!("mailbox set-quota {id} --hold false"), format!("mailbox delete {id}"));
+    let (undelete, purge) =
+        (format!("mailbox undelete {id}"), format!("mailbox purge {id} --apply"));
+    Some(match kind {
+        ChangeKind::Settings => plain("its settings were changed"),
+        ChangeKind::QuotaBytes => limit("the storage quota", "storage", |it| it.quota_bytes)?,
+        ChangeKind::QuotaMessages => {
+            limit("the message quota", "messages", |it| it.quota_messages)?
+        }
+        ChangeKind::QuotaFolders => {
+            limit("the folder quota", "folders", |it| it.quota_folders.into())?
+        }
         ChangeKind::QuotaRecoverable => {
-            set("the quota of recoverable items", "recoverable", number.to_string())
+            limit("the quota of recoverable items", "recoverable", |it| it.quota_recoverable_bytes)?
         }
         ChangeKind::AppendLimit => {
-            set("the size limit of a message", "append-limit", number.to_string())
+            limit("the size limit of a message", "append-limit", |it| it.append_limit_bytes)?
         }
         ChangeKind::Retention => {
-            set("the retention period", "retention-days", format!("{}d", number.div_ceil(DAY_MS)))
+            let days = number.div_ceil(DAY_MS);
+            let is_set = |it: &Settings| [*number, days * DAY_MS].contains(&it.retention_ms);
+            set("the retention period", "retention-days", format!("{days}d"), &is_set)?
         }
-        ChangeKind::Hold => set("the litigation hold", "hold", (*number != 0).to_string()),
-        ChangeKind::Owner => plain(format!("the owner was set to \"{text}\"")),
-        ChangeKind::FolderName => plain(format!("{folder} was moved, or renamed to \"{text}\"")),
-        ChangeKind::FolderUse => plain(format!("the special use of {folder} was changed")),
-        ChangeKind::Subscription => plain(format!("{folder} was {}", subscribed(*number))),
-        ChangeKind::SubscribedName => {
-            plain(format!("the name \"{text}\" was {}", subscribed(*number)))
+        ChangeKind::Hold => {
+            let is_set = |it: &Settings| it.litigation_hold == (*number != 0);
+            set("the litigation hold", "hold", (*number != 0).to_string(), &is_set)?
         }
-        ChangeKind::Right => plain(format!("the rights of \"{text}\" on {folder} were changed")),
-        ChangeKind::FolderChange => plain(format!("{folder} was changed")),
-        ChangeKind::FolderDeletion => plain(format!("{folder} was deleted")),
-        ChangeKind::FolderCreation => {
-            plain(format!("the folder \"{text}\" could not be created; see \"Recovered\""))
-        }
+        ChangeKind::Owner => set("the owner", "owner", quoted(text), &|it| it.owner == *text)?,
+        ChangeKind::FolderName
+        | ChangeKind::FolderUse
+        | ChangeKind::Subscription
+        | ChangeKind::SubscribedName
+        | ChangeKind::Right
+        | ChangeKind::FolderChange
+        | ChangeKind::FolderDeletion
+        | ChangeKind::FolderCreation => folders::explain(kind, change, mailbox)?,
         ChangeKind::MessageChange => {
             plain(format!("both sites flagged, moved or expunged {messages}"))
         }
-        ChangeKind::MissingMessage => with(
-            &format!("{messages} could not be stored; export the old copy"),
-            "site status".into(),
-        ),
-        ChangeKind::Account => {
-            with("a change of its account gave way to a later one", format!("user show {address}"))
+        ChangeKind::MissingMessage => {
+            let description = format!("{messages} could not be stored");
+            let Some(place) = &change.old_copy else { return Some(plain(description)) };
+            let node = &place.node_name;
+            Explanation {
+                instruction: Some(format!("Stop the node {node}, and run this on its server:")),
+                ..with(&description, export(&format!("{id} missing-{id} --all-folders"), place))
+            }
         }
-        ChangeKind::Address if *number == 1 => with(
-            &format!(
-                "it had the address {text}, which has a forward here; see `dagctl forward resolve {}`",
-                quoted(text)
-            ),
-            format!("forward remove {0} && dagctl mailbox add-address {id} {0}", quoted(text)),
+        ChangeKind::PurgedHold if *number == 0 => plain("it was on litigation hold, without mail"),
+        ChangeKind::PurgedHold => by_hand(
+            &format!("it was on litigation hold with {messages}, which only the old copy has"),
+            "Export them with the command of its entry `missing-message`.",
         ),
-        ChangeKind::Address if other.is_empty() => with(
-            &format!("it had the address {text}"),
-            format!("mailbox add-address {id} {}", quoted(text)),
+        ChangeKind::DamagedCopy => damaged_copy(change),
+        ChangeKind::Account => by_hand(
+            "a change of its account gave way to a later one",
+            "Check the account with `dagctl user show`, and ask the user which password is current.",
         ),
-        ChangeKind::Address if directory::address::is_parked(&change.address) => with(
-            &format!(
-                "its address {text} belongs to another mailbox; join them only if both are the same person's"
-            ),
-            format!("mailbox join {id} --into {other} --plan"),
+        ChangeKind::Address
+        | ChangeKind::AddressRemoval
+        | ChangeKind::NoAddress
+        | ChangeKind::Deletion
+        | ChangeKind::Purge
+            if is_gone =>
+        {
+            return None;
+        }
+        ChangeKind::Undeletion | ChangeKind::PurgedAddress if is_gone => by_hand(
+            "it was not deleted, and can no longer be undeleted",
+            format!("If a backup has it, use `dagctl mailbox restore {id} --from-backup`."),
         ),
-        ChangeKind::Address => with(
-            &format!("it had the address {text}, which belongs to another mailbox"),
-            format!(
-                "mailbox remove-address {other} {0} && dagctl mailbox add-address {id} {0}",
-                quoted(text)
-            ),
-        ),
-        ChangeKind::AddressRemoval => with(
-            &format!("it did not have the address {text}"),
-            format!("mailbox remove-address {id} {}", quoted(text)),
-        ),
-        ChangeKind::NoAddress => with(
+        ChangeKind::Address => address(change),
+        ChangeKind::AddressRemoval => {
+            let description = format!("it did not have the address {text}");
+            match change.only_address {
+                true => by_hand(&description, give_address("It has no other address.", id)),
+                false => with(&description, readdress("remove", id, text)),
+            }
+        }
+        ChangeKind::NoAddress => by_hand(
             "the two sites together have removed all its addresses",
-            format!("mailbox add-address {id} ADDRESS"),
+            give_address("It is parked.", id),
         ),
         ChangeKind::PurgedAddress => with(
             &format!(
                 "it has returned as a deleted mailbox, because another mailbox {text} was purged meanwhile"
             ),
-            format!("mailbox undelete {id}"),
+            undelete,
         ),
-        ChangeKind::Deletion => with("it was deleted or purged", format!("mailbox delete {id}")),
-        ChangeKind::Undeletion => with("it was not deleted", format!("mailbox undelete {id}")),
-        ChangeKind::Purge => with(
-            "it was purged, and is only deleted because it has a hold or newer mail",
-            format!("mailbox purge {id} --apply"),
+        ChangeKind::Deletion if is_held => with(
+            "it was deleted or purged, but has a litigation hold, which this command lifts",
+            chain([lift, delete]),
         ),
-        ChangeKind::PurgedHold => with(
-            &format!(
-                "it was on litigation hold with {messages}, which only the old copy has; export that copy"
-            ),
-            "site status".into(),
+        ChangeKind::Deletion => with("it was deleted or purged", delete),
+        ChangeKind::Undeletion => with("it was not deleted", undelete),
+        ChangeKind::Purge if is_held => with(
+            "it was purged, and is only deleted because of a litigation hold, which this command lifts",
+            chain([undelete, lift, delete, purge]),
         ),
+        ChangeKind::Purge => {
+            with("it was purged, and is only deleted because it has newer mail", purge)
+        }
         ChangeKind::Forward => {
-            let words = text.lines().map(quoted).collect::<Vec<_>>().join(" ");
+            let words = operands(text.lines());
             match text.contains('\n') {
                 true => with(
                     "a forward was set; check first whose addresses these are now",
@@ -176,11 +243,72 @@ fn explain(kind: ChangeKind, change: &UnmergedChange, folder: &str) -> Explanati
                 _ => with("a hook was added", format!("dag hook add {hook} --limit {number}ms")),
             }
         }
+        ChangeKind::DagGrant => access::grant(change, all, &present.access)?,
+        ChangeKind::DagRevocation => access::revocation(change, &present.access)?,
+        ChangeKind::DagBlock => access::block(change, &present.access)?,
+    })
+}
+
+/// An address that the mailbox did not get.
+fn address(change: &UnmergedChange) -> Explanation {
+    let UnmergedChange { mailbox_id: id, text, other_mailbox_id: other, .. } = change;
+    let (add, parked) = (readdress("add", id, text), is_parked(&change.address));
+    let unpark = parked.then(|| readdress("remove", id, &change.address));
+    let taken = format!("it had the address {text}, which belongs to the mailbox {other}");
+    if other.is_empty() && change.number == 1 {
+        let description = format!(
+            "it had the address {text}, which has a forward here; see `dagctl forward resolve {}`",
+            quoted(text)
+        );
+        let remove = format!("forward remove {}", operands([text.as_str()]));
+        with(&description, chain([remove, add].into_iter().chain(unpark)))
+    } else if other.is_empty() {
+        with(&format!("it had the address {text}"), chain([add].into_iter().chain(unpark)))
+    } else if parked && !change.other_deleted {
+        with(
+            &format!("{taken}; join them only if both are the same person's"),
+            format!("mailbox join {id} --into {other} --plan"),
+        )
+    } else if change.only_address {
+        by_hand(&taken, give_address("That mailbox has no other address.", other))
+    } else {
+        with(&taken, chain([readdress("remove", other, text), add].into_iter().chain(unpark)))
     }
 }
 
-fn subscribed(number: u64) -> &'static str {
-    if number == 0 { "unsubscribed" } else { "subscribed" }
+fn readdress(verb: &str, id: &str, address: &str) -> String {
+    format!("mailbox {verb}-address {id} {}", operands([address]))
+}
+
+fn give_address(why: &str, id: &str) -> String {
+    format!("{why} Choose one for `dagctl mailbox add-address {id}`, and list the changes again.")
+}
+
+fn damaged_copy(change: &UnmergedChange) -> Explanation {
+    let cause = format!("the old copy {} could not be read in full", change.text);
+    match (DatabaseId(change.number), &change.old_copy) {
+        (DatabaseId::CONTROL, _) => by_hand(
+            &format!("{cause}, so changes of settings and roles may be missing from this list"),
+            "They are not merged. Check `dagctl dag settings` and `dagctl access list`.",
+        ),
+        (DatabaseId::DIRECTORY, _) | (_, None) => by_hand(
+            &format!("{cause}, so changes of addresses and accounts may be missing"),
+            "Check them, unless another node of its site had a readable copy.",
+        ),
+        (_, Some(place)) => by_hand(
+            &format!("{cause}, so mail may be missing"),
+            format!(
+                "Unless another node of its site had a readable copy, stop the node and try \
+                 `dagctl {}` on its server.",
+                export("all rescued", place)
+            ),
+        ),
+    }
+}
+
+fn export(what: &str, place: &OldCopyPlace) -> String {
+    let (root, copy) = (quoted(&place.data_directory), quoted(&place.directory));
+    format!("mail export {what} --form maildir --from-data-dir {root} --database-dir {copy}")
 }
 
 /// A value as that option of `dagctl dag set` takes it.
@@ -198,46 +326,5 @@ fn setting(option: &str, value: u64) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_command_names_mailboxes_by_id_and_quotes_what_users_wrote() {
-        let command = |kind: ChangeKind, address: &str, text: &str, number| {
-            let (mailbox_id, other_mailbox_id) = ("M".into(), "N".into());
-            let (kind, address, text) = (kind.code().into(), address.into(), text.into());
-            let change = UnmergedChange {
-                mailbox_id,
-                other_mailbox_id,
-                kind,
-                address,
-                text,
-                number,
-                ..Default::default()
-            };
-            line(change, None).command.unwrap_or_default()
-        };
-        let parked = "m@parked.holdfast.invalid";
-        assert_eq!(
-            command(ChangeKind::Address, parked, "a@b", 0),
-            "dagctl mailbox join M --into N --plan"
-        );
-        assert_eq!(
-            command(ChangeKind::AddressRemoval, "a@b", "$x@b", 0),
-            "dagctl mailbox remove-address M '$x@b'"
-        );
-        assert_eq!(
-            command(ChangeKind::Hold, "a@b", "", 0),
-            "dagctl mailbox set-quota a@b --hold false"
-        );
-        assert_eq!(
-            command(ChangeKind::DagSetting, "", "expunge-trash", 0),
-            "dagctl dag set --expunge-trash 0"
-        );
-        assert_eq!(
-            command(ChangeKind::DagSetting, "", "nag-after", 90_000),
-            "dagctl dag set --nag-after 90s"
-        );
-        assert_eq!(command(ChangeKind::FolderDeletion, "a@b", "", 0), "");
-    }
-}
+#[path = "unmerged_test.rs"]
+mod tests;

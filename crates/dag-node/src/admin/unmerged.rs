@@ -1,9 +1,14 @@
 //! Lists the changes that a merge has not applied.
 
+use active_manager::control::activation::{Hook, Settings};
+use active_manager::control::lost_settings;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
 use dag_types::{DagVersion, DatabaseId, MailboxId};
-use directory::{query, report};
+use directory::address::Address;
+use directory::report::{ChangeKind, UnmergedChange};
+use directory::{accounts, placing, query, report, stamps};
+use mailbox::limits::HELD_UNTIL_MS;
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -25,27 +30,74 @@ impl Node {
         let reading = self.read(DatabaseId::DIRECTORY, deadline).await?;
         let (view, unreadable) = (View(&*reading.view), |fault| status::directory_fault(&fault));
         let page = report::page(&view, &request.page_token, PAGE).map_err(unreadable)?;
-        let id = |bytes: &[u8]| MailboxId::from_slice(bytes).filter(|id| *id != MailboxId::NIL);
-        let shown = |bytes: &[u8]| id(bytes).map(|id| id.to_string()).unwrap_or_default();
+        let (control, now_ms) = (self.control(), self.expiry_horizon().0);
         let mut changes = Vec::new();
         for change in page.changes {
-            let record =
-                query::by_id(&view, id(&change.mailbox).unwrap_or_default()).map_err(unreadable)?;
-            changes.push(api::UnmergedChange {
-                mailbox_id: shown(&change.mailbox),
-                deleted: record.as_ref().is_some_and(|record| !record.is_live()),
-                address: record.map(|record| record.address).unwrap_or_default(),
-                kind: change.kind().code().into(),
-                folder_id: if change.folder == 0 {
-                    String::new()
-                } else {
-                    text::folder_id(change.folder)
-                },
-                number: change.number,
-                other_mailbox_id: shown(&change.other),
-                text: change.text,
-            });
+            if !control.as_ref().is_some_and(|state| is_set(&change, &state.settings)) {
+                changes.extend(show(view, change, now_ms)?);
+            }
         }
         Ok(api::ListUnmergedChangesResponse { changes, next_page_token: page.next })
     }
+}
+
+/// Whether this is a change of the DAG's settings that has been made.
+fn is_set(change: &UnmergedChange, settings: &Settings) -> bool {
+    let is_it = |hook: &&Hook| change.text.split_once(' ') == Some((&hook.event, &hook.program));
+    let value = match change.kind() {
+        ChangeKind::DagSetting => lost_settings::value_of(settings, &change.text),
+        ChangeKind::DagHook => {
+            Some(settings.hooks.iter().find(is_it).map_or(0, |it| it.timeout_ms))
+        }
+        _ => None,
+    };
+    value == Some(change.number)
+}
+
+/// An entry, with the present facts of the directory that decide which command repeats it. None for a
+/// forward that is in effect.
+fn show(
+    view: View<'_>,
+    change: UnmergedChange,
+    now_ms: u64,
+) -> Result<Option<api::UnmergedChange>, Problem> {
+    let (kind, unreadable) = (change.kind(), |fault| status::directory_fault(&fault));
+    let mut lines = change.text.lines();
+    let source = lines.next().unwrap_or_default().to_ascii_lowercase();
+    let forward = accounts::forward(&view, &source).map_err(unreadable)?;
+    let targets = forward.iter().flat_map(|forward| &forward.targets);
+    if kind == ChangeKind::Forward && targets.map(|target| target.address.as_str()).eq(lines) {
+        return Ok(None);
+    }
+    let id = MailboxId::from_slice(&change.mailbox).filter(|id| *id != MailboxId::NIL);
+    let record = placing::listed(&view, id.unwrap_or_default(), now_ms).map_err(unreadable)?;
+    let owner = match (kind, Address::parse(&change.text)) {
+        (ChangeKind::Address | ChangeKind::AddressRemoval, Ok(address)) => {
+            query::by_address(&view, &address).map_err(unreadable)?
+        }
+        _ => None,
+    };
+    let other = owner.as_ref().filter(|owner| owner.mailbox != change.mailbox);
+    let is_held = stamps::of(&view, &change.mailbox).map_err(unreadable)?.is_held;
+    Ok(Some(api::UnmergedChange {
+        mailbox_id: id.map(|id| id.to_string()).unwrap_or_default(),
+        deleted: record.as_ref().is_some_and(|record| !record.is_live()),
+        on_hold: is_held || record.as_ref().is_some_and(|it| it.deleted_until_ms == HELD_UNTIL_MS),
+        address: record.map(|record| record.address).unwrap_or_default(),
+        kind: kind.code().into(),
+        folder_id: if change.folder == 0 { String::new() } else { text::folder_id(change.folder) },
+        number: match kind {
+            ChangeKind::Address => u64::from(owner.is_none() && forward.is_some()),
+            _ => change.number,
+        },
+        text: change.text,
+        other_mailbox_id: other.map(|other| other.id().to_string()).unwrap_or_default(),
+        other_deleted: other.is_some_and(|other| !other.is_live()),
+        only_address: owner.as_ref().is_some_and(|owner| owner.other_addresses.is_empty()),
+        old_copy: change.old_copy.map(|place| api::OldCopyPlace {
+            node_name: place.node,
+            data_directory: place.data_directory,
+            directory: place.directory,
+        }),
+    }))
 }

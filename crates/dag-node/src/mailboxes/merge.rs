@@ -27,12 +27,13 @@ use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId};
 use futures::{StreamExt as _, stream};
 use mailbox::query::MergeCount;
+use mailbox::salvage::Fidelity;
 use storage::state::StateRead;
 use storage::state::gaps::GapView;
 
 use self::entries::OldDirectory;
 use self::mail::OldCopy;
-use self::progress::{MergeError, Progress};
+use self::progress::{MergeError, Progress, damaged_entry, report};
 use crate::mailboxes::anywhere::Anywhere;
 use crate::node::Node;
 use crate::store::closed::CopyFolder;
@@ -141,9 +142,9 @@ async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progre
                 continue;
             }
             Err(MergeError::Unreadable(why)) => {
-                tracing::error!(%db, why, "an old copy cannot be read: mail that existed only in \
-                                           that copy is lost");
-                progress.unreadable.insert(copy.clone(), why);
+                tracing::error!(%db, why, "an old copy cannot be read; it is kept, because it may \
+                                           have mail that is missing");
+                progress.give_up(copy, why);
                 if db == DatabaseId::DIRECTORY {
                     progress.lost.get_or_insert_default();
                 }
@@ -152,26 +153,23 @@ async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progre
         progress.done.insert(copy.clone());
     }
     copies.iter().all(|copy| progress.done.contains(copy))
-        && report_settings(node, state, progress).await
+        && report_rest(&Anywhere::new(node.clone()), state, progress).await.is_ok()
 }
 
-/// Whether that is done. An old copy of the control group that cannot be read has no mail, and is only logged.
-async fn report_settings(node: &Arc<Node>, state: &ControlState, progress: &mut Progress) -> bool {
+/// Lists what concerns no single mailbox.
+async fn report_rest(
+    anywhere: &Anywhere,
+    state: &ControlState,
+    progress: &mut Progress,
+) -> Result<(), Problem> {
     if progress.has_dag_changes.is_none() {
-        progress.has_dag_changes =
-            match settings::report_lost(&Anywhere::new(node.clone()), state, FOLDER).await {
-                Ok(has_any) => Some(has_any),
-                Err(MergeError::Passing(_)) => None,
-                Err(MergeError::Unreadable(why)) => {
-                    tracing::warn!(
-                        why,
-                        "cannot compare the DAG's settings with those of the lost site"
-                    );
-                    Some(false)
-                }
-            };
+        let mut changes = settings::lost(anywhere.node(), state, FOLDER).await?;
+        let entry = |copy| damaged_entry(anywhere.node(), state, copy);
+        changes.extend(progress.damaged.iter().map(entry));
+        report(anywhere, &changes).await?;
+        progress.has_dag_changes = Some(!changes.is_empty());
     }
-    progress.has_dag_changes.is_some()
+    Ok(())
 }
 
 fn old_copies(node: &Node, state: &ControlState) -> std::io::Result<Vec<CopyFolder>> {
@@ -209,6 +207,9 @@ async fn merge_copy(
         ReadFailure::Passing(fault) => Problem::new(Reason::Overloaded, fault.to_string()).into(),
         ReadFailure::Unreadable(why) => MergeError::Unreadable(why),
     })?;
+    if matches!(fidelity, Fidelity::EntriesLost | Fidelity::RowsLost) {
+        progress.damaged.insert(copy.clone());
+    }
     let rows = node.store.engine().open_read_only(&folder).map_err(ReadFault::from)?;
     let anywhere = &Anywhere::new(node.clone());
     if copy.database == DatabaseId::DIRECTORY {
@@ -219,9 +220,9 @@ async fn merge_copy(
     // A bad body is merged as a gap, which is then filled from the old copy of another node.
     let rows: Arc<dyn StateRead> =
         if node.dag_version() >= DagVersion::GAPS { Arc::new(GapView(rows)) } else { rows };
-    let CopyFolder { database, replica, .. } = *copy;
     let (view, lost) = (View(&*rows), progress.lost.clone());
-    let old = OldCopy { view, database, replica, fidelity, node, state, anywhere, lost };
+    let old =
+        OldCopy { view, database: copy.database, copy, fidelity, node, state, anywhere, lost };
     let mailboxes = old.compare().await?;
     let parted_ms = old.parted_ms(&mailboxes);
     let (mailboxes, others): (Vec<_>, Vec<_>) =
@@ -244,14 +245,10 @@ async fn merge_copy(
         }
     }
     passing?;
-    if unreadable.is_err() {
-        // An export may still get some of the mail that the merge could not.
-        progress.kept.entry(copy.clone()).or_default();
-    }
     match unreadable {
         // The sealed mailboxes may be readable, so this copy is not given up yet.
         Err(MergeError::Unreadable(why)) if next.is_some() => {
-            progress.unreadable.insert(copy.clone(), why);
+            progress.give_up(copy, why);
             Ok(next)
         }
         result => result.map(|()| next),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use active_manager::control::ControlState;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId, ReplicaId};
+use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::Altered;
 use directory::merge::OldEntry;
 use directory::report::{ChangeKind, UnmergedChange};
@@ -14,10 +14,11 @@ use mailbox::query::{self, MergeCount, OldMailbox};
 use mailbox::response::{EmailMerged, History, Presence, Unmerged, UnmergedKind};
 use mailbox::salvage::Fidelity;
 
-use super::progress::{MergeError, report};
+use super::progress::{MergeError, place, report};
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::follow::by;
 use crate::node::Node;
+use crate::store::closed::CopyFolder;
 use crate::store::machine::View;
 
 /// The mailboxes of one question.
@@ -36,7 +37,7 @@ pub(super) struct Compared {
 pub(super) struct OldCopy<'a> {
     pub view: View<'a>,
     pub database: DatabaseId,
-    pub replica: ReplicaId,
+    pub copy: &'a CopyFolder,
     pub fidelity: Fidelity,
     pub node: &'a Node,
     pub state: &'a ControlState,
@@ -128,14 +129,13 @@ impl OldCopy<'_> {
         loop {
             *count = mailbox.count;
             let Some(operation) = mailbox.next(&self.view)? else { break };
-            let outcome = match self.fidelity.permit(operation, self.replica) {
+            let outcome = match self.fidelity.permit(operation, self.copy.replica) {
                 Some(operation) => self.anywhere.merge_step(database, operation).await?,
                 None => Outcome::EmailMerged(EmailMerged::default()),
             };
             mailbox.answered(&self.view, &outcome)?;
         }
-        let changes: Vec<_> = mailbox.unmerged.into_iter().map(|it| entry(id, it)).collect();
-        report(self.anywhere, &changes).await?;
+        self.report(mailbox.unmerged.into_iter().map(|it| entry(id, it)).collect()).await?;
         if is_news && self.has_properties() && self.anywhere.history(database, id).await?.is_on_hold
         {
             // A deleted mailbox no longer expires.
@@ -239,7 +239,15 @@ impl OldCopy<'_> {
         let kinds = [(number > 0, ChangeKind::MissingMessage), (is_held, ChangeKind::PurgedHold)];
         let entry = |(_, kind)| UnmergedChange { number, ..UnmergedChange::new(id, kind) };
         let changes: Vec<_> = kinds.into_iter().filter(|it| it.0).map(entry).collect();
-        Ok(report(self.anywhere, &changes).await?)
+        Ok(self.report(changes).await?)
+    }
+
+    /// Adds changes to the report, and tells where missing messages can be exported from.
+    async fn report(&self, mut changes: Vec<UnmergedChange>) -> Result<(), Problem> {
+        for change in changes.iter_mut().filter(|it| it.kind() == ChangeKind::MissingMessage) {
+            change.old_copy = Some(place(self.node, self.state, self.copy));
+        }
+        report(self.anywhere, &changes).await
     }
 }
 

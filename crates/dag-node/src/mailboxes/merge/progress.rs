@@ -1,15 +1,17 @@
 //! What a node's merge has brought back so far, and why a part of it can fail.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
-use active_manager::control::{Conflicts, KeptCopy, MergeResult};
+use active_manager::control::{Conflicts, ControlState, KeptCopy, MergeResult};
 use dag_api::Problem;
 use dag_types::{DagVersion, MailboxId};
 use directory::merge::OldEntry;
-use directory::report::{ReportChanges, UnmergedChange};
+use directory::report::{ChangeKind, OldCopyPlace, ReportChanges, UnmergedChange};
 use mailbox::command::id_bytes;
 use mailbox::query::MergeCount;
+use seeding::install;
 use storage::state::StateError;
 use tokio::time::Instant;
 
@@ -83,9 +85,11 @@ pub(super) struct Progress {
     pub has_forward_conflicts: bool,
     /// Whether the report has an entry for the whole DAG. None until the settings have been compared.
     pub has_dag_changes: Option<bool>,
-    /// The copies that have to be kept, with the messages that are known to be missing.
-    pub kept: BTreeMap<CopyFolder, BTreeMap<MailboxId, u64>>,
-    pub unreadable: BTreeMap<CopyFolder, String>,
+    /// The messages of each copy that are known to be missing. These copies are kept.
+    missing: BTreeMap<CopyFolder, BTreeMap<MailboxId, u64>>,
+    /// The copies that could not be read in full. They are kept too, because any of their mail may be missing.
+    pub damaged: BTreeSet<CopyFolder>,
+    unreadable: BTreeMap<CopyFolder, String>,
 }
 
 impl Progress {
@@ -100,7 +104,8 @@ impl Progress {
         }
         if std::mem::replace(&mut self.round, round) != round {
             self.done.clear();
-            self.kept.clear();
+            self.missing.clear();
+            self.damaged.clear();
             self.has_dag_changes = None;
             self.tally.ended_round = 0;
             self.save(node);
@@ -119,13 +124,30 @@ impl Progress {
             self.conflicts.insert(mailbox, count.conflicts);
         }
         if count.missing > 0 {
-            self.kept.entry(copy.clone()).or_default().insert(mailbox, count.missing);
+            self.missing.entry(copy.clone()).or_default().insert(mailbox, count.missing);
         }
         if count.messages + count.changes > 0
             && self.saved_at.is_none_or(|at| at.elapsed() >= SAVE_EVERY)
         {
             self.save(node);
         }
+    }
+
+    /// Notes that all or a part of a copy cannot be read.
+    pub fn give_up(&mut self, copy: &CopyFolder, why: String) {
+        self.damaged.insert(copy.clone());
+        self.unreadable.insert(copy.clone(), why);
+    }
+
+    /// The copies that stay out of the trash.
+    fn kept(&self) -> impl Iterator<Item = KeptCopy> {
+        let counted = self.missing.iter().filter(|(copy, _)| !self.damaged.contains(copy));
+        let counted = counted.map(|(copy, missing)| (copy, missing.values().sum()));
+        counted.chain(self.damaged.iter().map(|copy| (copy, 0))).map(|(copy, missing)| KeptCopy {
+            database: copy.database.0,
+            generation: copy.generation.0,
+            missing,
+        })
     }
 
     pub fn save(&mut self, node: &Node) {
@@ -148,16 +170,11 @@ impl Progress {
         };
         let unreadable =
             |(copy, why): (&CopyFolder, _)| format!("database {}: {why}", copy.database);
-        let kept = |(copy, missing): (&CopyFolder, &BTreeMap<MailboxId, u64>)| KeptCopy {
-            database: copy.database.0,
-            generation: copy.generation.0,
-            missing: missing.values().sum(),
-        };
         let mut conflicts = self.conflicts.clone();
         for id in self.account_conflicts.iter().chain(&self.entry_conflicts) {
             *conflicts.entry(*id).or_default() += 1;
         }
-        let result = MergeResult {
+        let mut result = MergeResult {
             messages: self.tally.messages,
             changes: self.tally.changes,
             conflicts: conflicts.iter().take(MergeResult::LISTED).map(listed).collect(),
@@ -166,6 +183,7 @@ impl Progress {
             ..MergeResult::default()
         };
         if node.dag_version() < DagVersion::PROPERTIES {
+            result.unreadable.extend(self.kept().map(|copy| copy.note()));
             return result;
         }
         MergeResult {
@@ -173,7 +191,7 @@ impl Progress {
             has_report: self.has_dag_changes == Some(true)
                 || self.has_forward_conflicts
                 || !conflicts.is_empty(),
-            kept: self.kept.iter().map(kept).collect(),
+            kept: self.kept().collect(),
             ..result
         }
     }
@@ -187,4 +205,32 @@ pub(super) async fn report(anywhere: &Anywhere, changes: &[UnmergedChange]) -> R
         anywhere.directory(order, by()).await?;
     }
     Ok(())
+}
+
+/// Where an operator finds one of this node's old copies.
+pub(super) fn place(node: &Node, state: &ControlState, copy: &CopyFolder) -> OldCopyPlace {
+    let shown =
+        |path: &Path| std::path::absolute(path).as_deref().unwrap_or(path).display().to_string();
+    let identity = node.store.root.copy_identity(copy.database, copy.generation, copy.replica);
+    let folder = install::copy_folder(&node.store.place_in(copy.within.clone()), &identity);
+    OldCopyPlace {
+        node: state.name_of(node.id()),
+        data_directory: shown(node.store.root.folder()),
+        directory: shown(&folder),
+    }
+}
+
+/// The report's entry for a copy that could not be read in full.
+pub(super) fn damaged_entry(
+    node: &Node,
+    state: &ControlState,
+    copy: &CopyFolder,
+) -> UnmergedChange {
+    let place = place(node, state, copy);
+    UnmergedChange {
+        number: copy.database.0,
+        text: format!("{} on {}", place.directory, place.node),
+        old_copy: Some(place),
+        ..UnmergedChange::new(MailboxId::NIL, ChangeKind::DamagedCopy)
+    }
 }

@@ -1,39 +1,50 @@
-//! Reports the changes of the DAG's settings that only an old copy of the control group has. They are not merged.
+//! Finds the changes of the DAG's settings and roles that only an old copy of the control group has. They are not merged.
 
 use active_manager::control::lost_settings::{self, LostSetting};
 use active_manager::control::{ControlState, LinkKind};
+use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::report::{ChangeKind, UnmergedChange};
 
-use super::progress::{MergeError, report};
-use crate::mailboxes::anywhere::Anywhere;
+use super::progress::damaged_entry;
+use crate::node::Node;
+use crate::store::closed::passes;
 use crate::store::machine::View;
 
-/// Returns whether there are any. The copy is read in `folder`, beside it.
-pub(super) async fn report_lost(
-    anywhere: &Anywhere,
+/// Their entries for the report, or one that tells that they are unknown. The copy is read in `folder`, beside it.
+pub(super) async fn lost(
+    node: &Node,
     state: &ControlState,
     folder: &str,
-) -> Result<bool, MergeError> {
-    let node = anywhere.node();
+) -> Result<Vec<UnmergedChange>, Problem> {
     // A site that the control group has outlasted could not change anything.
     let is_fenced = state.lineage.last().is_none_or(|link| link.kind() == LinkKind::ActivateFenced);
+    if is_fenced || state.dag.version() < DagVersion::PROPERTIES {
+        return Ok(Vec::new());
+    }
+    let passing = |why: String| Problem::new(Reason::Overloaded, why);
     let within = node.store.place(DatabaseId::CONTROL, "").folder;
-    let copies = node.store.copies_in(DatabaseId::CONTROL, &within).unwrap_or_default();
-    let old = copies.into_iter().rfind(|copy| copy.generation != state.control_generation());
-    let Some(old) = old.filter(|_| !is_fenced && state.dag.version() >= DagVersion::PROPERTIES)
-    else {
-        return Ok(false);
+    let copies = node.store.copies_in(DatabaseId::CONTROL, &within);
+    let mut copies = copies.map_err(|fault| passing(fault.to_string()))?.into_iter();
+    let Some(old) = copies.rfind(|copy| copy.generation != state.control_generation()) else {
+        return Ok(Vec::new());
     };
     let (current, folder) = (node.group(DatabaseId::CONTROL)?.view(), within.join(folder));
     let found = match node.store.read_closed(&old, &folder).await {
-        Ok(rows) => lost_settings::find(&View(&*rows), &View(&*current)).map_err(MergeError::from),
-        Err(fault) => Err(MergeError::Unreadable(fault.to_string())),
+        Ok(rows) => {
+            lost_settings::find(&View(&*rows), &View(&*current)).map_err(|it| it.to_string())
+        }
+        Err(fault) if passes(&fault) => return Err(passing(fault.to_string())),
+        Err(fault) => Err(fault.to_string()),
     };
     drop(node.store.disk.remove_dir_all(&folder));
-    let changes: Vec<UnmergedChange> = found?.into_iter().map(entry).collect();
-    report(anywhere, &changes).await?;
-    Ok(!changes.is_empty())
+    Ok(match found {
+        Ok(settings) => settings.into_iter().map(entry).collect(),
+        Err(why) => {
+            tracing::warn!(why, "cannot compare the DAG's settings with those of the lost site");
+            vec![damaged_entry(node, state, &old)]
+        }
+    })
 }
 
 fn entry(setting: LostSetting) -> UnmergedChange {
@@ -42,6 +53,9 @@ fn entry(setting: LostSetting) -> UnmergedChange {
         LostSetting::Hook(hook) => {
             (ChangeKind::DagHook, format!("{} {}", hook.event, hook.program), hook.timeout_ms)
         }
+        LostSetting::Grant(name, roles) => (ChangeKind::DagGrant, name, roles.0.into()),
+        LostSetting::Revocation(name, roles) => (ChangeKind::DagRevocation, name, roles.0.into()),
+        LostSetting::Block(name, is_blocked) => (ChangeKind::DagBlock, name, is_blocked.into()),
     };
     UnmergedChange { text, number, ..UnmergedChange::new(MailboxId::NIL, kind) }
 }

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use dag_admin::active::ActiveCopies;
 use dag_admin::connect::connect;
-use dag_admin::folders::path;
+use dag_admin::manifest::Manifest;
 use dag_admin::text;
 use dag_admin::view::sites::{KeptLine, kept_copies};
-use dag_admin::view::unmerged::{UnmergedLine, line};
-use dag_api::admin::v1::{ListUnmergedChangesRequest, ReleaseOldCopiesRequest, UnmergedChange};
+use dag_admin::view::unmerged::{self, Present, UnmergedLine, needs_access, needs_manifest};
+use dag_api::admin::v1::{
+    ListAccessRequest, ListUnmergedChangesRequest, ReleaseOldCopiesRequest, UnmergedChange,
+};
 use dag_types::{DatabaseId, MailboxId};
 use directory::report::ChangeKind;
 use serde::Serialize;
@@ -40,9 +42,18 @@ struct Released {
     dismissed_changes: u64,
 }
 
-/// Lists every change that a merge has not applied.
+/// Lists every change that a merge has not applied, and that has not been made since.
 pub async fn list(admin: &Admin, form: Form) -> Result {
-    form.print(&lines(changes(admin).await?, admin).await?, |lines| show(lines))
+    let (status, changes) = (admin.get_status().await?, changes(admin).await?);
+    form.print(&lines(&changes, admin, form).await?, |lines| show(lines))?;
+    for kept in kept_copies(&status) {
+        form.say(format!("An old copy is kept: {}.", kept.words()));
+    }
+    if status.merges.iter().any(|it| !it.released && (it.has_report || !it.kept_copies.is_empty()))
+    {
+        form.say("\nTo dismiss what is left: dagctl site release");
+    }
+    Ok(())
 }
 
 async fn changes(admin: &Admin) -> Result<Vec<UnmergedChange>> {
@@ -60,35 +71,39 @@ async fn changes(admin: &Admin) -> Result<Vec<UnmergedChange>> {
     }
 }
 
-/// Names the folders. After a mailbox that cannot be read, the others get IDs too, because each would wait as long.
-async fn lines(changes: Vec<UnmergedChange>, admin: &Admin) -> Result<Vec<UnmergedLine>> {
-    let has_folder = |change: &UnmergedChange| {
-        !change.folder_id.is_empty() && !change.deleted && !change.address.is_empty()
-    };
+/// Compares the changes with the present state. After a mailbox that cannot be read, the others are not read either,
+/// because each would wait as long.
+async fn lines(changes: &[UnmergedChange], admin: &Admin, form: Form) -> Result<Vec<UnmergedLine>> {
     let mut client =
-        if changes.iter().any(has_folder) { Some(connect(admin).await?) } else { None };
+        if changes.iter().any(needs_manifest) { Some(connect(admin).await?) } else { None };
     let mut lines = Vec::new();
-    for of_mailbox in changes.chunk_by(|one, next| one.mailbox_id == next.mailbox_id) {
-        let mut folders = Vec::new();
-        if let (Some(reader), Ok(id)) = (&client, of_mailbox[0].mailbox_id.parse::<MailboxId>())
-            && of_mailbox.iter().any(has_folder)
+    for changes in changes.chunk_by(|one, next| one.mailbox_id == next.mailbox_id) {
+        let mut present = Present::default();
+        if changes.iter().any(needs_access) {
+            let request = ListAccessRequest {};
+            present.access =
+                admin.ask("Cannot list access.", &request, Client::list_access).await?;
+        }
+        if let (Some(reader), Ok(id)) = (&client, changes[0].mailbox_id.parse::<MailboxId>())
+            && changes.iter().any(needs_manifest)
         {
-            match reader.folders(id).await {
-                Ok(found) => folders = found,
-                Err(_) => client = None,
+            present.mailbox = Manifest::read(reader, id).await.ok().flatten();
+            if present.mailbox.is_none() {
+                form.say(format!(
+                    "Mailbox {id} cannot be read. From there on, the list has no folder names, \
+                     and can have changes that have been made."
+                ));
+                client = None;
             }
         }
-        for change in of_mailbox {
-            let folder = folders.iter().find(|folder| folder.folder_id == change.folder_id);
-            lines.push(line(change.clone(), folder.map(|folder| path(folder, &folders))));
-        }
+        lines.extend(unmerged::lines(changes, &present));
     }
     Ok(lines)
 }
 
 fn show(lines: &[UnmergedLine]) -> String {
     if lines.is_empty() {
-        return "No merge has left a change unapplied.".into();
+        return "No change of a lost site is left to apply.".into();
     }
     let mut page = vec!["These changes of a lost site were not merged:".to_owned()];
     for of_mailbox in lines.chunk_by(|one, next| one.mailbox_id == next.mailbox_id) {
@@ -100,10 +115,10 @@ fn show(lines: &[UnmergedLine]) -> String {
         });
         for line in of_mailbox {
             page.push(text::line(&format!("  {}: {}", line.kind, line.description)));
-            page.extend(line.command.iter().map(|command| text::line(&format!("    {command}"))));
+            let remedy = line.instruction.iter().chain(&line.command);
+            page.extend(remedy.map(|it| text::line(&format!("    {it}"))));
         }
     }
-    page.push("\nWhen you have dealt with them: dagctl site release".into());
     page.join("\n")
 }
 

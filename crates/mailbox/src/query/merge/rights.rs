@@ -79,6 +79,7 @@ fn changes(
     };
     let grants = has.entries.iter().filter(|it| !is_denial(it));
     let removed = grants.map(|it| surplus(it, allowed, FlagAction::Remove));
-    let added = allowed.entries.iter().filter(is_denial).map(|it| surplus(it, has, FlagAction::Add));
+    let added =
+        allowed.entries.iter().filter(is_denial).map(|it| surplus(it, has, FlagAction::Add));
     removed.chain(added).filter(|it| it.rights != 0).collect()
 }

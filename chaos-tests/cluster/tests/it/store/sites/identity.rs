@@ -1,6 +1,10 @@
 //! The merge gives mail only to its owner, discards none, and lists what it leaves out:
 //! `docs/runbooks/merge-finished.md`.
 
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
 use anyhow::{Context as _, ensure};
 use cluster::mail::{self, deliver_one, purge};
 use cluster::sites::{ALPHA, BETA, expect_whole, fill};
@@ -71,6 +75,22 @@ fn repeat(cluster: &ScratchCluster, entry: &Value) -> anyhow::Result<Value> {
     )
 }
 
+/// Runs the command of an entry in a shell, exactly as it is printed.
+fn paste(cluster: &ScratchCluster, entry: &Value, directory: &Path) -> anyhow::Result<()> {
+    let (line, dagctl) = (field(entry, "command")?, cluster.command([""; 0]));
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", line]).current_dir(directory).env("PATH", cluster.bins());
+    for (name, value) in dagctl.get_envs() {
+        match value {
+            Some(value) => shell.env(name, value),
+            None => shell.env_remove(name),
+        };
+    }
+    let (output, code) = (shell.output()?, if line.ends_with(" --plan") { 10 } else { 0 });
+    ensure!(output.status.code() == Some(code), "{line}: {output:?}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Result<()> {
     let mut cluster = Scratch::shape("two-site").formed().await?;
@@ -79,6 +99,7 @@ async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Re
     let names =
         ["a", "boss", "x", "held", "paused", "left", "right", "busy", "idle", "gone", "sued"];
     add(&alpha, "common", &names).await?;
+    add(&alpha, "common", &["both", "sealed"]).await?;
     send(&alpha, "common", &names).await?;
     run(
         &cluster,
@@ -100,11 +121,17 @@ async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Re
     BETA.activate(&cluster, "--lost alpha")?;
 
     let beta = BETA.client(&cluster)?;
-    add(&beta, "beta", &["twice", "again"]).await?;
+    add(&beta, "beta", &["twice", "again", "sole"]).await?;
     send(&beta, "beta", &["twice", "busy"]).await?;
     run(
         &cluster,
-        &["mailbox add-address boss@ jo@", "mailbox delete paused@", "dag set --copy-queue-max 99"],
+        &[
+            "mailbox add-address boss@ jo@ desk@",
+            "mailbox delete paused@",
+            "dag set --copy-queue-max 99",
+            "mailbox set-quota both@ --storage 2GB --owner second",
+            "mailbox set-quota sealed@ --hold true",
+        ],
     )?;
     ["again", "gone", "sued"].into_iter().try_for_each(|name| purge(&cluster, &at(name)))?;
 
@@ -142,11 +169,10 @@ async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Re
     expect_whole(&cluster)?;
     ask::refused(&cluster, "site release --apply")?;
     ensure!(has_old_copy()?);
+    every_printed_command_works(&mut cluster).await?;
     ask::json(&cluster, "site release --apply --despite-hold")?;
     ensure!(ask::items(&ask::json(&cluster, "site unmerged")?).next().is_none());
-    wait::until(std::time::Duration::from_secs(90), || {
-        wait::expect(!has_old_copy()?, || "it is kept")
-    })?;
+    wait::until(Duration::from_secs(90), || wait::expect(!has_old_copy()?, || "it is kept"))?;
     ask::expect_equal(&cluster, "directory", 4)
 }
 
@@ -168,9 +194,12 @@ async fn change_alpha(cluster: &ScratchCluster, alpha: &Client) -> anyhow::Resul
             "mailbox set-quota held@ --hold true",
             "mailbox set-quota sued@ --hold true",
             "dag set --expunge-trash 0",
+            "dag hook add health-error page-me --limit 1500ms",
+            "mailbox add-address both@ desk@ sole@",
+            "mailbox set-quota both@ --storage 1GB --owner first",
         ],
     )?;
-    ["x", "busy", "idle"].into_iter().try_for_each(|name| purge(cluster, &at(name)))?;
+    ["x", "busy", "idle", "sealed"].into_iter().try_for_each(|name| purge(cluster, &at(name)))?;
     let new = ["a", "jo", "x", "twice", "again", "brief"];
     add(alpha, "alpha", &new).await?;
     send(alpha, "alpha", &new).await?;
@@ -246,4 +275,38 @@ async fn strangers_are_parked_until_they_are_joined(
     ensure!(team["targets"][0] == at("twice"), "{team:#}");
     ensure!(entry(&ask::json(cluster, "site unmerged")?, "address", &at("twice")).is_err());
     expect(client, &at("twice"), "beta", &["beta", "alpha"]).await
+}
+
+/// Afterwards, only a plan and an export are left, of which the list cannot tell whether they have been done.
+async fn every_printed_command_works(cluster: &mut ScratchCluster) -> anyhow::Result<()> {
+    let (list, directory) = (ask::json(cluster, "site unmerged")?, tempfile::tempdir()?);
+    ensure!(entry(&list, "address", &at("sole"))?["command"].is_null(), "{list:#}");
+    let expected =
+        [("address", "desk"), ("quota-storage", "both"), ("owner", "both"), ("purge", "sealed")];
+    for (kind, name) in expected {
+        field(entry(&list, kind, &at(name))?, "command")?;
+    }
+    field(entry(&list, "dag-hook", "health-error page-me")?, "command")?;
+    let sealed = field(entry(&list, "purge", &at("sealed"))?, "mailbox_id")?;
+    ask::refused_with(cluster, &format!("mailbox purge {sealed} --apply"), "--hold false")?;
+    let is_export = |entry: &&Value| entry["kind"] == "missing-message";
+    for entry in ask::items(&list).filter(|it| it["command"].is_string() && !is_export(it)) {
+        paste(cluster, entry, directory.path())?;
+    }
+    wait::until(Duration::from_secs(30), || {
+        let left = ask::json(cluster, "site unmerged")?;
+        let mut commands =
+            ask::items(&left).filter(|it| !is_export(it)).filter_map(|it| it["command"].as_str());
+        wait::expect(commands.all(|it| it.ends_with(" --plan")), || format!("{left:#}"))
+    })?;
+
+    let missing = ask::items(&list).find(is_export).context("missing messages")?;
+    let node = field(missing, "node")?;
+    cluster.stop(node)?;
+    paste(cluster, missing, directory.path())?;
+    let export = directory.path().join(format!("missing-{}", field(missing, "mailbox_id")?));
+    let index = std::fs::read_to_string(export.join("folders.index.json"))?;
+    ensure!(index.contains(r#""messages":2"#), "{index}");
+    cluster.restart(&[node.to_owned()]).await?;
+    expect_whole(cluster)
 }
