@@ -17,7 +17,9 @@ use crate::source::{self, Opened, Overview, Preference, Source};
 /// Whether a restore of the DAG fills a table gradually.
 fn is_restored(table: Table) -> bool {
     match table {
-        Table::Mailboxes | Table::Accounts | Table::Domains | Table::Forwards => true,
+        Table::Mailboxes | Table::Accounts | Table::Domains | Table::Forwards | Table::Releases => {
+            true
+        }
         Table::Moves => false,
         // These are not saved.
         Table::Addresses
@@ -25,8 +27,7 @@ fn is_restored(table: Table) -> bool {
         | Table::Feed
         | Table::Stamps
         | Table::PurgedAddresses
-        | Table::Report
-        | Table::Releases => false,
+        | Table::Report => false,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The accounts, domains and forwards of a restore point.
 //!
-//! They are restored through the provisioner's calls, and nothing that exists is replaced.
+//! They are restored through the provisioner's calls, apart from the former owners of addresses, and nothing that exists is replaced.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,19 @@ use dag_admin::accounts::{Accounts, Mode, is_retryable, rejection};
 use dag_admin::admin::Admin;
 use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
+use dag_api::admin::v1::{FormerOwner, RestoreFormerOwnersRequest};
 use dag_client::ITEMS_MAX;
 use dag_client::v1::{
     AccountChange, AppPassword, DomainChange, Effect, Expectation, Forward, ForwardChange,
     ItemResult, TextList,
 };
+use dag_types::DatabaseId;
+use directory::accounts::release::ReleaseRecord;
 use directory::accounts::{AccountRecord, DomainRecord, ForwardRecord};
 use directory::table::Table;
 use prost::Message;
 
+use super::service::{Client, Service};
 use super::source::Saved;
 
 /// The size after which a request takes no more items.
@@ -31,6 +35,7 @@ pub struct SavedAccounts {
     accounts: BTreeMap<Bytes, AccountRecord>,
     domains: BTreeMap<Bytes, DomainRecord>,
     forwards: BTreeMap<Bytes, ForwardRecord>,
+    releases: BTreeMap<Bytes, ReleaseRecord>,
 }
 
 impl SavedAccounts {
@@ -42,6 +47,7 @@ impl SavedAccounts {
                 Table::Accounts => saved.accounts = table(point, kind)?,
                 Table::Domains => saved.domains = table(point, kind)?,
                 Table::Forwards => saved.forwards = table(point, kind)?,
+                Table::Releases => saved.releases = table(point, kind)?,
                 // These are restored with the mailboxes.
                 Table::Mailboxes | Table::Moves => {}
                 // These are not saved.
@@ -50,8 +56,7 @@ impl SavedAccounts {
                 | Table::Feed
                 | Table::Stamps
                 | Table::PurgedAddresses
-                | Table::Report
-                | Table::Releases => {}
+                | Table::Report => {}
             }
         }
         Ok(saved)
@@ -67,6 +72,23 @@ impl SavedAccounts {
         complete(&mut self.accounts, &origin.accounts);
         complete(&mut self.domains, &origin.domains);
         complete(&mut self.forwards, &origin.forwards);
+        complete(&mut self.releases, &origin.releases);
+    }
+
+    /// Tells a new DAG which addresses have had other owners.
+    pub(crate) async fn restore_former_owners(&self, service: &Service) -> Result {
+        let owners = self.releases.iter().map(|(id, it)| FormerOwner {
+            address_id: id.clone(),
+            mailbox_id: it.mailbox.clone(),
+            had_others: it.had_others,
+        });
+        for owners in batches(owners) {
+            let (what, request) =
+                ("restore the former owners of addresses", RestoreFormerOwnersRequest { owners });
+            let call = Client::restore_former_owners;
+            service.call(what, DatabaseId::DIRECTORY.0, &request, call).await?;
+        }
+        Ok(())
     }
 
     /// The forwards that existed at the point.

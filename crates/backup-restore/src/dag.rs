@@ -303,6 +303,7 @@ impl Restore<'_> {
             let live = pending.iter().copied().filter(|mailbox| !mailbox.is_deleted);
             let source = &self.record.source;
             let (forwards, _) = restorable_forwards(source);
+            source.accounts.restore_former_owners(service).await?;
             report.warnings.extend(source.accounts.restore_all(live, forwards, self.admin).await?);
         }
         service.announce(Phase::Receiving).await?;

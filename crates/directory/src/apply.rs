@@ -56,6 +56,7 @@ pub fn apply<V: StateView>(
         Order::SetHolds(order) => holds::set(&mut change, order)?,
         Order::ConfirmHolds(order) => holds::confirm(&mut change, order)?,
         Order::Join(order) => accounts::release::join(&mut change, order)?,
+        Order::RestoreReleases(order) => accounts::release::restore(&mut change, order)?,
     };
     if command.stamp.is_some() && verdict.is_ok() {
         accounts::release::apply(&mut change)?;

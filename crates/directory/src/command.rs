@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::Stamp;
 
-use super::accounts::release::Join;
+use super::accounts::release::{Join, RestoreReleases};
 use super::accounts::{MergeAccounts, SetAccounts, SetDomains, SetForwards};
 use super::holds::{ConfirmHolds, SetHolds};
 use super::merge::MergeMailboxes;
@@ -25,7 +25,7 @@ pub struct Command {
     /// What.
     #[prost(
         oneof = "Order",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30"
     )]
     pub order: Option<Order>,
 }
@@ -93,6 +93,9 @@ pub enum Order {
     /// A mailbox takes the place of another in forwards.
     #[prost(message, tag = "29")]
     Join(Join),
+    /// Addresses had other owners before a restore of the DAG.
+    #[prost(message, tag = "30")]
+    RestoreReleases(RestoreReleases),
 }
 
 /// Enters mailboxes from a backup, or points their entries at another database. See [`super::placing`].

@@ -43,6 +43,9 @@ pub(crate) fn samples(mailbox: Bytes) -> Vec<Order> {
         Order::DismissReport(DismissReport { mailbox: mailbox.clone() }),
         Order::ReportChanges(ReportChanges { changes: vec![change] }),
         Order::Join(Join { source: mailbox.clone(), target: bytes(2) }),
+        Order::RestoreReleases(crate::accounts::release::RestoreReleases {
+            releases: vec![Default::default()],
+        }),
         Order::SetHolds(SetHolds { mailboxes: vec![mailbox], is_held: true }),
         Order::ConfirmHolds(ConfirmHolds { database: 16, generation: 2 }),
     ]

@@ -93,11 +93,6 @@ impl MailboxStamps {
         self.purged_at != Stamp::default()
     }
 
-    /// When the mailbox got an address that it has now. It is 0 if that was before DAG version 4.
-    pub fn has_address_since_ms(&self, address: &str) -> u64 {
-        self.address_at(&hash(address), true).ms
-    }
-
     /// When an address last changed. `has` tells whether the mailbox has it now.
     pub(crate) fn address_at(&self, hash: &Bytes, has: bool) -> Stamp {
         let known = self.addresses.iter().find(|known| known.hash == hash);

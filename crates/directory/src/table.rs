@@ -113,7 +113,7 @@ dag_types::kinds! {
             key: Key::Shared, record: ReleaseRecord, since: 4,
             expiry: Expiry::Never,
             merge: Merge::Derived,
-            restore: Restore::Dropped("A restored DAG knows only the present owners."),
+            restore: Restore::AsSaved,
             export: Export::Omitted("They belong to no mailbox."),
             audit: Audit::Internal,
         }

@@ -190,7 +190,7 @@ impl MailboxServer {
         let place = Place { database, mailbox: id };
         probe::note(place);
         self.check_home(place)?;
-        rights::check_actor(&self.node, place, &mailbox.actor)?;
+        rights::check_actor(&self.node, id, &mailbox.actor)?;
         Ok(place)
     }
 

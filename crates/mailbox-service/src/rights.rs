@@ -3,21 +3,16 @@
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
 use dag_node::node::Node;
-use dag_node::request::status;
 use dag_node::request::text::need_folder_id;
 use dag_node::store::machine::View;
-use dag_types::DatabaseId;
+use dag_types::{DatabaseId, MailboxId};
 use directory::accounts::release;
-use directory::stamps;
 use mailbox::command::{FlagAction, SetRights, id_bytes};
 use mailbox::{Outcome, query, rights};
 use tokio::time::Instant;
 
 use super::meta::check_rights;
-use super::{Carried, MailboxServer, Place, Seen, check_live, locate, no_folder, unexpected};
-
-/// A right that is granted just after its user was created can seem this much older, because two nodes stamp them.
-const CLOCKS_DIFFER_MS: u64 = 1_000;
+use super::{Carried, MailboxServer, Seen, check_live, locate, no_folder, unexpected};
 
 impl MailboxServer {
     pub(super) async fn rights(
@@ -89,49 +84,31 @@ impl MailboxServer {
     }
 }
 
-/// Rejects an actor with an address whose rights may have been meant for somebody else. Rights are stored in every
-/// database, so they cannot be removed together with the address. The address is harmless in its own mailbox.
-///
-/// The directory knows former owners only since DAG version 4, and since the DAG's last restore. A right therefore also
-/// has to be younger than the address's present ownership.
-pub(super) fn check_actor(node: &Node, place: Place, actor: &[String]) -> Result<(), Problem> {
-    let denied = |text| Err(Problem::new(Reason::AccessDenied, text).check("reused-address"));
-    let unreadable = |fault| locate::directory_fault(&fault);
-    for identifier in actor.iter().filter(|identifier| identifier.contains('@')) {
-        let Ok(forms) = locate::forms(identifier) else { continue };
+/// Rejects an actor that has an address of a former owner, whose rights it would otherwise inherit. Rights are stored
+/// in every database, so they cannot be removed together with the address. The address is harmless in its own mailbox.
+pub(super) fn check_actor(
+    node: &Node,
+    mailbox: MailboxId,
+    actor: &[String],
+) -> Result<(), Problem> {
+    let addresses = actor.iter().filter(|identifier| identifier.contains('@'));
+    for forms in addresses.filter_map(|identifier| locate::forms(identifier).ok()) {
         let view = node.group(DatabaseId::DIRECTORY)?.view();
         let owner = locate::by_address(&*view, &forms)?;
-        if owner.as_ref().is_some_and(|(record, _)| record.id() == place.mailbox) {
+        if owner.is_some_and(|(record, _)| record.id() == mailbox) {
             continue;
         }
         for form in &forms {
-            if release::has_former_owner(&View(&*view), form).map_err(unreadable)? {
-                return denied(
-                    "the actor has an address that belonged to another mailbox, so its rights may \
-                     be meant for somebody else; identify users by their mailbox IDs",
-                );
+            let is_reused = release::has_former_owner(&View(&*view), form);
+            if is_reused.map_err(|fault| locate::directory_fault(&fault))? {
+                let text = "the actor has an address that belonged to another mailbox, so its \
+                            rights may be meant for somebody else; identify users by their \
+                            mailbox IDs";
+                return Err(Problem::new(Reason::AccessDenied, text).check("reused-address"));
             }
-        }
-        let Some((owner, address)) = owner else { continue };
-        let stamps = stamps::of(&View(&*view), &owner.mailbox).map_err(unreadable)?;
-        let owned_ms = stamps.has_address_since_ms(&address).saturating_sub(CLOCKS_DIFFER_MS);
-        if owned_ms > 0
-            && granted_since_ms(node, place, identifier)?.is_some_and(|at| at < owned_ms)
-        {
-            return denied(
-                "this mailbox names an address of the actor in a right, or as its owner, since \
-                 before the actor got that address; remove each such entry, and grant it to the \
-                 mailbox ID",
-            );
         }
     }
     Ok(())
-}
-
-fn granted_since_ms(node: &Node, place: Place, identifier: &str) -> Result<Option<u64>, Problem> {
-    let view = node.group(place.database)?.view();
-    query::granted_since_ms(&View(&*view), place.mailbox, identifier)
-        .map_err(|fault| status::fault(&fault, place.database))
 }
 
 fn action(operation: api::RightsOperation) -> Result<FlagAction, BadMessage> {

@@ -31,8 +31,8 @@ pub use batches::{Batch, next_batch};
 pub use bodies::{Body, BodyRow, body_rows, get_body, list_bodies};
 pub use changes::{Change, ChangeKind, Changes, ChangesSince, FeedPosition, changes_since};
 pub use folders::{
-    FolderChange, FolderChanges, folder_changes_since, granted_since_ms, list_subscribed_names,
-    rights_of, rights_table,
+    FolderChange, FolderChanges, folder_changes_since, list_subscribed_names, rights_of,
+    rights_table,
 };
 pub use items::{Item, get_item, list_items};
 pub use manifest::manifest_rows;
@@ -340,24 +340,4 @@ fn read<R: prost::Message + Default, V: MailboxView>(
 /// What another record promises.
 fn need<T>(key: &[u8], found: Option<T>) -> Result<T, Fault> {
     found.ok_or_else(|| Fault::damaged(key, "another record names it, and it is not there"))
-}
-
-/// The rows that begin with `prefix`, from a key on.
-fn for_each<R: prost::Message + Default, V: MailboxView>(
-    view: &V,
-    mut from: Bytes,
-    prefix: &[u8],
-    mut each: impl FnMut(&[u8], R),
-) -> Result<(), V::Error> {
-    const ROWS: usize = 1_000;
-    loop {
-        let rows = view.scan(&from, &keys::end_of(prefix), ROWS)?;
-        for (key, value) in &rows {
-            each(key, decode(key, value)?);
-        }
-        match rows.last().filter(|_| rows.len() == ROWS) {
-            Some((last, _)) => from = keys::after(last),
-            None => return Ok(()),
-        }
-    }
 }

@@ -89,6 +89,13 @@ impl RestoreService for RestoreServer {
         respond(restore.hold(request.into_inner(), &caller).await)
     }
 
+    async fn restore_former_owners(
+        &self,
+        request: Request<api::RestoreFormerOwnersRequest>,
+    ) -> Result<Response<api::RestoreFormerOwnersResponse>, Status> {
+        respond(self.restore(&request)?.former_owners(request.into_inner()).await)
+    }
+
     async fn list_awaited_mailboxes(
         &self,
         request: Request<api::ListAwaitedMailboxesRequest>,

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId};
+use directory::accounts::release::{ReleaseRecord, RestoreReleases, SavedRelease};
 use directory::{MailboxRecord, Order, Place, PlacedMailbox, placing, query};
 use mailbox::{Operation, Outcome};
 use storage::state::StateRead;
@@ -107,6 +108,28 @@ impl Restore {
         };
         let entries = page.iter().filter(|record| record.confirmed).map(entry).collect();
         Ok(api::ListDirectoryResponse { entries, next })
+    }
+
+    /// Enters the former owners of addresses.
+    pub async fn former_owners(
+        &self,
+        request: api::RestoreFormerOwnersRequest,
+    ) -> Result<api::RestoreFormerOwnersResponse, Problem> {
+        self.node.check_dag_version(DagVersion::PROPERTIES)?;
+        let is_valid = |it: &api::FormerOwner| {
+            it.address_id.len() == 16 && [0, 16].contains(&it.mailbox_id.len())
+        };
+        if request.owners.len() > PAGE || !request.owners.iter().all(is_valid) {
+            let wanted = "at most 1,000 entries with IDs of sixteen bytes";
+            return Err(BadMessage { field: "owners", wanted }.into());
+        }
+        let releases = request.owners.into_iter().map(|it| SavedRelease {
+            id: it.address_id,
+            record: ReleaseRecord { mailbox: it.mailbox_id, had_others: it.had_others },
+        });
+        let order = Order::RestoreReleases(RestoreReleases { releases: releases.collect() });
+        self.anywhere.directory(order, self.deadline).await?;
+        Ok(api::RestoreFormerOwnersResponse {})
     }
 
     /// This node's copy of the directory, with every change that was acknowledged before the call.

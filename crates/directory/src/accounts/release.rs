@@ -26,6 +26,7 @@ use bytes::Bytes;
 use dag_types::change::{Change, Fault, read};
 use dag_types::{MailboxId, StateView};
 
+use super::order::Merged;
 use super::record::{FORWARDS, ForwardRecord, Stamp, Target, key, name_id, page, row};
 use crate::address::{self, Address};
 use crate::apply::Verdict;
@@ -68,6 +69,25 @@ pub struct Join {
     /// Sixteen bytes.
     #[prost(bytes = "bytes", tag = "2")]
     pub target: Bytes,
+}
+
+/// Enters the former owners of addresses from a backup.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RestoreReleases {
+    /// What is known here already stays.
+    #[prost(message, repeated, tag = "1")]
+    pub releases: Vec<SavedRelease>,
+}
+
+/// One row of a [`RestoreReleases`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SavedRelease {
+    /// The ID of the address.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: Bytes,
+    /// The mailboxes that it had left.
+    #[prost(message, required, tag = "2")]
+    pub record: ReleaseRecord,
 }
 
 /// An address's departure from a mailbox.
@@ -114,6 +134,18 @@ pub(crate) fn contest<V: StateView>(
     let known = released(&*change, &folded)?.unwrap_or_default();
     change.put(key(RELEASES, &name_id(&folded)), &ReleaseRecord { had_others: true, ..known });
     Ok(())
+}
+
+pub(crate) fn restore<V: StateView>(
+    change: &mut Change<'_, V>,
+    order: &RestoreReleases,
+) -> Verdict<V::Error> {
+    for SavedRelease { id, record: saved } in &order.releases {
+        let known: ReleaseRecord = row(&*change, RELEASES, id)?.unwrap_or_else(|| saved.clone());
+        let had_others = known.had_others || saved.had_others || known.mailbox != saved.mailbox;
+        change.put(key(RELEASES, id), &ReleaseRecord { had_others, ..known });
+    }
+    Ok(Ok(Outcome::Merged(Merged::default())))
 }
 
 /// Applies the rule to every address that the command has taken from a mailbox.

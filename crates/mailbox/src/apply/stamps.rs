@@ -41,8 +41,8 @@ pub(super) fn write<V: MailboxView>(
         match group.transaction.versions::<FolderProfile>(&key)? {
             (Some(before), Some(after)) => group.stamp_folder(&before, &after)?,
             (Some(_), None) => group.remove()?,
-            (None, Some(new)) => group.inherit(new.parent)?,
-            (None, None) => {}
+            // A merge takes a new folder as a whole.
+            (None, _) => {}
         }
     }
     Ok(())
@@ -64,20 +64,6 @@ impl<V: MailboxView> Group<'_, '_, V> {
         let values = [(before, rights.0), (after, rights.1)]
             .map(|(profile, rights)| properties::of_folder(profile, &rights.unwrap_or_default()));
         self.stamp_changes(values, [before.modseq, after.modseq])
-    }
-
-    /// Inherited rights are as old as their source. They are no change, because a merge takes a new folder as a whole.
-    fn inherit(&mut self, parent: u32) -> Result<(), V> {
-        let rights = self.transaction.get::<RightsTable>(&keys::rights(self.id, self.folder))?;
-        for entry in rights.unwrap_or_default().entries {
-            let name = keys::hash_id(&entry.identifier);
-            let [source, own] = [parent, self.folder]
-                .map(|folder| keys::property(self.id, folder, Property::Right, &name));
-            if let Some(PropertyRecord { stamp, .. }) = self.transaction.get(&source)? {
-                self.transaction.insert(own, &PropertyRecord { stamp, ..Default::default() });
-            }
-        }
-        Ok(())
     }
 
     /// Takes the group's values and its mod-sequence, each before and after the command.
@@ -120,8 +106,7 @@ impl<V: MailboxView> Group<'_, '_, V> {
 
     fn remove(&mut self) -> Result<(), V> {
         let all = keys::of_folder(Table::Property as u8, self.id, self.folder);
-        // A merge can add the stamps of the rights with which it has created the folder.
-        let most = KEPT + limits::RIGHTS_PER_FOLDER.max as usize + Property::ALL.len();
+        let most = KEPT + Property::ALL.len();
         let rows: Vec<(Bytes, Marker)> = self.transaction.scan(&all, &keys::end_of(&all), most)?;
         rows.iter().for_each(|(key, _)| self.transaction.remove(key));
         Ok(())

@@ -6,12 +6,11 @@ use alloc::vec::Vec;
 
 use dag_types::MailboxId;
 
-use super::{for_each, list_folders, read};
+use super::{list_folders, read};
 use crate::keys::{self, table};
 use crate::limits;
 use crate::lost_numbers;
-use crate::properties::{OF_MAILBOX, Property, UNNAMED};
-use crate::records::{GoneFolder, MailboxRecord, PropertyRecord, RightsTable, SubscribedName};
+use crate::records::{GoneFolder, MailboxRecord, RightsTable, SubscribedName};
 use crate::rights;
 use crate::transaction::decode;
 use crate::view::MailboxView;
@@ -105,33 +104,6 @@ pub fn rights_of<V: MailboxView>(
         return Ok(rights::ALL);
     }
     Ok(rights::effective(&rights_table(view, mailbox, folder)?, actor))
-}
-
-/// The earliest time at which the mailbox may have granted a present right, or its ownership, to exactly this
-/// identifier. None if it grants it nothing.
-pub fn granted_since_ms<V: MailboxView>(
-    view: &V,
-    mailbox: MailboxId,
-    identifier: &str,
-) -> Result<Option<u64>, V::Error> {
-    let record: MailboxRecord = read(view, &keys::mailbox(mailbox))?.unwrap_or_default();
-    let mut stamps = Vec::new();
-    if record.settings().owner == identifier {
-        stamps.push(keys::property(mailbox, OF_MAILBOX, Property::Owner, &UNNAMED));
-    }
-    let (all, name) = (keys::of_mailbox(table::RIGHTS, mailbox), keys::hash_id(identifier));
-    for_each(view, all.clone(), &all, |key, table: RightsTable| {
-        if rights::of_entry(&table, identifier) != 0 {
-            stamps.push(keys::property(mailbox, keys::last_u32(key), Property::Right, &name));
-        }
-    })?;
-    let mut earliest = None::<u64>;
-    for key in stamps {
-        let stamp = read::<PropertyRecord, V>(view, &key)?.unwrap_or_default().stamp;
-        let at_ms = if stamp.ms == 0 { record.created_ms } else { stamp.ms };
-        earliest = Some(earliest.map_or(at_ms, |it| it.min(at_ms)));
-    }
-    Ok(earliest)
 }
 
 /// All rights on a folder (GETACL, RFC 4314 3.3).

@@ -14,7 +14,7 @@ use dag_types::MailboxId;
 
 use self::folders::{Folders, NO_FOLDER};
 use self::rights::Narrowing;
-use super::{Body, for_each, need, read};
+use super::{Body, need, read};
 use crate::apply::INBOX;
 use crate::command::{
     CommonPast, Content, MergeEmail, MergeExpunge, MergeFolder, MergeProperties, OldPlacement,
@@ -666,4 +666,23 @@ fn content<V: MailboxView>(view: &V, key: &Bytes) -> Result<(Vec<StageChunk>, Co
         (content.body, content.compressed) = (only.bytes, only.compressed);
     }
     Ok((content.stage(), content))
+}
+
+/// The rows that begin with `prefix`, from a key on.
+fn for_each<R: prost::Message + Default, V: MailboxView>(
+    view: &V,
+    mut from: Bytes,
+    prefix: &[u8],
+    mut each: impl FnMut(&[u8], R),
+) -> Result<(), V::Error> {
+    loop {
+        let rows = view.scan(&from, &keys::end_of(prefix), PAGE)?;
+        for (key, value) in &rows {
+            each(key, decode(key, value)?);
+        }
+        match rows.last().filter(|_| rows.len() == PAGE) {
+            Some((last, _)) => from = keys::after(last),
+            None => return Ok(()),
+        }
+    }
 }

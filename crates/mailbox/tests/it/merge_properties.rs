@@ -202,28 +202,6 @@ fn no_folder_is_wider_than_it_was_in_a_dag_without_properties() {
 }
 
 #[test]
-fn a_right_keeps_its_age_when_it_is_inherited_or_merged() {
-    let since = |world: &World, who| query::granted_since_ms(&world.view, id(ANNA), who).unwrap();
-    let (mut dallas, _) = parted();
-    dallas.now_ms += 1_000;
-    dallas.run(grant(ARCHIVE, "early", "lr"));
-    let mut serving = dallas.clone();
-    lose(&mut serving, 7);
-    act(&mut dallas, grant(ARCHIVE, "late", "lr"));
-    let granted_ms = dallas.now_ms;
-    act(&mut dallas, create_folder(ANNA, ARCHIVE, "Below"));
-    act(&mut dallas, grant(ARCHIVE, "late", ""));
-    act(&mut dallas, grant(ARCHIVE, "early", ""));
-    act(&mut dallas, grant(INBOX, "early", "lr"));
-    serving.now_ms += 1_000;
-    merge(&dallas, &mut serving);
-    for world in [&dallas, &serving] {
-        let found = ["early", "late", "nobody"].map(|who| since(world, who));
-        assert_eq!(found, [Some(world.mailbox(ANNA).created.0), Some(granted_ms), None]);
-    }
-}
-
-#[test]
 fn rights_that_both_sites_changed_end_no_wider_than_either() {
     let (mut dallas, mut serving) = parted_after(vec![grant(ARCHIVE, "bob", "lr").into()]);
     for (world, bob, denied) in [(&mut dallas, "lrw", "r"), (&mut serving, "li", "s")] {

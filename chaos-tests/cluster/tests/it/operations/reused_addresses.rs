@@ -58,30 +58,16 @@ async fn a_reused_address_inherits_nothing(
         let found = mail.acting_as([identifier.to_owned()]).folder_rights(ANN, request).await;
         found.map(|it| it.actor_rights).map_err(|it| it.problem().map(|it| it.reason.as_str()))
     };
-    let grant = async |identifier: &str, rights: &str| {
-        let request = SetFolderRightsRequest {
+    for identifier in [CAT, &former] {
+        let grant = SetFolderRightsRequest {
             folder_id: inbox.clone(),
-            entry: Some(FolderRights { identifier: identifier.into(), rights: rights.into() }),
-            operation: RightsOperation::Replace.into(),
+            entry: Some(FolderRights { identifier: identifier.into(), rights: "lr".into() }),
+            operation: RightsOperation::Add.into(),
             ..Default::default()
         };
-        mail.set_folder_rights(ANN, request).await
-    };
-    for identifier in [CAT, &former] {
-        grant(identifier, "lr").await?;
+        mail.set_folder_rights(ANN, grant).await?;
         ensure!(rights_of(identifier).await == Ok("lr".into()));
     }
-
-    // The directory knows no former owner of this address, as after an upgrade or a restore.
-    const GUS: &str = "gus@example.org";
-    grant(GUS, "lr").await?;
-    tokio::time::sleep(Duration::from_millis(1_100)).await;
-    ask::json(cluster, &format!("user add {GUS} --generate"))?;
-    ensure!(rights_of(GUS).await == Err(Some("ACCESS_DENIED")));
-    grant(GUS, "").await?;
-    grant(GUS, "lr").await?;
-    ensure!(rights_of(GUS).await == Ok("lr".into()));
-    cluster::mail::purge(cluster, GUS)?;
 
     ask::json(cluster, &format!("mailbox delete {CAT}"))?;
     run(cluster, &format!("mailbox purge {CAT}"), "", 10, "cat@private.example would be changed")?;

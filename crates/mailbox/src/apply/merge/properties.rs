@@ -58,16 +58,8 @@ pub(in crate::apply) fn merge<V: MailboxView>(
             decide(old, &value, kind, &here)
         };
         let is_set = wanted == here.value || merge.set(old.folder, kind, &here.value, &wanted)?;
-        let key = keys::property(merge.mailbox, old.folder, kind, &name);
-        let is_original = kind == Property::Right && wanted.number != 0 && !here.is_changed;
         if is_set && wanted != here.value && !here.is_changed {
-            taken.push((key, value.stamp));
-        } else if is_original && group.unstamped_modseq == 0 && value.stamp != Stamp::default() {
-            // The merge has created the folder with this right, which keeps its age.
-            if !merge.has(&key)? {
-                let record = PropertyRecord { stamp: value.stamp, ..PropertyRecord::default() };
-                merge.transaction.insert(key, &record);
-            }
+            taken.push((keys::property(merge.mailbox, old.folder, kind, &name), value.stamp));
         }
         answer.collided |= !is_set;
         // Without a stamp, a subscribed name was probably not changed at all.

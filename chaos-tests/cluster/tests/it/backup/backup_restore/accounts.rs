@@ -27,6 +27,9 @@ async fn accounts_return_with_the_dag_and_with_purged_mailboxes() -> anyhow::Res
         "forward add @bücher.example info@bücher.example",
         "forward add ann@example.org ann@example.org y@example.com",
         "mailbox delete cat@example.org",
+        "mailbox add-address ann@example.org reused@example.org",
+        "mailbox remove-address ann@example.org reused@example.org",
+        "mailbox add-address bob@example.org reused@example.org",
     ] {
         ask::json(&old, line)?;
     }
@@ -59,6 +62,11 @@ async fn accounts_return_with_the_dag_and_with_purged_mailboxes() -> anyhow::Res
     users::run(&new, "forward resolve later@example.org", "", 0, "is rejected")?;
     ensure!(shown(&new)? == saved, "restored: {:#?}\nsaved: {saved:#?}", shown(&new)?);
     let mail = client(&new, CALM)?;
+    let folder_id = mail.inbox(ANN).await?.folder_id;
+    let request = dag_client::v1::GetFolderRightsRequest { folder_id, ..Default::default() };
+    let heir = mail.acting_as(["reused@example.org".to_owned()]).folder_rights(ANN, request).await;
+    let check = heir.err().and_then(|it| it.problem()?.facts.check.clone());
+    ensure!(check.as_deref() == Some("reused-address"), "{check:?}");
     ensure!(!admits(&mail, CAT, "of cat").await?);
     ask::json(&new, &format!("mailbox undelete {CAT}"))?;
     ensure!(admits(&mail, CAT, "of cat").await?);
