@@ -81,6 +81,9 @@ impl Known {
 
     /// What is wrong with a command line; none: it may be typed.
     fn problem(&self, line: &str) -> Option<String> {
+        if let Some((first, rest)) = line.split_once(" && dagctl ") {
+            return self.problem(first).or_else(|| self.problem(rest));
+        }
         let mut command = String::new();
         let mut words = line.split(' ').peekable();
         // Global options may precede the command, each with its value.
