@@ -36,6 +36,7 @@ pub use folders::{
 };
 pub use items::{Item, get_item, list_items};
 pub use manifest::manifest_rows;
+pub(crate) use merge::LOST_EMAIL;
 pub use merge::{MergeCount, OldMailbox, count_received, history, is_sealed};
 pub use messages::{
     Email, Message, MessageFilter, find_delivery, get_email, get_message, get_messages,

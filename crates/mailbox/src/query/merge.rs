@@ -34,7 +34,7 @@ use crate::view::{Fault, MailboxView};
 
 const PAGE: usize = 1_000;
 /// Added to the ID of an email that the serving copy has lost, so that it counts as one that came after the common past.
-const LOST_EMAIL: u64 = 1 << 63;
+pub(crate) const LOST_EMAIL: u64 = 1 << 63;
 
 /// How a mailbox began, and which losses it went through.
 pub fn history<V: MailboxView>(view: &V, id: MailboxId) -> Result<History, V::Error> {
@@ -458,6 +458,11 @@ impl OldMailbox {
             && self.lost.as_ref().is_some_and(|lost| lost.contains(&old.email))
         {
             old.email |= LOST_EMAIL;
+            // Another damaged copy may have brought it back without its flags.
+            let has_flags = |it: &OldPlacement| it.flags != 0 || !it.keywords.is_empty();
+            (old.is_untouched, old.changed) =
+                (!old.placements.iter().any(has_flags), old.changed.max(1));
+            old.placements.iter_mut().for_each(|it| it.is_common = false);
         }
         Ok(next)
     }

@@ -8,6 +8,7 @@ use dag_types::ReplicaId;
 
 use crate::command::Operation;
 use crate::properties::Property;
+use crate::query::LOST_EMAIL;
 use crate::response::{History, Presence};
 
 /// What was readable of an old copy.
@@ -57,7 +58,7 @@ impl Fidelity {
             }
             Operation::MergeEmail(email) if email.email <= email.common.last_email => None,
             Operation::MergeEmail(mut email) => {
-                email.is_untouched = true;
+                email.is_untouched |= email.email < LOST_EMAIL;
                 // Its email IDs match those of no other copy, so it is a branch of its own. In one branch, two IDs of
                 // an appended message would be taken for two messages.
                 email.common.modseq = u64::MAX - copy.0;

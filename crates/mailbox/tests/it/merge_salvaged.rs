@@ -134,3 +134,28 @@ fn whatever_rows_the_serving_copy_has_lost_the_others_bring_each_message_back_on
     }
     assert!(brought > 0);
 }
+
+#[test]
+fn a_lost_message_gets_its_flags_from_whichever_copy_has_them() {
+    let mut world = flushed();
+    act(&mut world, deliver("delivered", &[ANNA], "delivered"));
+    act(&mut world, append(ANNA, INBOX, "appended"));
+    act(&mut world, store(ANNA, &[(3, 4)], FlagAction::Add, SEEN));
+    let without = |rows: [bytes::Bytes; 2], random| {
+        salvaged(&world, rows.iter().map(delete).collect(), random).0
+    };
+    let email = |uid| keys::email(id(ANNA), world.message(ANNA, INBOX, uid).unwrap().email_id);
+    let flagless = without([3, 4].map(|uid| keys::message(id(ANNA), INBOX, uid)), 0);
+    let other = without([1, 2].map(|uid| keys::message(id(ANNA), INBOX, uid)), 0);
+    for better in [(&world, Fidelity::Whole), (&other, Fidelity::RowsLost)] {
+        let worse = (&flagless, Fidelity::RowsLost);
+        for order in [[worse, better], [better, worse]] {
+            let mut serving = without([3, 4].map(email), 7);
+            for (copy, (old, fidelity)) in (2..).zip(order) {
+                merge(old, (fidelity, copy), &mut serving);
+            }
+            let inbox = serving.folder(ANNA, INBOX);
+            assert_eq!((inbox.exists, inbox.unseen), (4, 2), "{:?}", order.map(|it| it.1));
+        }
+    }
+}

@@ -187,10 +187,10 @@ async fn tables_that_are_damaged_in_different_places_cost_no_mail() -> anyhow::R
     let mut cluster = with_mail("three-node").await?;
     deliver(&cluster, MAILS..COUNT).await?;
     ask::expect_equal(&cluster, "DB1", 3)?;
+    // A complete log would replace the tables.
+    cluster.names().iter().try_for_each(|node| damage_entry(&cluster, node, 5))?;
     stop_all(&mut cluster)?;
     for (node, place) in [("n1", 3), ("n2", 4), ("n3", 5)] {
-        // A complete log would replace the tables.
-        damage_entry(&cluster, node, 5)?;
         for table in files_like(&cluster, node, "copies/16/gen-*/state/*.sst")? {
             let at = table.metadata()?.len() * place / 8;
             (at..at + 8).try_for_each(|at| flip_bit(&table, at))?;
