@@ -483,6 +483,22 @@ fn a_forward_captures_no_mailbox_that_the_other_site_created() {
 }
 
 #[test]
+fn no_forward_is_reported_for_repetition_at_an_address_of_somebody_else() {
+    let (mut serving, mut lost) = (common(), common());
+    lost.create(3, CAT);
+    lost.forward(CAT, &[CAT, "cat@private.example"]);
+    lost.forward(HR, &[CAT, BOB]);
+    lost.forward("dan@example.org", &["dan@private.example"]);
+    serving.create(4, CAT);
+    serving.create(5, "dan@example.org");
+    serving.merge_all(&lost, &[]);
+    let changes = crate::report::page(&serving.state, &[], 100).unwrap().changes;
+    let forwards: Vec<_> = changes.iter().filter(|it| it.kind() == ChangeKind::Forward).collect();
+    assert!(!forwards.is_empty());
+    assert!(forwards.iter().all(|it| it.number == 1 && it.mailbox != bytes(4)), "{forwards:?}");
+}
+
+#[test]
 fn the_record_of_a_sync_does_not_cover_the_block_of_an_operator_at_the_other_site() {
     let change = |source: Option<&str>| AccountChange {
         disabled: Some(true),

@@ -109,6 +109,7 @@ change_kinds! {
     /// The hook `text`, an event and a program, was added with the limit `number`, or removed if that is 0.
     DagHook = 28, "dag-hook";
     /// The forward that `text` gives as its source and its targets, one on each line. Without targets it was removed.
+    /// `number` is 1 if one of these addresses stands for somebody else here.
     Forward = 29, "forward";
     /// The mailbox was on hold with `number` messages, and is purged.
     PurgedHold = 30, "purged-hold";
@@ -204,6 +205,11 @@ impl UnmergedChange {
         match self.kind() {
             ChangeKind::Address => has_address,
             ChangeKind::AddressRemoval => !has_address,
+            // The mailbox has left the source, which may become another person's.
+            ChangeKind::Forward => {
+                let source = self.text.lines().next().unwrap_or_default();
+                !record.texts().any(|text| text.eq_ignore_ascii_case(source))
+            }
             ChangeKind::NoAddress => !record.texts().all(address::is_parked),
             ChangeKind::Deletion => !record.is_live(),
             ChangeKind::Undeletion | ChangeKind::PurgedAddress | ChangeKind::Purge => {

@@ -224,10 +224,12 @@ fn explain(
         ChangeKind::Forward => {
             let words = operands(text.lines());
             match text.contains('\n') {
-                true => with(
-                    "a forward was set; check first whose addresses these are now",
-                    format!("forward set {words}"),
+                true if *number == 1 => by_hand(
+                    &format!("a forward was set: {words}"),
+                    "One of these addresses may now be another person's. Set the forward only \
+                     with the present addresses of the people for whom it was meant.",
                 ),
+                true => with("a forward was set", format!("forward set {words}")),
                 false => with("a forward was removed", format!("forward remove {words}")),
             }
         }
@@ -298,9 +300,9 @@ fn damaged_copy(change: &UnmergedChange) -> Explanation {
         (_, Some(place)) => by_hand(
             &format!("{cause}, so mail may be missing"),
             format!(
-                "Unless another node of its site had a readable copy, stop the node and try \
-                 `dagctl {}` on its server.",
-                export("all rescued", place)
+                "What is readable of it has been merged. Unless another copy had the rest, \
+                 restore that from the backup. The files stay in {} until they are released.",
+                quoted(&place.directory)
             ),
         ),
     }

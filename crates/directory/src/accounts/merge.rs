@@ -110,12 +110,13 @@ pub(crate) fn merge<V: StateView>(
             merged.taken += u64::from(take_later(change, (FORWARDS, &adopted.id), adopted, at)?);
         }
         // What this site has purged or renamed is no conflict.
-        let wanted = if losers.is_empty() { adopted.as_ref() } else { Some(old) };
+        let wanted = adopted.as_ref().map(|it| if losers.is_empty() { it } else { old });
         let id = &adopted.as_ref().unwrap_or(old).id;
         let now: ForwardRecord = row(&*change, FORWARDS, id)?.unwrap_or_default();
         if let Some(wanted) = wanted.filter(|it| is_reported(old.at) && it.targets != now.targets) {
-            let source = if wanted.is_present() { &wanted.source } else { &now.source };
-            report_forward(change, source, wanted)?;
+            let source = &adopted.as_ref().filter(|it| it.is_present()).unwrap_or(&now).source;
+            let is_foreign = wanted.is_present() && (captures || !losers.is_empty());
+            report_forward(change, source, wanted, is_foreign)?;
             merged.has_reported = true;
         } else {
             losers.retain(|it| !merged.conflicts.contains(it));
@@ -133,13 +134,17 @@ fn report_forward<V: StateView>(
     change: &mut Change<'_, V>,
     source: &str,
     old: &ForwardRecord,
+    is_foreign: bool,
 ) -> Result<(), Fault<V::Error>> {
     let owner = owner(&*change, source)?;
     let entry =
         UnmergedChange::new(owner.map_or(MailboxId::NIL, |it| it.id()), ChangeKind::Forward);
     let lines: Vec<&str> =
         [source].into_iter().chain(old.targets.iter().map(|it| &it.address[..])).collect();
-    report::add(change, UnmergedChange { text: lines.join("\n"), ..entry })
+    report::add(
+        change,
+        UnmergedChange { text: lines.join("\n"), number: is_foreign.into(), ..entry },
+    )
 }
 
 /// Returns whether the old row was taken.

@@ -180,10 +180,12 @@ fn a_merge_reports_the_forwards_of_an_address_that_both_sites_have_created() {
     add_another(&mut lost, "cat@a.example", 9);
     lost.forward(ANNA, &[ANNA, PRIVATE]);
     lost.forward(BOARD, &[ANNA, "cat@a.example"]);
-    serving.merge(&lost, 0);
+    // Its own forward waits for the mailbox, and is never offered for the other person's address.
+    assert_eq!(serving.merge(&lost, 0).conflicts, [id(&lost, ANNA)]);
     let report = crate::report::page(&serving.state, &[], 9).unwrap().changes;
     let texts: Vec<Vec<&str>> = report.iter().map(|it| it.text.lines().collect()).collect();
-    assert_eq!(texts, [[BOARD, ANNA, "cat@a.example"], [ANNA, ANNA, PRIVATE]]);
+    assert_eq!(texts, [[BOARD, ANNA, "cat@a.example"]]);
+    assert_eq!(report[0].number, 1);
     assert!(targets(&serving, ANNA).is_empty());
     // The merge may still list that mailbox.
     assert_eq!(targets(&serving, BOARD), ["cat@a.example"]);
