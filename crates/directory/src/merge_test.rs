@@ -489,12 +489,13 @@ fn no_forward_is_reported_for_repetition_at_an_address_of_somebody_else() {
     lost.forward(CAT, &[CAT, "cat@private.example"]);
     lost.forward(HR, &[CAT, BOB]);
     lost.forward("dan@example.org", &["dan@private.example"]);
+    lost.forward("solo@example.org", &[CAT]);
     serving.create(4, CAT);
     serving.create(5, "dan@example.org");
     serving.merge_all(&lost, &[]);
     let changes = crate::report::page(&serving.state, &[], 100).unwrap().changes;
     let forwards: Vec<_> = changes.iter().filter(|it| it.kind() == ChangeKind::Forward).collect();
-    assert!(!forwards.is_empty());
+    assert!(!forwards.is_empty() && forwards.iter().all(|it| !it.text.starts_with('\n')));
     assert!(forwards.iter().all(|it| it.number == 1 && it.mailbox != bytes(4)), "{forwards:?}");
 }
 

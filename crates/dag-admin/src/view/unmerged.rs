@@ -257,6 +257,8 @@ fn address(change: &UnmergedChange) -> Explanation {
     let (add, parked) = (readdress("add", id, text), is_parked(&change.address));
     let unpark = parked.then(|| readdress("remove", id, &change.address));
     let taken = format!("it had the address {text}, which belongs to the mailbox {other}");
+    let caution = "That may be another person, whose new mail this one would then receive. Move the \
+                   address only if it was meant for this mailbox; otherwise leave the entry.";
     if other.is_empty() && change.number == 1 {
         let description = format!(
             "it had the address {text}, which has a forward here; see `dagctl forward resolve {}`",
@@ -272,9 +274,11 @@ fn address(change: &UnmergedChange) -> Explanation {
             format!("mailbox join {id} --into {other} --plan"),
         )
     } else if change.only_address {
-        by_hand(&taken, give_address("That mailbox has no other address.", other))
+        let why = format!("{caution} That mailbox has no other address.");
+        by_hand(&taken, give_address(&why, other))
     } else {
-        with(&taken, chain([readdress("remove", other, text), add].into_iter().chain(unpark)))
+        let command = chain([readdress("remove", other, text), add].into_iter().chain(unpark));
+        Explanation { command: Some(command), ..by_hand(&taken, caution) }
     }
 }
 

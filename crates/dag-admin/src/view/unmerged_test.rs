@@ -43,6 +43,8 @@ fn a_command_is_given_only_if_it_works_in_the_present_state() {
         command(taken.clone()).unwrap(),
         "dagctl mailbox remove-address N x@b && dagctl mailbox add-address M x@b"
     );
+    let line = lines(std::slice::from_ref(&taken), &Present::default()).remove(0);
+    assert!(line.instruction.unwrap().contains("another person"));
     let only = UnmergedChange { only_address: true, ..taken };
     let parked = UnmergedChange { address: "m@parked.holdfast.invalid".into(), ..only.clone() };
     assert_eq!(command(parked.clone()).unwrap(), "dagctl mailbox join M --into N --plan");

@@ -114,7 +114,9 @@ pub(crate) fn merge<V: StateView>(
         let id = &adopted.as_ref().unwrap_or(old).id;
         let now: ForwardRecord = row(&*change, FORWARDS, id)?.unwrap_or_default();
         if let Some(wanted) = wanted.filter(|it| is_reported(old.at) && it.targets != now.targets) {
-            let source = &adopted.as_ref().filter(|it| it.is_present()).unwrap_or(&now).source;
+            // A marker has no source.
+            let mut named = adopted.iter().chain([&now]).map(|it| &it.source);
+            let source = named.find(|it| !it.is_empty()).unwrap_or(&old.source);
             let is_foreign = wanted.is_present() && (captures || !losers.is_empty());
             report_forward(change, source, wanted, is_foreign)?;
             merged.has_reported = true;
