@@ -300,7 +300,10 @@ async fn every_printed_command_works(cluster: &mut ScratchCluster) -> anyhow::Re
         wait::expect(commands.all(|it| it.ends_with(" --plan")), || format!("{left:#}"))
     })?;
 
-    let missing = ask::items(&list).find(is_export).context("missing messages")?;
+    // The list is in the order of the random IDs, and the mailbox on hold has only one message.
+    let held = &entry(&list, "purged-hold", "")?["mailbox_id"];
+    let missing = ask::items(&list).filter(is_export).find(|it| it["mailbox_id"] != *held);
+    let missing = missing.context("missing messages")?;
     let node = field(missing, "node")?;
     cluster.stop(node)?;
     paste(cluster, missing, directory.path())?;
