@@ -381,11 +381,8 @@ proptest! {
 
     #[test]
     fn whatever_only_the_lost_site_did_to_own_forwards_is_repeated(
-        mut before in actions(8, 12), mut apart in actions(16, 12),
+        before in actions(8, 12), apart in actions(16, 12),
     ) {
-        for (action, second) in before.iter_mut().chain(&mut apart).zip(2..) {
-            action.3 = second * 1_000;
-        }
         let mut serving = common();
         perform(&mut serving, &before, 10);
         let mut lost = serving.clone();

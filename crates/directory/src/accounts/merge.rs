@@ -106,7 +106,8 @@ pub(crate) fn merge<V: StateView>(
         let is_known = order.owners.iter().any(|it| it.address == old.source);
         let captures = reports && !is_known && owner(&*change, &old.source)?.is_some();
         if let Some(adopted) = adopted.as_ref().filter(|_| !captures) {
-            let at = |record: &ForwardRecord| ranked(record.at);
+            // Released versions have no `set_at`, so this order is theirs too.
+            let at = |record: &ForwardRecord| (ranked(record.at), ranked(record.origin()));
             merged.taken += u64::from(take_later(change, (FORWARDS, &adopted.id), adopted, at)?);
         }
         // What this site has purged or renamed is no conflict.
@@ -150,11 +151,11 @@ fn report_forward<V: StateView>(
 }
 
 /// Returns whether the old row was taken.
-fn take_later<V: StateView, M: prost::Message + Default>(
+fn take_later<V: StateView, M: prost::Message + Default, R: Ord>(
     change: &mut Change<'_, V>,
     (table, id): (u8, &[u8]),
     old: &M,
-    at: impl Fn(&M) -> Stamp,
+    at: impl Fn(&M) -> R,
 ) -> Result<bool, Fault<V::Error>> {
     let rank = |record: &M| (at(record), record.encode_to_vec());
     let current: Option<M> = row(&*change, table, id)?;

@@ -182,9 +182,18 @@ pub struct ForwardRecord {
     /// When it was set or removed.
     #[prost(message, required, tag = "4")]
     pub at: Stamp,
+    /// If it was moved or rewritten because an address has left its mailbox, when it was set or removed before that.
+    /// From DAG version 4.
+    #[prost(message, optional, tag = "5")]
+    pub set_at: Option<Stamp>,
 }
 
 impl ForwardRecord {
+    /// The stamp of the last change that an operator made. It orders two rows that have the same `at`.
+    pub fn origin(&self) -> Stamp {
+        self.set_at.unwrap_or(self.at)
+    }
+
     /// Whether this is a forward, and not a marker.
     pub fn is_present(&self) -> bool {
         !self.targets.is_empty()

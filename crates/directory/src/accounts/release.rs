@@ -196,7 +196,8 @@ fn rewrite_forwards<V: StateView>(
         if let Some(successor) = &departures.all[address].successor
             && let Some(own) = row(&*change, FORWARDS, id)?
         {
-            moved.push(record(&successor.folded, departures.targets(&*change, &own)?, own.at));
+            let targets = departures.targets(&*change, &own)?;
+            moved.push(derived(&own, &successor.folded, targets, own.at));
         }
     }
     rewrite_all(change, |view, forward| match departures.of(view, &forward.source)? {
@@ -228,7 +229,7 @@ fn rewrite_all<V: StateView>(
         for old in rows.into_iter().filter(ForwardRecord::is_present) {
             let targets = targets_of(change, &old)?;
             if targets != old.targets {
-                rewritten.push(record(&old.source, targets, Stamp::default().after(old.at)));
+                rewritten.push(derived(&old, &old.source, targets, Stamp::default().after(old.at)));
             }
         }
     }
@@ -354,7 +355,7 @@ impl Departures {
         if renamed.is_none() && targets == old.targets {
             return Ok(Some(old.clone()));
         }
-        Ok(Some(record(renamed.map_or(source, |it| &it.folded), targets, at)))
+        Ok(Some(derived(old, renamed.map_or(source, |it| &it.folded), targets, at)))
     }
 
     fn add<V: StateView>(
@@ -406,9 +407,10 @@ impl Departures {
     }
 }
 
-/// A forward, or its marker if it would send no mail elsewhere.
-fn record(source: &str, targets: Vec<Target>, at: Stamp) -> ForwardRecord {
-    let marker = ForwardRecord { id: name_id(source), at, ..ForwardRecord::default() };
+/// What becomes of a forward: another one, or a marker if that would send no mail elsewhere.
+fn derived(old: &ForwardRecord, source: &str, targets: Vec<Target>, at: Stamp) -> ForwardRecord {
+    let (id, set_at) = (name_id(source), Some(old.origin()));
+    let marker = ForwardRecord { id, at, set_at, ..ForwardRecord::default() };
     if targets.iter().all(|target| target.folded == source) {
         return marker;
     }
