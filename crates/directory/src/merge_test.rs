@@ -718,3 +718,15 @@ fn a_list_gets_its_member_back_when_a_later_pass_has_listed_that_mailbox() {
     serving.rename(3, address::parked(id(3)).as_str(), "x@a.example");
     assert_eq!(serving.resolve(HR).targets, ["x@a.example"]);
 }
+
+#[test]
+fn a_forward_leaves_the_report_once_it_has_the_reported_targets() {
+    let (mut serving, mut lost) = (common(), common());
+    lost.forward(HR, &[ANN]);
+    serving.now.ms += 1_000;
+    serving.forward(HR, &[BOB]);
+    serving.merge_all(&lost, &[]);
+    assert_eq!(serving.reported(), [(0, ChangeKind::Forward)]);
+    serving.forward(HR, &[ANN]);
+    assert_eq!(serving.reported(), []);
+}

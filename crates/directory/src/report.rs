@@ -15,7 +15,7 @@ use crate::record::MailboxRecord;
 use crate::response::Outcome;
 use crate::stamps::{self, LostPurge};
 use crate::table::REPORT;
-use crate::{address, query};
+use crate::{accounts, address, query};
 
 const REMOVED_AT_ONCE: usize = 5_000;
 const WHAT: &str = "an unmerged change";
@@ -273,6 +273,16 @@ pub(crate) fn remove<V: StateView>(
     Ok(rows.len() as u64)
 }
 
+/// Whether a later pass of the merge or an operator has given a reported forward exactly its targets.
+fn is_in_effect<V: StateView>(view: &V, entry: &UnmergedChange) -> Result<bool, Fault<V::Error>> {
+    let mut lines = entry.text.lines();
+    let Some(source) = lines.next().filter(|_| entry.kind() == ChangeKind::Forward) else {
+        return Ok(false);
+    };
+    let targets = accounts::forward(view, source)?.unwrap_or_default().targets;
+    Ok(lines.eq(targets.iter().map(|target| &target.address[..])))
+}
+
 /// A part of the report.
 #[derive(Debug, Default)]
 pub struct ReportPage {
@@ -295,7 +305,7 @@ pub fn page<V: StateView>(
     for (_, value) in rows {
         let entry: UnmergedChange = decode(WHAT, value)?;
         let record = query::by_id(view, MailboxId::from_slice(&entry.mailbox).unwrap_or_default())?;
-        if !record.is_some_and(|record| entry.is_settled(&record)) {
+        if !record.is_some_and(|record| entry.is_settled(&record)) && !is_in_effect(view, &entry)? {
             changes.push(entry);
         }
     }
