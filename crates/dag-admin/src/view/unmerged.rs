@@ -218,9 +218,10 @@ fn explain(
             "it was purged, and is only deleted because of a litigation hold, which this command lifts",
             chain([undelete, lift, delete, purge]),
         ),
-        ChangeKind::Purge => {
-            with("it was purged, and is only deleted because it has newer mail", purge)
-        }
+        ChangeKind::Purge => with(
+            "it was purged, and is only deleted because it may have mail that the lost site never saw",
+            purge,
+        ),
         ChangeKind::Forward => {
             let words = operands(text.lines());
             match text.contains('\n') {

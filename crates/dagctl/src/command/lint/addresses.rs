@@ -92,8 +92,10 @@ impl Contents {
         let dangling = self.forwards.iter().flat_map(|Forward { source, targets }| {
             let exists =
                 |it: &str| mailboxes.has(it) || (sources.has(it) && key(it) != key(source));
-            let missing =
-                targets.iter().filter(|it| hosted.contains(&domain_key(it)) && !exists(it));
+            let missing = targets.iter().filter(|it| {
+                directory::address::is_parked(it)
+                    || (hosted.contains(&domain_key(it)) && !exists(it))
+            });
             missing.map(|target| format!("{target} in {source}")).collect::<Vec<_>>()
         });
         let aliases = self

@@ -188,6 +188,13 @@ pub async fn change_addresses(
     Departure::report(departure, admin).await;
     if !add.is_empty() {
         forwards::show(forwards::of_new(&add, &shown.addresses, false, admin).await);
+        if let Some(parked) = shown.addresses.iter().find(|it| directory::address::is_parked(it)) {
+            forwards::show(vec![format!(
+                "its forwards and its places in lists apply once it is no longer parked: dagctl \
+                 mailbox remove-address {} {parked}",
+                shown.mailbox_id
+            )]);
+        }
     }
     Ok(())
 }
