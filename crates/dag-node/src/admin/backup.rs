@@ -101,6 +101,7 @@ impl BackupServer {
             grants: node.grants(),
             audit: if with_audit { node.events(&everything)?.events } else { Vec::new() },
             age: Some(node.age()),
+            time: Some(node.dag_time()),
         })
     }
 }

@@ -128,6 +128,14 @@ impl Node {
         self.read_clock(DagClock::horizon)
     }
 
+    /// The agreed and the steady time, for a backup agent.
+    pub(crate) fn dag_time(&self) -> api::DagTime {
+        self.read_clock(|clock, local| api::DagTime {
+            time_ms: clock.agreed(local).map_or(0, |agreed| agreed.0),
+            expiry_time_ms: clock.steady(local.monotonic).map_or(0, |steady| steady.time.0),
+        })
+    }
+
     /// For a store that takes one time for both: the start of a period that starts now, and the age at which
     /// something that is kept for `period` has passed the horizon.
     pub(crate) fn retention(&self, period: Millis) -> (Millis, Millis) {
