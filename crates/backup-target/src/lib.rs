@@ -17,6 +17,7 @@ mod directory;
 mod error;
 mod memory;
 mod name;
+mod patient;
 pub mod s3;
 mod settings;
 #[cfg(test)]
@@ -32,6 +33,7 @@ use jiff::Timestamp;
 pub use crate::directory::Directory;
 pub use crate::error::{Error, ErrorKind, Operation};
 pub use crate::memory::{Fault, Memory};
+pub use crate::patient::{Patient, Wait};
 pub use crate::s3::S3;
 pub use crate::settings::{Location, Settings};
 
@@ -79,6 +81,11 @@ pub struct Retention {
 pub trait Target: Debug + Send + Sync {
     /// Where it is, for messages: a path, or `s3://BUCKET/PREFIX`. It contains no secret.
     fn location(&self) -> &str;
+
+    /// If this target is [`Patient`], the one whose calls it repeats.
+    fn without_waiting(&self) -> Option<&dyn Target> {
+        None
+    }
 
     /// Stores an object durably and atomically. If the name exists, its oldest version stays as it is and the call
     /// succeeds, so a retry is safe. After an error, the object may or may not have been stored.
