@@ -25,6 +25,9 @@ pub enum Damage {
     /// It is authentic, but belongs to another repository or another branch of this one.
     #[error("does not belong to this repository's chain of segments")]
     Foreign,
+    /// Reading it gives this error again and again, while other objects can be read. It may become readable again.
+    #[error("cannot be read, although other objects can: {}", unreadable(.0))]
+    Unreadable(Box<backup_target::Error>),
 }
 
 impl Damage {
@@ -72,6 +75,8 @@ pub enum Error {
          not know. Use a newer release of Holdfast."
     )]
     NewerPoint(u32),
+    #[error("Cannot use the restore marks in {path}: {detail}. Check the directory of --marks.")]
+    Marks { path: String, detail: String },
     #[error("The object {object} {damage}.")]
     Damaged { object: ObjectName, damage: Damage },
     #[error("{}", gap(*.first, *.last))]
@@ -116,12 +121,14 @@ impl Error {
             Self::WrongKey { .. } => "BACKUP_KEY_WRONG",
             Self::NewerFormat(_) => "REPOSITORY_TOO_NEW",
             Self::NewerPoint(_) => "POINT_TOO_NEW",
+            Self::Marks { .. } => "RESTORE_MARKS_INVALID",
             Self::Damaged { damage, .. } => match damage {
                 Damage::Missing => "OBJECT_MISSING",
                 Damage::Truncated => "OBJECT_TRUNCATED",
                 Damage::Corrupt(_) => "OBJECT_CORRUPT",
                 Damage::Forged => "OBJECT_FORGED",
                 Damage::Foreign => "OBJECT_FOREIGN",
+                Damage::Unreadable(_) => "OBJECT_UNREADABLE",
             },
             Self::Gap { .. } => "SEGMENTS_MISSING",
             Self::NoPoint { .. } => "NO_RESTORE_POINT",
@@ -164,6 +171,18 @@ impl Error {
             _ => None,
         }
     }
+}
+
+/// The usual advice for a denial or a failure is about the whole target, which works.
+fn unreadable(error: &backup_target::Error) -> String {
+    let advice = match error.kind {
+        backup_target::ErrorKind::Denied => {
+            "Check the permissions and the encryption of this object"
+        }
+        kind if kind.is_transient() => "Check the disk or the server that stores it",
+        kind => kind.advice().trim_end_matches('.'),
+    };
+    format!("{}. {advice}", error.detail.trim_end_matches('.'))
 }
 
 fn gap(first: u64, last: u64) -> String {

@@ -29,6 +29,7 @@ mod error;
 mod index;
 mod key;
 mod mark;
+mod mark_directory;
 mod name;
 mod repository;
 mod settings;
@@ -43,6 +44,7 @@ pub use crate::entry::{DatabaseState, MailboxEntry, MailboxRef, PointHeader};
 pub use crate::error::{Damage, Error};
 pub use crate::key::Key;
 pub use crate::mark::{Erasure, Hold, Mark, Marks, Restore, Scope};
+pub use crate::mark_directory::MarkDirectory;
 pub use crate::name::{HEAD, Kind, MarkKind, ObjectName};
 pub use crate::repository::{
     Body, Changes, Highest, History, Needs, Object, Point, PointInfo, Problem, ROLLUP_SPANS,

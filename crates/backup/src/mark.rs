@@ -48,6 +48,24 @@ pub struct Restore {
     pub is_finished: bool,
 }
 
+impl Restore {
+    /// The mark that abandons this restore: the end of a restore of no mailboxes, with the same identity. Earlier
+    /// releases too then free the point, and do not take the DAG for one that is completely restored.
+    pub fn abandonment(&self, time: Timestamp) -> Self {
+        Self { time, scope: Scope::Mailboxes(Vec::new()), is_finished: true, ..self.clone() }
+    }
+
+    /// Whether it is the result of [`Self::abandonment`].
+    pub fn is_abandonment(&self) -> bool {
+        matches!(&self.scope, Scope::Mailboxes(ids) if ids.is_empty())
+    }
+
+    /// Whether both are marks of one restore.
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.point, self.dag, self.jump) == (other.point, other.dag, other.jump)
+    }
+}
+
 /// What a restore covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -109,10 +127,7 @@ impl Marks {
     pub fn unfinished_restores(&self) -> Vec<&Restore> {
         let mut open: Vec<&Restore> = Vec::new();
         for mark in &self.restores {
-            let is_same = |other: &Restore| {
-                (other.point, other.dag, other.jump) == (mark.point, mark.dag, mark.jump)
-            };
-            open.retain(|earlier| mark.scope != Scope::Dag && !is_same(earlier));
+            open.retain(|earlier| mark.scope != Scope::Dag && !mark.is_same(earlier));
             open.extend(Some(mark).filter(|mark| !mark.is_finished));
         }
         open

@@ -12,6 +12,7 @@ mod points;
 mod problem;
 mod rollup;
 mod rows;
+mod unreadable;
 mod walk;
 
 use std::fmt;
@@ -97,6 +98,12 @@ impl Repository {
         trust_until: Option<Timestamp>,
     ) -> Result<Self, Error> {
         let config = loading::read_config(&*target, &key).await;
+        // An error that has not been waited for may be gone in a moment, and the defaults would then outlast it.
+        let is_patient = target.without_waiting().is_some();
+        let is_unreadable = |error: &backup_target::Error| {
+            error.operation == backup_target::Operation::Get
+                && (is_patient || !error.kind.is_transient())
+        };
         let shared = Arc::new(Shared {
             target,
             listing: RwLock::new(Listing::new(trust_until)),
@@ -108,7 +115,7 @@ impl Repository {
                 let repository = Self::of(shared, key, config);
                 repository.reload().await.map(|()| repository)
             }
-            Err(error @ Error::Target(_)) => Err(error),
+            Err(Error::Target(error)) if !is_unreadable(&error) => Err(error.into()),
             Err(error) => Self::open_without_config(shared, key, error).await,
         }
     }

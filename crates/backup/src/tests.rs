@@ -8,5 +8,6 @@ mod reading;
 mod retention;
 mod sample;
 mod scale;
+mod unreadable;
 mod world;
 mod writing;

@@ -1,7 +1,7 @@
 //! Reads message bodies. Neighbours in an object are read with one request, and several requests run at once.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::mem;
 
 use bytes::Bytes;
@@ -38,27 +38,54 @@ pub struct Body {
 #[derive(Debug, Clone)]
 pub struct SavedBodies {
     mailbox: MailboxRef,
-    /// The newest location of a body comes first, because older objects expire earlier.
-    locations: BTreeSet<(BodyDigest, Reverse<Option<u64>>, Option<BodyLocation>)>,
+    /// The objects that have bodies, and the position of each in that list.
+    objects: Vec<ObjectName>,
+    positions: HashMap<ObjectName, u32>,
+    locations: BTreeSet<(BodyDigest, Place)>,
+}
+
+/// A [`BodyLocation`] in a quarter of its size, because a mailbox may have millions.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    object: u32,
+    offset: u64,
+    length: u32,
+    size: u32,
 }
 
 impl SavedBodies {
     pub(super) fn new(mailbox: MailboxRef) -> Self {
-        Self { mailbox, locations: BTreeSet::new() }
+        Self { mailbox, objects: Vec::new(), positions: HashMap::new(), locations: BTreeSet::new() }
     }
 
-    pub(super) fn extend(&mut self, locations: Vec<(BodyDigest, BodyLocation)>) {
-        let rank = |(hash, at): (_, BodyLocation)| (hash, Reverse(rank(at.object)), Some(at));
-        self.locations.extend(locations.into_iter().map(rank));
+    pub(super) fn extend(
+        &mut self,
+        locations: impl IntoIterator<Item = (BodyDigest, BodyLocation)>,
+    ) {
+        for (hash, BodyLocation { object, offset, length, size }) in locations {
+            let object = *self.positions.entry(object).or_insert_with(|| {
+                self.objects.push(object);
+                self.objects.len() as u32 - 1
+            });
+            self.locations.insert((hash, Place { object, offset, length, size }));
+        }
     }
 
     pub(super) fn merge(&mut self, other: Self) {
-        self.locations.extend(other.locations);
+        self.extend(other.locations.iter().map(|(hash, place)| (*hash, other.locate(*place))));
     }
 
+    fn locate(&self, Place { object, offset, length, size }: Place) -> BodyLocation {
+        BodyLocation { object: self.objects[object as usize], offset, length, size }
+    }
+
+    /// The newest location comes first, because older objects expire earlier.
     fn all(&self, hash: BodyDigest) -> impl Iterator<Item = BodyLocation> {
-        let later = self.locations.range((hash, Reverse(Some(u64::MAX)), None)..);
-        later.take_while(move |(other, ..)| *other == hash).filter_map(|(.., at)| *at)
+        let later = self.locations.range((hash, Place::default())..);
+        let own = later.take_while(|(other, _)| *other == hash);
+        let mut all: Vec<_> = own.map(|(_, place)| self.locate(*place)).collect();
+        all.sort_unstable_by_key(|at| (Reverse(rank(at.object)), *at));
+        all.into_iter()
     }
 
     /// Where a body is read from, if its location is known.
@@ -214,7 +241,7 @@ impl Repository {
                     let found = |damage| self.found(object, damage);
                     results.extend(expanded.into_iter().map(|(at, it)| (at, it.map_err(found))));
                 }
-                Err(error) if error.is_damage() && run.len() > 1 => {
+                Err(error) if is_of_range(&error) && run.len() > 1 => {
                     runs.push(run.split_off(run.len() / 2));
                     runs.push(run);
                 }
@@ -222,6 +249,14 @@ impl Repository {
             }
         }
         results
+    }
+}
+
+/// Whether other ranges of the object may be intact. A target that refuses one range refuses all.
+fn is_of_range(error: &Error) -> bool {
+    match error {
+        Error::Damaged { damage: Damage::Unreadable(cause), .. } => cause.kind.is_transient(),
+        error => error.is_damage(),
     }
 }
 

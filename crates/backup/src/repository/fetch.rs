@@ -4,7 +4,6 @@ use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
-use backup_target::ErrorKind;
 use bytes::Bytes;
 use futures::FutureExt as _;
 
@@ -21,6 +20,8 @@ const CACHE_BYTES: usize = 1 << 30;
 const VERIFIED_BYTES: u64 = 8 << 20;
 /// From this length on, bytes are decrypted on a thread that may block.
 const LONG_BYTES: u64 = 256 << 10;
+/// A block of one mailbox is not cached from this size on. A very large mailbox would fill the cache with them.
+const OWN_BLOCK_BYTES: u32 = 512 << 10;
 
 /// An object whose ranges can be read.
 #[derive(Debug)]
@@ -120,6 +121,11 @@ impl Repository {
         for part in parts {
             self.find(part).await?;
         }
+        let mut listing = self.listing_mut();
+        if matches!(listing.damage.get(&name), Some(Damage::Unreadable(_))) {
+            listing.damage.remove(&name);
+            listing.avoided.retain(|_, cause| cause.object() != Some(name));
+        }
         Ok(())
     }
 
@@ -160,13 +166,7 @@ impl Repository {
 
     async fn get(&self, object: &Object, range: Range<u64>) -> Result<Bytes, Error> {
         let _permit = self.shared.reads.acquire().await.expect("the semaphore is never closed");
-        let name = object.name.to_string();
-        self.shared.target.get(&name, &object.version, Some(range)).await.map_err(|error| {
-            match error.kind {
-                ErrorKind::NotFound => self.found(object.name, Damage::Missing),
-                _ => error.into(),
-            }
-        })
+        self.read_stored(object, range).await
     }
 
     /// The result always has the object's first bytes.
@@ -308,10 +308,12 @@ impl Repository {
             .map_err(|damage| self.found(source.name, damage))
     }
 
-    /// A block. It is cached, unless it is of a base and so of no other mailbox.
+    /// A block. It is cached, unless it is of a base or is a large one that no other mailbox needs.
     pub(super) async fn block(&self, source: &Source, block: u32) -> Result<Arc<Sections>, Error> {
         let listed = &source.index.blocks[block as usize];
-        if matches!(source.name.kind, Kind::Base { .. }) {
+        let is_own = listed.member.size >= OWN_BLOCK_BYTES
+            && listed.mailboxes.first() == listed.mailboxes.last();
+        if is_own || matches!(source.name.kind, Kind::Base { .. }) {
             return self.read_block(source, block).boxed().await.map(Arc::new);
         }
         let load = async {

@@ -130,13 +130,15 @@ impl Repository {
         let links = self.listing().trail(point, entry)?;
         let (mut sum, mut bodies) = (RowSum::default(), SavedBodies::new(entry.mailbox));
         // The newest write of a key counts. A base comes last and has each key once, so its keys are not kept.
-        let mut seen: HashSet<Box<[u8]>> = HashSet::new();
+        let mut seen: HashSet<[u8; 12]> = HashSet::new();
         let mut visit = |source: ObjectName, piece: Piece| {
             let is_base = matches!(source.kind, Kind::Base { .. });
             let mut rows = Vec::with_capacity(piece.rows.len());
             for row in piece.rows.into_iter().rev() {
-                let is_newest =
-                    !seen.contains(&row.key[..]) && (is_base || seen.insert(row.key[..].into()));
+                let is_newest = match is_base {
+                    true => seen.is_empty() || !seen.contains(&fingerprint(&row.key)),
+                    false => seen.insert(fingerprint(&row.key)),
+                };
                 if let Some(value) = row.value.filter(|_| is_newest) {
                     sum.add(&row.key, &value);
                     rows.push((row.key, value));
@@ -155,6 +157,11 @@ impl Repository {
         let damage = base.and_then(|name| listing.avoided.get(&name).cloned());
         Err(damage.or(skipped.into_iter().next_back()).unwrap_or(Error::WrongDigest))
     }
+}
+
+/// Stands for a key in a fraction of its memory. If two keys had the same, the rows would not match their digest.
+fn fingerprint(key: &[u8]) -> [u8; 12] {
+    *blake3::hash(key).as_bytes().first_chunk().expect("a hash is longer")
 }
 
 /// Says which mailbox some damage affects.
