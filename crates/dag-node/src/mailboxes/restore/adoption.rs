@@ -96,12 +96,17 @@ impl Restore {
                 // A restored message would otherwise share the damage of an equal one.
                 chunk.replaces = node.bad_bodies.contains(database, &chunk.blake3);
             }
-            chunks.extend(gaps_of(&request.lost_bodies, &request.rows)?);
-            Ok(pack(&no_rows(id, request.attempt), chunks, request.rows))
+            let gaps = gaps_of(&request.lost_bodies, &request.rows)?;
+            let lost: Vec<Bytes> = gaps.iter().filter_map(StageChunk::key).collect();
+            chunks.extend(gaps);
+            Ok((pack(&no_rows(id, request.attempt), chunks, request.rows), lost))
         });
-        for command in commands.await? {
+        let (commands, lost) = commands.await?;
+        for command in commands {
             self.propose(database, command).await?;
         }
+        // Otherwise the status and a repair would know of these messages only after a read or a scrub.
+        self.node.bad_bodies.note(database, lost);
         Ok(api::AdoptRowsResponse {})
     }
 
