@@ -158,15 +158,21 @@ impl Found {
         }
     }
 
-    fn checks(&self, record: &Record) -> Vec<CheckLine> {
+    fn checks(&self, record: &Record, request: &Request<'_>) -> Vec<CheckLine> {
         let (mailboxes, limit) = (self.mailboxes(), "a DAG without mailboxes");
-        let empty = match (self.is_restoring(), record.is_resumed()) {
+        // If the marks are lost, the operator names the point again. It must have every mailbox that the DAG lists.
+        let is_taken_over = request.marks.is_some()
+            && request.at.is_some()
+            && self.directory.keys().all(|id| record.source.mailboxes.contains_key(id));
+        let empty = match (self.is_restoring(), record.is_resumed() || is_taken_over) {
             (true, true) => {
                 CheckLine::new("dag-empty", "only this restore's mailboxes", limit, true)
             }
             (true, false) => CheckLine {
-                advice: "resume it with that repository's --backup-settings and its --trust-until"
-                    .to_owned(),
+                advice:
+                    "resume it with the --backup-settings, --marks and --trust-until that it was \
+                         started with"
+                        .to_owned(),
                 ..CheckLine::new(
                     "dag-empty",
                     "a restore that this repository does not record",
@@ -200,7 +206,7 @@ impl Restore<'_> {
         let source = &self.record.source;
         let placed = pending.iter().map(|mailbox| (*mailbox, mailbox.database.as_str()));
         let mut report = Report::new(format!("DAG {name}"), self.record, placed);
-        report.checks.extend(found.checks(self.record));
+        report.checks.extend(found.checks(self.record, self.request));
         report.accounts = source.accounts.count(pending.iter().copied());
         let skipped =
             source.mailboxes.values().filter_map(|it| Some(Note::new(it, it.exclusion()?)));

@@ -56,6 +56,11 @@ pub async fn restore(
     let placed = pending.iter().map(|mailbox| (mailbox, to.name.as_str()));
     *report = Report::new(format!("database {database}"), &record, placed);
     report.skipped = skipped;
+    report.warnings.extend((held.is_some() && !record.is_resumed()).then(|| {
+        "an earlier restore of this database is unfinished, and no mark records its point; if it \
+         had --marks, give that directory again"
+            .to_owned()
+    }));
     report.checks.extend(dag.checks(source, [to].into_iter()));
     // The directory has the accounts of the other mailboxes, and they are newer than the backup's.
     let (purged, listed): (Vec<&Saved>, Vec<&Saved>) =

@@ -1,7 +1,7 @@
 //! Restores whole mailboxes from a backup, with their UIDs. `dag restore`, `db restore`, `mailbox restore` and
 //! `backup drill` differ only in which mailboxes they select and in what they prepare.
 //!
-//! Nothing is kept on this machine. A rerun learns the restore point and the jump from the repository's marks, and
+//! Nothing is kept on this machine. A rerun learns the restore point and the jump from its marks, and
 //! learns from the directory which mailboxes are done.
 //!
 //! | Module | Responsibility |
@@ -10,6 +10,7 @@
 //! | [`drill`], `comparison` | a restore into a temporary DAG; whether a restored mailbox equals the saved one |
 //! | [`request`] | what the operator asks for, and the steps that all kinds share |
 //! | `record` | the marks of a restore, and the distance of its jump |
+//! | [`abandonment`], [`connection`] | the marks that give a restore up, or tell a repository of one that it has missed |
 //! | [`source`] | what a restore point has of each mailbox |
 //! | `service` | the calls of the `RestoreService` |
 //! | `running` | a DAG that is in service during the restore |
@@ -19,6 +20,7 @@
 //! | `holding` | the database that receives mail in the meantime |
 //! | [`job`] | many mailboxes in parallel, in the order of `queue` |
 //! | `transfer` | one mailbox, in the requests that `batches` forms |
+//! | `sorter`, `outgoing` | its rows in bounded memory: sorted, checked and prepared |
 //! | [`report`] | the plan and the result |
 //!
 //! Single messages are appended to a live mailbox instead:
@@ -34,11 +36,13 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+pub mod abandonment;
 pub mod accounts;
 mod addresses;
 mod batches;
 mod comparison;
 mod configuration;
+pub mod connection;
 pub mod dag;
 pub mod database;
 pub mod deletions;
@@ -46,6 +50,7 @@ pub mod drill;
 mod holding;
 pub mod job;
 pub mod mailboxes;
+mod outgoing;
 mod queue;
 mod record;
 pub mod repair;
@@ -56,6 +61,7 @@ pub mod restore;
 mod running;
 pub mod saved;
 mod service;
+mod sorter;
 pub mod source;
 mod transfer;
 

@@ -28,7 +28,9 @@ pub async fn restore(
 ) -> Result {
     let repository = request.open(request.trust_until).await?;
     let dag = RunningDag::read(admin).await?;
-    let requested = Source::at(&repository, request.at).await?;
+    let marks = request.read_marks(&repository).await?;
+    let point = Source::resolve(&repository, request.at)?;
+    let requested = Source::read(&repository, &marks, point).await?;
     let ids = mailboxes.iter().map(|name| Ok(requested.find(name)?.id));
     let ids: BTreeSet<MailboxId> = ids.collect::<Result<_>>()?;
     drop(requested);

@@ -1,7 +1,7 @@
 //! The marks that a restore leaves in the repository. They let a rerun use the same point and the same jump, keep that
 //! point from expiring, tell the agent about a new DAG, and make later restores jump further.
 
-use backup::{Mark, Marks, PointHeader, Repository, Restore, Scope};
+use backup::{Mark, MarkDirectory, Marks, PointHeader, Repository, Restore, Scope};
 use dag_admin::check::CheckLine;
 use dag_admin::failure::Result;
 use dag_types::DagId;
@@ -32,6 +32,9 @@ pub struct Record {
     /// The checks that this restore has to pass.
     pub checks: Vec<CheckLine>,
     mark: Restore,
+    /// An earlier run has written this mark, and it still keeps the point from expiring.
+    is_recorded: bool,
+    outside: Option<MarkDirectory>,
 }
 
 impl Record {
@@ -44,24 +47,36 @@ impl Record {
         scope: Scope,
     ) -> Result<Self> {
         let (at, given) = (request.at, request.trust_until);
-        let mut marks = repository.marks().await.map_err(cannot_use("read the restore marks"))?;
+        let mut marks = request.read_marks(&repository).await?;
         let earlier = last(&marks, dag, &scope).cloned();
         let resumed = earlier.clone().filter(|mark| !mark.is_finished);
         let trust_until = resumed.iter().flat_map(|mark| mark.trust_until).chain(given).min();
         if trust_until != given {
             repository = request.open(trust_until).await?;
-            marks = repository.marks().await.map_err(cannot_use("read the restore marks"))?;
+            marks = request.read_marks(&repository).await?;
         }
         let point = match (&resumed, at) {
             (Some(mark), None) => mark.point,
             _ => Source::resolve(&repository, at)?,
         };
+        // The point of an abandoned restore may have expired, so another one may take its place.
+        let was_abandoned = resumed.as_ref().is_some_and(|mark| is_abandoned(&marks, mark));
+        let resumed = resumed.filter(|mark| !was_abandoned || mark.point == point);
+        let is_recorded = resumed.is_some() && !was_abandoned;
         let mut checks: Vec<_> = resumed.iter().map(|mark| same_point(mark.point, point)).collect();
         let mut source = Source::read(&repository, &marks, point).await?;
         source.expect_all(&request.options.first)?;
         let unreadable =
             marks.unreadable.iter().map(|error| format!("a mark is unreadable: {error}"));
         source.warnings.extend(unreadable);
+        source.warnings.extend(request.marks.iter().map(|MarkDirectory(path)| {
+            format!(
+                "this restore is recorded only in {}, so a running agent may delete its point when \
+                 that expires. Give the same --marks to every later restore, until `dagctl backup \
+                 connect --marks` has copied the marks into the repository",
+                path.display()
+            )
+        }));
         let latest = match repository.latest() {
             Some(latest) => repository.header(latest.number).await.ok(),
             None => None,
@@ -89,7 +104,8 @@ impl Record {
                     .to_owned(),
             );
         }
-        Ok(Self { repository, source, earlier, checks, mark })
+        let outside = request.marks.clone();
+        Ok(Self { repository, source, earlier, checks, mark, is_recorded, outside })
     }
 
     /// Whether an earlier run has started this restore and not finished it.
@@ -114,23 +130,40 @@ impl Record {
 
     /// Records the restore. This must succeed before the DAG is changed.
     pub async fn start(&self) -> Result {
-        if self.is_resumed() {
+        if self.is_recorded {
             return Ok(());
         }
-        self.write(false, "record the restore in the repository").await.map_err(|failure| {
-            failure.why("nothing was changed; a restore needs permission to add objects")
-        })
+        // The start of a restore that was abandoned is repeated with its time, by which later points are judged.
+        let time = self.earlier.iter().find(|it| it.is_same(&self.mark)).map(|it| it.time);
+        let mark = Restore { time: time.unwrap_or_else(Timestamp::now), ..self.mark.clone() };
+        let written = self.write(mark, "record the restore").await;
+        written.map_err(|failure| failure.why("nothing was changed"))
     }
 
     /// Records that the restore no longer needs its point.
     pub async fn finish(&self) -> Result {
-        self.write(true, "record the end of the restore in the repository").await
+        let mark = Restore { time: Timestamp::now(), is_finished: true, ..self.mark.clone() };
+        self.write(mark, "record the end of the restore").await
     }
 
-    async fn write(&self, is_finished: bool, what: &str) -> Result {
-        let mark = Restore { time: Timestamp::now(), is_finished, ..self.mark.clone() };
-        self.repository.write_mark(Mark::Restore(mark)).await.map(drop).map_err(cannot_use(what))
+    async fn write(&self, mark: Restore, what: &str) -> Result {
+        if let Some(outside) = &self.outside {
+            return outside.write(&self.repository, mark).map_err(cannot_use(what));
+        }
+        let written = self.repository.write_mark(Mark::Restore(mark)).await;
+        written.map(drop).map_err(|error| {
+            cannot_use(format!("{what} in the repository"))(error).why(
+                "if the repository is full or read-only, add --marks DIR to record the restore in \
+                 a directory instead",
+            )
+        })
     }
+}
+
+/// Whether the last word on this restore is its abandonment.
+fn is_abandoned(marks: &Marks, start: &Restore) -> bool {
+    let mut all = marks.restores.iter().chain(&marks.untrusted_restores);
+    all.rfind(|mark| mark.is_same(start)).is_some_and(Restore::is_abandonment)
 }
 
 /// A restore with `--trust-until` wrote its marks after that time. Other such marks may be an intruder's.
@@ -175,7 +208,7 @@ fn unsaved_jump(marks: &Marks, scope: &Scope, latest: Option<&PointHeader>) -> u
         })
     };
     let saved: Vec<_> = all()
-        .filter(|end| end.is_finished && is_settled(end))
+        .filter(|end| end.is_finished && !end.is_abandonment() && is_settled(end))
         .map(|it| (it.dag, it.jump))
         .collect();
     let unsaved = all().filter(overlaps).filter(|mark| !saved.contains(&(mark.dag, mark.jump)));
@@ -227,6 +260,18 @@ mod tests {
         assert_eq!(jump(&marks, NEW, 12), 0);
         marks.untrusted_restores.push(mark(OLD, 900, Scope::Dag, false));
         assert_eq!(jump(&marks, NEW, 12), 900);
+    }
+
+    #[test]
+    fn an_abandoned_restore_has_not_finished_and_its_jump_still_counts() {
+        let start = mark(NEW, 700, Scope::Dag, false);
+        let restores = vec![start.clone(), start.abandonment(hour(11))];
+        let mut marks = Marks { restores, ..Marks::default() };
+        assert_eq!(last(&marks, NEW, &Scope::Dag), Some(&start));
+        assert_eq!(unsaved_jump(&marks, &Scope::Dag, Some(&header(NEW, hour(99)))), 700);
+        assert!(is_abandoned(&marks, &start));
+        marks.restores.push(start.clone());
+        assert!(!is_abandoned(&marks, &start), "it was resumed");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use super::record::Record;
-use super::source::{Saved, State};
+use super::source::{Saved, State, UNKNOWN_ORIGIN};
 use crate::saved::exact;
 
 const RIGHTS_RETURN: &str = "folders get the rights that they had at this point, so rights that were withdrawn since then return";
@@ -43,7 +43,7 @@ pub struct Report {
     pub skipped: Vec<Note>,
     /// Mailboxes that could not be restored.
     pub failed: Vec<Note>,
-    /// Messages that were restored without their content, which was lost before it could be saved.
+    /// Messages that were restored without their content, which the backup lacks or cannot read.
     pub damaged_messages: Vec<Note>,
     /// The problems that do not stop the restore.
     pub warnings: Vec<String>,
@@ -113,6 +113,9 @@ impl Report {
             line.size_bytes += mailbox.size_bytes();
             match mailbox.state {
                 Some(state) => *oldest = oldest.iter().copied().chain(state.complete_until).min(),
+                None if mailbox.lacks_origin => {
+                    warnings.push(format!("{}: {UNKNOWN_ORIGIN}", mailbox.name()));
+                }
                 None => empty.push(Note::new(mailbox, "the agent had not saved it yet")),
             }
             let lacks_objects = |it: &State| !repository.is_protected(it.point, &it.entry);

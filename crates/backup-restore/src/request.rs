@@ -1,8 +1,9 @@
 //! What an operator asks of a restore of whole mailboxes, and the steps that all such restores share.
 
-use backup::{Repository, Settings};
+use backup::{MarkDirectory, Marks, Repository};
 use dag_admin::check::refused;
 use dag_admin::failure::Result;
+use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 
 use crate::job::{Event, Job, Options, Task};
@@ -13,8 +14,10 @@ use crate::service::Service;
 
 /// Which point is restored, and how.
 pub struct Request<'a> {
-    /// The repository and its key.
-    pub settings: Settings,
+    /// Opens the repository, and trusts it until the given time.
+    pub open: Box<dyn Fn(Option<Timestamp>) -> LocalBoxFuture<'static, Result<Repository>>>,
+    /// Where the restore is recorded, if not in the repository.
+    pub marks: Option<MarkDirectory>,
     /// The last point at or before this time is used, or else the latest.
     pub at: Option<Timestamp>,
     /// What the repository received after this time is ignored.
@@ -29,7 +32,17 @@ pub struct Request<'a> {
 
 impl Request<'_> {
     pub(crate) async fn open(&self, trust_until: Option<Timestamp>) -> Result<Repository> {
-        self.settings.open(trust_until).await.map_err(cannot_use("open the backup"))
+        (self.open)(trust_until).await
+    }
+
+    /// The marks of the repository, and those that are kept elsewhere.
+    pub(crate) async fn read_marks(&self, repository: &Repository) -> Result<Marks> {
+        let unreadable = || cannot_use("read the restore marks");
+        let mut marks = repository.marks().await.map_err(unreadable())?;
+        if let Some(outside) = &self.marks {
+            outside.add_to(&mut marks, repository).map_err(unreadable())?;
+        }
+        Ok(marks)
     }
 
     /// Ends the planning, and returns whether there is work to do. A restore without any is not recorded.

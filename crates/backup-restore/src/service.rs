@@ -11,13 +11,13 @@ pub use dag_admin::member::RestoreClient as Client;
 use dag_api::admin::v1::{
     DirectoryEntry, GetStatusResponse, ListDirectoryRequest, SetRestoringRequest,
 };
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DagVersion, DatabaseId, MailboxId};
 use tonic::{Request, Response, Status};
 
 /// The mailboxes that a DAG lists.
 pub type Directory = HashMap<MailboxId, DirectoryEntry>;
 
-/// How long a restore waits for a database without `--timeout`. It outlasts a failover and a restart.
+/// How long a restore waits for a database or the repository without `--timeout`. It outlasts a failover and a restart.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 /// How long one call may take. Verifying a large mailbox takes minutes, and pings detect a node that has stopped.
 const CALL: Duration = Duration::from_secs(600);
@@ -26,12 +26,19 @@ const CALL: Duration = Duration::from_secs(600);
 pub struct Service {
     admin: Admin,
     nodes: ActiveCopies,
+    dag_version: DagVersion,
 }
 
 impl Service {
     /// For the DAG that has this status.
     pub fn new(admin: &Admin, status: &GetStatusResponse) -> Result<Self> {
-        Ok(Self { admin: admin.clone(), nodes: ActiveCopies::new(admin, status)? })
+        let dag_version = DagVersion(status.dag_version);
+        Ok(Self { admin: admin.clone(), nodes: ActiveCopies::new(admin, status)?, dag_version })
+    }
+
+    /// Whether the DAG is known to be too old to store a message without its content. A new one may report no version.
+    pub fn needs_all_bodies(&self) -> bool {
+        (DagVersion::BACKUP..DagVersion::GAPS).contains(&self.dag_version)
     }
 
     /// The client for all other calls.

@@ -7,15 +7,17 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use backup::{MailboxEntry, MailboxRef, Marks, Point, PointHeader, Repository, Restore};
+use backup::{MailboxEntry, MailboxRef, Marks, Point, PointHeader, Repository, Restore, Scanned};
 use dag_admin::check::CheckLine;
 use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
 use dag_admin::words::quoted;
 use dag_api::admin::v1::{DescribeDagResponse, DirectoryEntry, Survive};
-use dag_types::{DagId, DagVersion, DatabaseId, MailboxId};
+use dag_types::{DagId, DagVersion, DatabaseId, MailboxId, Write};
 use futures::stream::{self, StreamExt as _};
 use jiff::Timestamp;
+use mailbox::keys::table;
+use mailbox::map_view::MapView;
 use mailbox::query;
 use prost::Message as _;
 
@@ -26,6 +28,9 @@ use crate::repository::cannot_use;
 
 /// Why a mailbox cannot be entered in the directory.
 pub const DISPLACED: &str = "its addresses belong to other mailboxes";
+/// Why a mailbox with [`Saved::lacks_origin`] stays closed.
+pub const UNKNOWN_ORIGIN: &str = "this point was taken while it waited for a restore that the repository does not \
+    record, and has only its held messages; give that restore's --marks, or choose an earlier point";
 const ERASED: &str = "it was erased with `dagctl backup erase`";
 const UNLISTED: &str = "the directory did not list it, so it was probably purged; `dagctl mailbox restore` restores it";
 /// The unlisted mailboxes that are read concurrently.
@@ -48,6 +53,8 @@ pub struct Saved {
     pub state: Option<State>,
     /// Its holding mailboxes from earlier restores, oldest first.
     pub held: Vec<State>,
+    /// It has no state because it was waiting for a restore, and no mark says where its rows are.
+    pub lacks_origin: bool,
     unlisted_because: Option<&'static str>,
 }
 
@@ -148,10 +155,12 @@ impl Source {
             mailbox.addresses = record.texts().map(str::to_owned).collect();
             mailbox.is_deleted = !record.is_live();
             let holding = point.header.database(record.database()).filter(|it| it.is_holding);
-            if let Some(mark) = origins.mark_of(&mailbox, holding.map(|it| it.name.as_str()))
+            let mark = origins.mark_of(&mailbox, holding.map(|it| it.name.as_str()));
+            mailbox.lacks_origin = holding.is_some() && mark.is_none() && mailbox.state.is_none();
+            if let Some(mark) = mark
                 && let Some(origin) = origins.source(mark).await?.mailboxes.get(&mailbox.id)
             {
-                mailbox.state = origin.state;
+                (mailbox.state, mailbox.lacks_origin) = (origin.state, origin.lacks_origin);
                 mailbox.held.splice(..0, origin.held.iter().copied());
                 if holding.is_some() {
                     mailbox.database.clone_from(&origin.database);
@@ -202,13 +211,15 @@ impl Source {
         let entries: Vec<MailboxEntry> = entries.copied().collect();
         let listed = self.mailboxes.values().flat_map(|mailbox| &mailbox.addresses);
         let mut taken: HashSet<String> = listed.map(|it| it.to_ascii_lowercase()).collect();
-        let read =
-            |entry| async move { (entry, repository.mailbox_of(point.number, &entry).await) };
+        let read = |entry| async move {
+            let tables = [table::MAILBOX, table::ADDRESS];
+            (entry, rows_of(repository, point.number, &entry, &tables).await)
+        };
         let mut results = stream::iter(entries).map(read).buffered(READS);
         while let Some((entry, saved)) = results.next().await {
             let id = entry.mailbox.id;
             let found = match saved {
-                Ok(saved) => query::get_mailbox(&saved.view, id).map_err(|it| it.to_string()),
+                Ok(view) => query::get_mailbox(&view, id).map_err(|it| it.to_string()),
                 Err(error @ backup::Error::Target(_)) => {
                     return Err(cannot_use("read the restore point")(error));
                 }
@@ -307,6 +318,25 @@ impl Source {
             ..CheckLine::new("dag-version", format!("version {version}"), &limit, version >= needed)
         }
     }
+}
+
+/// The rows that a mailbox has in some small tables. The others are verified, but not kept.
+pub(crate) async fn rows_of(
+    repository: &Repository,
+    point: u64,
+    entry: &MailboxEntry,
+    tables: &[u8],
+) -> Result<MapView, backup::Error> {
+    let mut view = MapView::default();
+    let collect = |scanned| match scanned {
+        Scanned::Rows(mut rows) => {
+            rows.retain(|(key, _)| tables.contains(&key[0]));
+            view.write(rows.into_iter().map(|(key, value)| Write::Put { key, value }).collect());
+        }
+        Scanned::Restart => view = MapView::default(),
+    };
+    repository.scan_mailbox(point, entry, collect).await?;
+    Ok(view)
 }
 
 async fn describe(

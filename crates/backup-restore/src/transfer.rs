@@ -1,7 +1,8 @@
 //! Restores one mailbox. `restore.proto` describes the steps; the node reports which of them are still to be done.
 
 use std::cell::Cell;
-use std::collections::HashSet;
+use std::collections::HashMap;
+use std::io;
 
 use backup::{Body, Highest, MailboxRef, Point, Repository, SavedBodies, SavedMailbox, Scanned};
 use bytes::Bytes;
@@ -10,22 +11,25 @@ use dag_api::admin::v1::{
     AdoptRowsRequest, BeginMailboxRequest, FinishMailboxRequest, HandOverMailboxRequest,
     HeldMessage, MergeHeldMessagesRequest, RestoreStep, RestoredRow,
 };
-use dag_types::Write;
+use dag_types::{DagVersion, Write};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use jiff::Timestamp;
-use mailbox::backup::{Damage, Preparation, Prepared, body_of, empty, held_messages, prepare};
+use mailbox::backup::{Damage, Preparation, body_of, empty, held_messages};
 use mailbox::keys::{self, BodyDigest};
 use mailbox::map_view::MapView;
 use mailbox::query::{self, BodyOwner};
 use mailbox::records::{MailboxRecord, MailboxSettings};
+use mailbox::view::Row;
 use prost::Message as _;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::batches::{BATCH_BYTES, Batch, Division};
 use super::job::{Event, Job, Task};
+use super::outgoing::Outgoing;
 use super::service::Client;
-use super::source::State;
+use super::sorter::{self, Sorter, WINDOW_BYTES};
+use super::source::{State, UNKNOWN_ORIGIN};
 use crate::repository::cannot_use;
 
 /// The bytes that all transfers together have in flight. Deliveries share the nodes' budget with them.
@@ -53,7 +57,7 @@ pub(crate) struct Context<'a> {
 pub enum Fault {
     /// The repository cannot supply it.
     Damaged(String),
-    /// A node has rejected it.
+    /// A node has rejected it, or this machine has no room for its rows.
     Rejected(String),
     /// The DAG or the repository does not respond, which affects all mailboxes.
     Unavailable(Box<Failure>),
@@ -76,6 +80,15 @@ impl From<Damage> for Fault {
     }
 }
 
+impl From<io::Error> for Fault {
+    fn from(error: io::Error) -> Self {
+        Self::Rejected(format!(
+            "its rows cannot be sorted in {}: {error}; make room there, or set TMPDIR",
+            sorter::directory().display()
+        ))
+    }
+}
+
 impl From<Failure> for Fault {
     fn from(failure: Failure) -> Self {
         match failure.gave_up {
@@ -92,7 +105,7 @@ pub struct Restored {
     /// The damage because of which it was created empty.
     pub emptied_because: Option<String>,
     pub warnings: Vec<String>,
-    /// The messages that are restored without their content, which the backup never had.
+    /// The messages that are restored without their content, each with the reason.
     pub damaged: Vec<String>,
 }
 
@@ -177,12 +190,9 @@ impl<'a> Transfer<'a> {
         let mut settings = MailboxSettings { retention_ms, ..MailboxSettings::default() };
         if let Some(state) = &mailbox.state {
             let adopted = async {
-                let (prepared, bodies) = self.read(state, how.clone()).await?;
-                settings = prepared.saved.record.settings();
-                let unlocated = self.unlocated(&prepared, &bodies)?;
-                let lost = self.adopt(attempt, prepared, Some(&bodies)).await?;
-                let damaged = unlocated.iter().filter(|owner| lost.contains(&owner.digest));
-                restored.damaged = damaged.flat_map(names).collect();
+                let (outgoing, bodies) = self.read(state, how.clone()).await?;
+                settings = outgoing.settings.clone();
+                restored.damaged = self.adopt(attempt, outgoing, Some(&bodies)).await?;
                 Ok(())
             };
             match adopted.await {
@@ -193,31 +203,14 @@ impl<'a> Transfer<'a> {
             }
             let Some(next) = self.begin().await? else { return Ok(()) };
             attempt = next;
+        } else if mailbox.lacks_origin {
+            if !self.context.job.options.empty_if_damaged {
+                return Err(Fault::Damaged(UNKNOWN_ORIGIN.to_owned()));
+            }
+            restored.emptied_because = Some(UNKNOWN_ORIGIN.to_owned());
         }
         let prepared = empty(mailbox.id, mailbox.addresses.clone(), Some(settings), &how)?;
-        self.adopt(attempt, prepared, None).await.map(drop)
-    }
-
-    /// The emails whose bodies this state of the mailbox has no location for. Another base may still have them.
-    fn unlocated(
-        &self,
-        prepared: &Prepared,
-        bodies: &SavedBodies,
-    ) -> Result<Vec<BodyOwner>, Damage> {
-        let is_unlocated = |hash: &BodyDigest| bodies.location(hash).is_none();
-        let mut referenced =
-            prepared.rows.iter().filter_map(|(key, value)| body_of(key, value).ok()?);
-        if !referenced.any(|body| is_unlocated(&body.digest)) {
-            return Ok(Vec::new());
-        }
-        let (record, mut view) =
-            ((keys::mailbox(self.task.mailbox.id), prepared.record.clone()), MapView::default());
-        let rows = prepared.rows.iter().cloned().chain([record]);
-        view.write(rows.map(|(key, value)| Write::Put { key, value }).collect());
-        let emails = query::emails_with_bodies(&view, is_unlocated, None, usize::MAX)?.items;
-        let owners =
-            emails.into_iter().filter_map(|email| query::body_owner(&view, email).transpose());
-        Ok(owners.collect::<Result<_, _>>()?)
+        self.adopt(attempt, Outgoing::whole(mailbox.id, prepared), None).await.map(drop)
     }
 
     async fn preparation(&self, restored: &mut Restored) -> Result<Preparation, Fault> {
@@ -263,50 +256,76 @@ impl<'a> Transfer<'a> {
         &self,
         state: &State,
         how: Preparation,
-    ) -> Result<(Prepared, SavedBodies), Fault> {
-        let (id, mut rows) = (self.task.mailbox.id, Vec::new());
+    ) -> Result<(Outgoing, SavedBodies), Fault> {
+        let (id, mut sorter) = (self.task.mailbox.id, Ok(Sorter::new(WINDOW_BYTES)));
         let collect = |scanned| match scanned {
-            Scanned::Rows(mut more) => rows.append(&mut more),
-            Scanned::Restart => rows.clear(),
+            Scanned::Rows(rows) => {
+                if let Ok(Err(error)) = sorter.as_mut().map(|sorter| sorter.add(rows)) {
+                    sorter = Err(error);
+                }
+            }
+            Scanned::Restart => sorter = Ok(Sorter::new(WINDOW_BYTES)),
         };
         let repository = self.context.job.repository;
         let bodies = repository.scan_mailbox(state.point, &state.entry, collect).await?;
-        let prepared = tokio::task::spawn_blocking(move || {
-            rows.sort_unstable();
-            prepare(id, rows, &how)
-        });
-        let prepared =
-            prepared.await.unwrap_or_else(|it| std::panic::resume_unwind(it.into_panic()));
-        Ok((prepared?, bodies))
+        let outgoing = blocking(move || Outgoing::of(id, sorter?.finish()?, &how)).await??;
+        Ok((outgoing, bodies))
     }
 
-    /// Returns the bodies that the backup lacks. Their messages are stored as damaged ones.
+    /// Sends all rows and finishes the mailbox. Returns the messages that are stored without their content.
     async fn adopt(
         &self,
         attempt: u64,
-        prepared: Prepared,
+        mut outgoing: Outgoing,
         bodies: Option<&SavedBodies>,
-    ) -> Result<HashSet<BodyDigest>, Fault> {
-        // The database may add request rows of its own while the mailbox arrives.
-        let mut sum = mailbox::backup::RowSum::from_digest(prepared.digest);
-        let requests = prepared.rows.iter().filter(|row| row.0[0] == keys::table::REQUEST);
-        requests.for_each(|(key, value)| sum.subtract(key, value));
-        let Division { mut emails, others } = Division::of(prepared.rows)?;
-        let (mut open, mut lost) = (Batch::default(), HashSet::new());
+    ) -> Result<Vec<String>, Fault> {
+        let mut damaged = Vec::new();
+        loop {
+            let rows;
+            (rows, outgoing) = blocking(move || (outgoing.window(WINDOW_BYTES), outgoing)).await;
+            let rows = rows?;
+            if rows.is_empty() {
+                break;
+            }
+            let lost = self.send_window(attempt, rows.clone(), bodies).await?;
+            if !lost.is_empty() {
+                damaged.extend(self.name_lost(outgoing.outline.clone(), rows, &lost)?);
+            }
+        }
+        let request = FinishMailboxRequest {
+            database_id: self.task.to,
+            mailbox_id: self.task.mailbox.id.0.to_vec().into(),
+            attempt,
+            record: outgoing.record,
+            digest: outgoing.sum.digest().to_vec().into(),
+            last_uid_validity: outgoing.last_uid_validity,
+            reason: self.context.job.service.admin().way().reason.clone(),
+        };
+        self.call(self.task.to, &request, Client::finish_mailbox).await.map(|_| damaged)
+    }
+
+    /// Sends some rows with their bodies. Returns the bodies that the backup cannot supply, each with the reason.
+    async fn send_window(
+        &self,
+        attempt: u64,
+        rows: Vec<Row>,
+        bodies: Option<&SavedBodies>,
+    ) -> Result<HashMap<BodyDigest, String>, Fault> {
+        let Division { mut emails, others } = Division::of(rows)?;
+        let (mut open, mut lost) = (Batch::default(), HashMap::new());
         if let Some(bodies) = bodies {
             let order = bodies.in_stored_order(emails.keys().copied());
             let add = |Body { hash, content }| {
-                let full = unless_gap(content).map(|content| {
+                let full = self.unless_lost(content).map(|content| {
                     let email = emails.remove(&hash).expect("each body is requested once");
-                    let is_lost = content.is_none();
-                    let full = open.add(email, content);
-                    if is_lost {
+                    let full = open.add(email, content.as_ref().ok().cloned());
+                    if let Err(why) = content {
                         open.lost_bodies.push(Bytes::copy_from_slice(&hash));
-                        lost.insert(hash);
+                        lost.insert(hash, why);
                     }
                     full
                 });
-                std::future::ready(full.map_err(Fault::from).transpose())
+                std::future::ready(full.transpose())
             };
             let full = self.context.job.repository.bodies(bodies, order).filter_map(add);
             full.try_for_each_concurrent(REQUESTS, |batch| self.send(attempt, batch)).await?;
@@ -316,17 +335,49 @@ impl<'a> Transfer<'a> {
                 self.send(attempt, full).await?;
             }
         }
-        self.send(attempt, open).await?;
-        let request = FinishMailboxRequest {
-            database_id: self.task.to,
-            mailbox_id: self.task.mailbox.id.0.to_vec().into(),
-            attempt,
-            record: prepared.record,
-            digest: sum.digest().to_vec().into(),
-            last_uid_validity: prepared.last_uid_validity,
-            reason: self.context.job.service.admin().way().reason.clone(),
+        self.send(attempt, open).await.map(|()| lost)
+    }
+
+    /// A body, or why its message is stored as a damaged one. It then keeps its UID, so no client discards its own
+    /// copy, and `dagctl mail repair` can put the content back. A repository that does not respond has lost nothing.
+    fn unless_lost(
+        &self,
+        content: Result<Bytes, backup::Error>,
+    ) -> Result<Result<Bytes, String>, Fault> {
+        let why = match content {
+            Ok(body) => return Ok(Ok(body)),
+            Err(backup::Error::UnknownBody(_)) => "It was lost before it could be saved.".into(),
+            Err(error) if error.is_damage() => format!("{error} ({})", error.code()),
+            Err(error) => return Err(error.into()),
         };
-        self.call(self.task.to, &request, Client::finish_mailbox).await.map(|_| lost)
+        match self.context.job.service.needs_all_bodies() {
+            true => Err(Fault::Damaged(format!(
+                "a message has no content, so the others can be restored only from DAG version {} \
+                 on; see `dagctl dag version`. {why}",
+                DagVersion::GAPS.0
+            ))),
+            false => Ok(Err(why)),
+        }
+    }
+
+    /// The folder and the UID of each message among these rows whose body is lost, with the reason.
+    fn name_lost(
+        &self,
+        mut outline: MapView,
+        rows: Vec<Row>,
+        lost: &HashMap<BodyDigest, String>,
+    ) -> Result<Vec<String>, Damage> {
+        let mut named = Vec::new();
+        for (key, value) in rows {
+            let Some(why) = body_of(&key, &value)?.and_then(|it| lost.get(&it.digest)) else {
+                continue;
+            };
+            let email = key.last_chunk().copied().map_or(0, u64::from_be_bytes);
+            outline.write(vec![Write::Put { key, value }]);
+            let owner = query::body_owner(&outline, (self.task.mailbox.id, email))?;
+            named.extend(owner.iter().flat_map(names).map(|name| format!("{name}: {why}")));
+        }
+        Ok(named)
     }
 
     async fn send(
@@ -364,11 +415,12 @@ impl<'a> Transfer<'a> {
         };
         let (mut pairs, mut bytes) = (stream::iter(&messages).zip(bodies), 0);
         while let Some((message, Body { content, .. })) = pairs.next().await {
-            let (key, body) = (keys::email(id, message.id), unless_gap(content)?);
-            let (body_lost, body) = (body.is_none(), body.unwrap_or_default());
-            if body_lost {
-                restored.damaged.push(format!("a held message from <{}>", message.email.sender));
+            let (key, body) = (keys::email(id, message.id), self.unless_lost(content)?);
+            if let Err(why) = &body {
+                let sender = &message.email.sender;
+                restored.damaged.push(format!("a held message from <{sender}>: {why}"));
             }
+            let (body_lost, body) = (body.is_err(), body.unwrap_or_default());
             let value = view.rows()[&key].clone();
             bytes += value.len() + body.len();
             let email = Some(RestoredRow { key, value });
@@ -406,12 +458,9 @@ impl<'a> Transfer<'a> {
     }
 }
 
-/// A body that no object has was damaged before it could be saved. A damaged object, by contrast, may be put back.
-fn unless_gap(content: Result<Bytes, backup::Error>) -> Result<Option<Bytes>, backup::Error> {
-    match content {
-        Err(backup::Error::UnknownBody(_)) => Ok(None),
-        content => content.map(Some),
-    }
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.unwrap_or_else(|it| std::panic::resume_unwind(it.into_panic()))
 }
 
 fn names(owner: &BodyOwner) -> Vec<String> {

@@ -269,6 +269,7 @@ pub async fn run(mut cli: Cli) -> Result {
         command.read_password()?;
     }
     let form = cli.output;
+    crate::repository::set_patience(cli.timeout, form);
     if let Command::Mail { command, .. } = &cli.command
         && let Some((args, root)) = command.offline_export()
     {

@@ -1,16 +1,61 @@
 //! The options that select a backup repository and a restore point, and how a command opens them.
 
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use backup::{Point, Repository, Settings};
+use backup::{Key, Point, Repository, Settings};
+use backup_restore::PATIENCE;
 use backup_restore::repository::cannot_use;
+use backup_target::{Patient, Wait};
+use dag_admin::text;
 use jiff::Timestamp;
 
 use crate::failure::Result;
+use crate::invocation::Invocation;
 use crate::moment::moment;
+use crate::output::{Form, span};
 
 /// Where a package keeps the settings that the agent and `dagctl` share.
 const INSTALLED: &str = "/etc/holdfast/backup.toml";
+
+/// How long this process waits for a repository, and in which form it reports that.
+static WAITING: OnceLock<(Duration, Form)> = OnceLock::new();
+
+/// Makes the command wait through throttling and outages. The status reports them instead.
+pub fn set_patience(timeout: Option<Duration>, form: Form) {
+    if !Invocation::current().is_among(&["backup status"]) {
+        WAITING.get_or_init(|| (timeout.unwrap_or(PATIENCE), form));
+    }
+}
+
+/// Opens a repository whose calls wait as [`set_patience`] says.
+pub async fn open(settings: Settings, trust_until: Option<Timestamp>) -> Result<Repository> {
+    let opened = async {
+        let mut target = settings.repository.open()?;
+        if let Some(&(limit, form)) = WAITING.get() {
+            let location = target.location().to_owned();
+            let report = move |wait: Wait<'_>| form.say(text::line(&describe(wait, &location)));
+            target = Arc::new(Patient::new(target, limit, report));
+        }
+        Repository::open(target, Key::read(&settings.key)?, trust_until).await
+    };
+    opened.await.map_err(cannot_use("open the backup"))
+}
+
+fn describe(wait: Wait<'_>, location: &str) -> String {
+    let time = |time: Duration| span(time.as_millis() as u64);
+    match wait {
+        Wait::Retry(error, left) => format!(
+            "waiting for the repository, for up to {} more (Ctrl-C cancels): {}",
+            time(left),
+            error.summary()
+        ),
+        Wait::Response(spent) => {
+            format!("waiting for the repository: a request to {location} has taken {}", time(spent))
+        }
+    }
+}
 
 /// Which repository is meant.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -72,6 +117,11 @@ impl SettingsArgs {
         })
     }
 
+    /// Opens the repository.
+    pub async fn open(&self, trust_until: Option<Timestamp>) -> Result<Repository> {
+        open(self.read()?, trust_until).await
+    }
+
     /// Whether it is the file of the packaged service.
     pub fn is_installed(&self) -> bool {
         self.path() == Path::new(INSTALLED)
@@ -81,7 +131,7 @@ impl SettingsArgs {
 impl RepositoryArgs {
     /// Opens the repository.
     pub async fn open(&self) -> Result<Repository> {
-        self.file.read()?.open(self.trust_until).await.map_err(cannot_use("open the backup"))
+        self.file.open(self.trust_until).await
     }
 }
 

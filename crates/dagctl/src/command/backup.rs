@@ -1,5 +1,7 @@
 //! `dagctl backup`: the off-site repository that `holdfast-backup` fills.
 
+mod abandon;
+mod connect;
 mod drill;
 mod erase;
 mod forget;
@@ -51,6 +53,16 @@ pub enum BackupCommand {
     /// The repository itself is not changed. Stop its agent first, or it returns with the next
     /// report.
     Forget(forget::ForgetArgs),
+    /// Give up a restore that will never finish, such as an interrupted rehearsal. Needs no DAG
+    ///
+    /// An unfinished restore keeps its restore point from expiring, and blocks every erasure. Without
+    /// --apply, the command only shows its plan.
+    Abandon(abandon::AbandonArgs),
+    /// Let a repository continue with a DAG that was restored from another one, or with --marks
+    ///
+    /// The agent saves a new DAG only if its repository records the restore. Without --apply, the
+    /// command only shows its plan.
+    Connect(connect::ConnectArgs),
 }
 
 /// Executes a command. `admin` is an error if no cluster is known, which most commands do not need.
@@ -67,6 +79,10 @@ pub async fn run(
         BackupCommand::History(args) => history::run(&args, form).await,
         BackupCommand::Hold(args) => hold::run(&args, form).await,
         BackupCommand::Erase(args) => erase::run(&args, form).await,
+        BackupCommand::Abandon(args) => abandon::run(&args, form).await,
+        BackupCommand::Connect(args) => {
+            connect::run(&args, admin.as_ref().map_err(Clone::clone)?, form).await
+        }
         BackupCommand::Forget(args) => {
             forget::run(args, admin.as_ref().map_err(Clone::clone)?, form).await
         }

@@ -33,10 +33,12 @@ pub fn conclude(report: &Report, outcome: Result, form: Form) -> Result {
     }
     if report.failed.is_empty() && !report.damaged_messages.is_empty() {
         let count = words::messages(report.damaged_messages.len() as u64);
-        let what = format!("The restore is finished, but the backup lacks the content of {count}.");
+        let what = format!("The restore is finished, except for the content of {count}.");
         let failure =
             Failure { why: lines(&report.damaged_messages), ..Failure::new(Exit::Failed, what) };
-        return Err(failure.next("dagctl mail repair --plan"));
+        let advice = "these messages have kept their UIDs, and can be repaired once the backup can \
+                      supply them";
+        return Err(failure.why(advice).next("dagctl mail repair --from-backup --plan"));
     }
     if report.failed.is_empty() {
         return Ok(());
@@ -45,7 +47,7 @@ pub fn conclude(report: &Report, outcome: Result, form: Form) -> Result {
     let mut failure = Failure { why: lines(&report.failed), ..Failure::new(Exit::Failed, what) };
     if report.found_damage {
         failure = failure.why(
-            "restore a mailbox whose backup is damaged from another point with `dagctl \
+            "make the object readable, restore the mailbox from another point with `dagctl \
              mailbox restore ADDRESS --from-backup --at TIME`, or add --empty-if-damaged",
         );
     }

@@ -132,7 +132,8 @@ fn checks(mailbox: MailboxId, latest: &Point, marks: &Marks, now: Timestamp) -> 
             "no-restore",
             marks.unfinished_restores().first().map(|it| format!("a restore since {:.0}", it.time)),
             "no unfinished restore",
-            "the mailbox may be missing only because it is not restored yet",
+            "the mailbox may be missing only because it is not restored yet; finish the restore, or \
+             end it with `dagctl backup abandon`",
         ),
     ]
 }

@@ -65,6 +65,12 @@ pub async fn run(
         return form.print(&report, |_| format!("DAG {} has already been restored.", dag.name));
     }
     conclude(&report, outcome, form)?;
+    if let Some(marks) = &args.job.marks {
+        form.say(format!(
+            "\nBefore an agent continues this repository: dagctl backup connect --marks {}",
+            marks.display()
+        ));
+    }
     form.say("\nNext: dagctl status --wait-healthy, and start holdfast-backup with the new nodes");
     Ok(())
 }

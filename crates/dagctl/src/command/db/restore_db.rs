@@ -34,7 +34,7 @@ pub struct RestoreArgs {
     database: String,
     /// Snapshot to restore from, as shown by `dagctl snapshot list`
     #[arg(long, value_name = "ID", required_unless_present = "from_backup")]
-    #[arg(conflicts_with_all = ["from_backup", "at", "trust_until", "first", "parallel", "empty_if_damaged"])]
+    #[arg(conflicts_with_all = ["from_backup", "at", "trust_until", "first", "parallel", "empty_if_damaged", "marks"])]
     from_snapshot: Option<String>,
     #[command(flatten)]
     backup: FromBackupArgs,
