@@ -6,6 +6,7 @@ mod load;
 mod no_server;
 mod parts;
 mod runbook;
+mod ways_out;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,7 +27,8 @@ use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 /// The commands that these tests plan and then execute.
-pub const ACCEPTED: [&str; 2] = ["dag restore", "mailbox restore"];
+pub const ACCEPTED: [&str; 4] =
+    ["dag restore", "mailbox restore", "backup abandon", "backup connect"];
 
 const CALM: Duration = Duration::from_secs(120);
 

@@ -91,6 +91,7 @@ const INDEPENDENT: &[&[Case]] = &[
     &[("user sync LIST", false), ("user sync USERS", true)],
     &[("mail recover ann@example.org --item 77", false)],
     &[("dag restore", false), ("mailbox restore ann@example.org --from-backup", false)],
+    &[("backup abandon", false), ("backup connect", false)],
     &[
         ("lint accept 0123abcd --until 30d", false),
         ("lint revoke 0123abcd", false),

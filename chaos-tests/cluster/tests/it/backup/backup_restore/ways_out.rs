@@ -1,0 +1,104 @@
+//! Restores from a repository that is partly unreadable or read-only, abandoned restores, and second repositories.
+
+use cluster::damage::{files_below, flip_bit};
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_only_repository_with_a_bad_body_is_restored_repaired_and_continued()
+-> anyhow::Result<()> {
+    let (old, mail) = filled_dag().await?;
+    let large = format!("Subject: large\r\n\r\n{}", dense_lines(1, 2 << 20));
+    let uid = deliver_one(&mail, "large", ANN, large).await?.result.uid;
+    let backup = Backup::init(&old)?;
+    backup.once()?;
+    let (ann, bob) = (Contents::read(&mail, ANN).await?, Contents::read(&mail, BOB).await?);
+    drop(old);
+    // The large message takes up nearly all of the base.
+    let id: MailboxId = ann.id.parse()?;
+    let base = files_below(&backup.repository().join("bases").join(id.to_string()))?.remove(0);
+    let middle = fs::metadata(&base)?.len() / 2;
+    flip_bit(&base, middle)?;
+    // No user can write through a file in this place, not even root.
+    let incoming = backup.repository().join(".incoming");
+    fs::remove_dir_all(&incoming)?;
+    fs::write(&incoming, "")?;
+    let marks = backup.folder().join("marks");
+    let with_marks = |command: &str| format!("{command} --marks {}", marks.display());
+
+    let second = Scratch::shape("single-node").up().await?;
+    run(&backup, &second, "dag restore --apply --timeout 5")?.expect(1, "--marks DIR")?;
+    run(&backup, &second, &with_marks("dag restore"))?.expect(1, "RESTORE_MARKS_INVALID")?;
+    fs::create_dir(&marks)?;
+    let damage = Truncation::of(&backup, &bob.id)?;
+    let report = run(&backup, &second, &with_marks("dag restore --apply"))?.expect(1, BOB)?;
+    ensure!(listed(&report, "damaged_messages") == [ANN], "{report:#}");
+    run(&backup, &second, "dag restore --apply")?.expect(4, "dag-empty")?;
+    damage.repair()?;
+    ensure!(restore(&backup, &second, &with_marks("dag restore"))?["resumed"] == true);
+    let unsaved_uid = deliver(&client(&second, CALM)?, "unsaved", BOB).await?;
+    drop(second);
+
+    let third = Scratch::shape("single-node").up().await?;
+    let place = format!("folder INBOX, UID {uid}: The object bases/");
+    let report = run(&backup, &third, &with_marks("dag restore --apply"))?.expect(1, &place)?;
+    ensure!(report["restored"] == 3 && listed(&report, "empty").is_empty(), "{report:#}");
+    let mail = client(&third, CALM)?;
+    ensure!(deliver(&mail, "new", BOB).await? > unsaved_uid, "a UID is used again");
+    flip_bit(&base, middle)?;
+    let repaired = run(&backup, &third, "mail repair --from-backup")?.expect(0, "")?;
+    ensure!(repaired["messages"][0]["state"] == "REPAIRED", "{repaired:#}");
+    ann.expect(&mail, &[]).await?;
+
+    fs::remove_file(&incoming)?;
+    backup.connect(&third)?;
+    ensure!(backup.try_once()?.code != 0, "the repository does not know this DAG");
+    run(&backup, &third, &with_marks("backup connect --apply"))?.expect(0, "")?;
+    backup.once()?;
+    run(&backup, &third, "backup abandon")?.expect(1, "No restore is unfinished").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abandoned_restore_frees_the_repository_and_a_second_one_continues() -> anyhow::Result<()>
+{
+    const DAN: &str = "dan@example.org";
+    let (old, mail) = filled_dag().await?;
+    let (first, second) = (Backup::init(&old)?, Backup::init(&old)?);
+    let (bob, cat) = (Contents::read(&mail, BOB).await?, mail.mailbox(CAT).await?.mailbox_id);
+    first.once()?;
+    cluster::mail::purge(&old, CAT)?;
+    first.once()?;
+    ask::json(&old, &format!("mailbox create {DAN} --db DB1"))?;
+    second.once()?;
+    drop(old);
+
+    let new = Scratch::shape("single-node").up().await?;
+    let damage = Truncation::of(&first, &bob.id)?;
+    run(&first, &new, "dag restore --apply")?.expect(1, BOB)?;
+    damage.repair()?;
+    run(&second, &new, "backup connect --apply")?.expect(4, "restore-finished")?;
+    let erase = format!("backup erase {cat}");
+    run(&first, &new, &erase)?.expect(4, "backup abandon")?;
+    run(&first, &new, "backup abandon")?.expect(10, "--apply")?;
+    run(&first, &new, "backup abandon --apply")?.expect(0, "")?;
+    run(&first, &new, &erase)?.expect(10, "--apply")?;
+    // Its nodes still exist, and are not taken for a finished DAG.
+    ensure!(restore(&first, &new, "dag restore")?["restored"] == 1);
+
+    let plan = run(&second, &new, "backup connect --apply")?.expect(4, "no-mailbox-left")?;
+    ensure!(listed(&plan, "left_behind") == [DAN], "{plan:#}");
+    restore(&second, &new, &format!("mailbox restore {DAN} --from-backup"))?;
+    run(&second, &new, "backup connect")?.expect(10, "--apply")?;
+    run(&second, &new, "backup connect --apply")?.expect(0, "")?;
+    let saved_uid = deliver(&client(&new, CALM)?, "saved", BOB).await?;
+    second.connect(&new)?;
+    second.once()?;
+    drop(new);
+
+    let last = Scratch::shape("single-node").formed().await?;
+    run(&second, &last, "backup connect --apply")?.expect(4, "same-mailboxes")?;
+    ensure!(restore(&second, &last, "dag restore")?["restored"] == 3);
+    let mail = client(&last, CALM)?;
+    ensure!(deliver(&mail, "new", BOB).await? > saved_uid);
+    bob.expect(&mail, &["saved", "new"]).await
+}
