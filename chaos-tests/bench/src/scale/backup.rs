@@ -12,9 +12,10 @@ use std::path::{Path, PathBuf};
 use super::{Ratio, Step, names, parse_size, step};
 use crate::report::Report;
 
-const STEPS: [Step; 5] = [
+const STEPS: [Step; 6] = [
     step("agent", "rounds", 4.0, |run| Box::pin(rounds::under_load(run))),
-    step("agent", "memory", 2.0, |run| Box::pin(rounds::memory(run))),
+    step("agent", "memory", 2.0, |run| Box::pin(rounds::memory(run, 100))),
+    step("agent", "one-mailbox", 2.0, |run| Box::pin(rounds::memory(run, 1))),
     step("restic", "restic", 0.5, |run| Box::pin(peer::measure(run))),
     step("restore", "dial-tone", 1.0, |run| Box::pin(restores::dial_tone(run))),
     step("restore", "throughput", 5.0, |run| Box::pin(restores::throughput(run))),

@@ -1,6 +1,6 @@
 //! Bodies that were uploaded ahead of their segment.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use backup::{BodyLocation, ObjectName};
@@ -19,14 +19,14 @@ pub struct Ahead {
     started: Instant,
     objects: Vec<ObjectName>,
     /// The position in `objects`, the offset, the length and the size. This takes half the memory of a location.
-    places: HashMap<BodyDigest, [u32; 4]>,
+    places: BTreeMap<BodyDigest, [u32; 4]>,
 }
 
 impl Ahead {
     /// Continues with what earlier attempts have uploaded, or starts with nothing ahead of the segment `number`.
     pub fn resume(earlier: Option<Self>, number: u64) -> Self {
         let is_useful = |it: &Self| !it.objects.is_empty() && it.started.elapsed() < REUSED_FOR;
-        let (objects, places) = (Vec::new(), HashMap::new());
+        let (objects, places) = (Vec::new(), BTreeMap::new());
         earlier.filter(is_useful).unwrap_or(Self {
             number,
             started: Instant::now(),

@@ -58,9 +58,18 @@ impl BaseWriter {
 
     /// The bodies that the rows reference and that have not been added, each once, in the order of the rows.
     pub fn missing_bodies(&self) -> Vec<BodyDigest> {
-        let mut seen = HashSet::new();
-        let is_missing = |hash: &BodyDigest| !self.packer.has_body(hash) && seen.insert(*hash);
-        self.list.bodies().filter(is_missing).collect()
+        let mut hashes: Vec<BodyDigest> =
+            self.list.bodies().filter(|hash| !self.packer.has_body(hash)).collect();
+        // Sorted positions take a sixteenth of the memory of a set of the hashes.
+        let mut order: Vec<u32> = (0..hashes.len() as u32).collect();
+        order.sort_unstable_by_key(|at| (hashes[*at as usize], *at));
+        let mut is_first = vec![true; hashes.len()];
+        for pair in order.windows(2) {
+            is_first[pair[1] as usize] = hashes[pair[0] as usize] != hashes[pair[1] as usize];
+        }
+        let mut is_first = is_first.into_iter();
+        hashes.retain(|_| is_first.next() == Some(true));
+        hashes
     }
 
     /// Adds a whole, uncompressed body. It fails if the body does not have this hash.

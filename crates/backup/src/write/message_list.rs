@@ -47,14 +47,14 @@ struct Listed {
     is_recoverable: bool,
 }
 
-/// Collects what the list needs from the rows, at about 130 bytes per message.
+/// Collects what the list needs from the rows, at about 100 bytes per message.
 #[derive(Debug, Default)]
 pub(super) struct MessageList {
     addresses: Vec<String>,
     folders: BTreeMap<u32, Folder>,
     messages: Vec<Listed>,
-    /// The body and the date of each email.
-    emails: BTreeMap<u64, (BodyDigest, u64)>,
+    /// The body and the date of each email. A map would take twice the memory.
+    emails: Vec<(u64, (BodyDigest, u64))>,
     /// The bodies of rows whose keys have an unknown form.
     other_bodies: Vec<BodyDigest>,
 }
@@ -66,7 +66,7 @@ impl MessageList {
         match (body, rest.try_into()) {
             (Some(body), Ok(email)) => {
                 let date = EmailDate::decode(value).unwrap_or_default().internal_date_ms;
-                self.emails.insert(u64::from_be_bytes(email), (body, date));
+                self.emails.push((u64::from_be_bytes(email), (body, date)));
             }
             (Some(body), Err(_)) => self.other_bodies.push(body),
             (None, _) => drop(self.decode(key[0], rest, value)),
@@ -112,11 +112,16 @@ impl MessageList {
 
     /// The body of every row that references one.
     pub fn bodies(&self) -> impl Iterator<Item = BodyDigest> {
-        self.emails.values().map(|(body, _)| *body).chain(self.other_bodies.iter().copied())
+        self.emails.iter().map(|(_, (body, _))| *body).chain(self.other_bodies.iter().copied())
     }
 
     /// The files of the list. There is at least one, and each is complete in itself.
-    pub fn files(&self, mailbox: MailboxRef) -> impl Iterator<Item = Vec<u8>> {
+    pub fn files(&mut self, mailbox: MailboxRef) -> impl Iterator<Item = Vec<u8>> {
+        self.emails.sort_unstable_by_key(|(email, _)| *email);
+        self.sorted_files(mailbox)
+    }
+
+    fn sorted_files(&self, mailbox: MailboxRef) -> impl Iterator<Item = Vec<u8>> {
         let paths: BTreeMap<u32, String> =
             self.folders.keys().filter_map(|id| Some((*id, self.path(*id)?))).collect();
         let folder = |(id, path): (&u32, &String)| json!({ "path": path, "uid_validity": self.folders[id].uid_validity });
@@ -141,7 +146,8 @@ impl MessageList {
         let keywords =
             (0..u128::BITS).zip(names).filter(|(bit, _)| message.keywords >> bit & 1 == 1);
         let flags: Vec<&str> = system.chain(keywords.map(|(_, name)| name.as_str())).collect();
-        let email = self.emails.get(&message.email);
+        let at = self.emails.binary_search_by_key(&message.email, |(email, _)| *email);
+        let email = at.ok().map(|at| &self.emails[at].1);
         let folder = paths.get(&message.folder);
         json!({
             "folder": folder,

@@ -36,8 +36,9 @@ pub(crate) struct Packer {
     parts: u32,
     files: u32,
     ready: Vec<Sealed>,
-    /// The bodies that this packer has stored.
-    stored: HashMap<BodyDigest, wire::Body>,
+    /// The bodies that this packer has stored: the object's position, the offset, the length and the size. A hash map
+    /// of a million would need three times the memory while it grows.
+    stored: BTreeMap<BodyDigest, [u32; 4]>,
     /// Encoded pieces that are in no block yet.
     pending: BTreeMap<MailboxRef, Vec<Vec<u8>>>,
     pending_bytes: usize,
@@ -55,7 +56,7 @@ impl Packer {
             parts: 0,
             files: 0,
             ready: Vec::new(),
-            stored: HashMap::new(),
+            stored: BTreeMap::new(),
             pending: BTreeMap::new(),
             pending_bytes: 0,
         }
@@ -84,8 +85,8 @@ impl Packer {
             let stored = compress_body(hash, body)?;
             let offset = self.append(&member_name(hash), &stored);
             let (object, length, size) = (self.open as u32, stored.len() as u32, body.len() as u32);
-            let place = wire::Body { hash: Bytes::new(), object, offset, length, size };
-            self.stored.insert(*hash, place);
+            // A member starts below the size at which an object is closed.
+            self.stored.insert(*hash, [object, offset as u32, length, size]);
         }
         self.share_body(mailbox, hash);
         Ok(())
@@ -93,8 +94,9 @@ impl Packer {
 
     /// Records the location of a body that this packer has stored. Returns false if it has not.
     pub fn share_body(&mut self, mailbox: MailboxRef, hash: &BodyDigest) -> bool {
-        let Some(place) = self.stored.get(hash) else { return false };
-        let body = wire::Body { hash: Bytes::copy_from_slice(hash), ..place.clone() };
+        let Some(&[object, offset, length, size]) = self.stored.get(hash) else { return false };
+        let (hash, offset) = (Bytes::copy_from_slice(hash), offset.into());
+        let body = wire::Body { hash, object, offset, length, size };
         self.add(mailbox, &Piece { bodies: vec![body], ..Piece::default() });
         true
     }

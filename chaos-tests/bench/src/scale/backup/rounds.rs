@@ -159,14 +159,15 @@ async fn sample(agent: &Agent, length: Duration) -> anyhow::Result<Vec<f64>> {
 }
 
 /// The agent's peak memory during a first backup, and while it rebuilds a lost mirror.
-pub async fn memory(run: &mut Run<'_>) -> anyhow::Result<()> {
-    let arena = Arena::of(run.folder, Layout::new("single-node", 1, 100)?).await?;
+pub async fn memory(run: &mut Run<'_>, mailboxes: usize) -> anyhow::Result<()> {
+    let arena = Arena::of(run.folder, Layout::new("single-node", 1, mailboxes)?).await?;
+    let place = if mailboxes == 1 { " in one mailbox" } else { "" };
     let (count, pool) = (run.scaled(300_000), Pool::new(1_024, SIZE_MIN));
     Filler::new(&arena, 256)?.deliver(0..count, |id| pool.mail(id)).await?;
     let mut agent = Agent::new(&arena, run.folder)?;
     for task in ["first backup", "rebuild of the mirror"] {
         agent.start().await?;
-        let name = format!("Agent's peak memory, {task} of {count} messages");
+        let name = format!("Agent's peak memory, {task} of {count} messages{place}");
         run.ratio(within(&name, "MiB", agent.peak_mib()?, 512.0, 256.0)?)?;
         agent.kill();
         std::fs::remove_dir_all(agent.path("mirror"))?;
