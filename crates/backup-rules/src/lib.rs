@@ -6,6 +6,7 @@
 //! | Which mailboxes enter and leave the mirror, and until when is each complete? | [`Ledger`] |
 //! | Which bodies must a segment contain? | [`body_to_save`] |
 //! | When does a mailbox need a base? | [`entrance`], [`base_due_ms`] |
+//! | Is a mailbox protected? | [`Losses::verdict`] |
 //! | What may be deleted? | [`oldest_retained`], [`may_delete`] |
 //! | May the agent write at all? | [`accepts_dag`], [`is_clock_right`], [`is_sole_writer`] |
 #![no_std]
@@ -19,6 +20,7 @@ mod directory;
 mod expiry;
 mod guards;
 mod ledger;
+mod protection;
 mod round;
 
 pub use crate::bases::{Entrance, base_due_ms, entrance};
@@ -29,4 +31,5 @@ pub use crate::guards::{
     CLOCK_TOLERANCE_MS, accepts_dag, clock_offset_ms, is_clock_right, is_sole_writer,
 };
 pub use crate::ledger::{Effects, Entry, Ledger, Progress, is_awaited};
+pub use crate::protection::{Losses, Start, Verdict};
 pub use crate::round::{Capture, Method, Round, Step};
