@@ -397,7 +397,8 @@ pub const CODES: [(Code, &str, &str); 61] = [
     (
         Code::BackupDrillFailed,
         "BACKUP_DRILL_FAILED",
-        "fix the cause, and run `dagctl backup drill` again",
+        "fix the cause, wait until the agent has saved the failed mailboxes again, and repeat \
+         `dagctl backup drill`",
     ),
     (
         Code::RestoreUnfinished,

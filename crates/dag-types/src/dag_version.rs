@@ -76,6 +76,8 @@ impl DagVersion {
     pub const CONTROL_COPIES_REBUILD: Self = Self(4);
     /// A database can go on from what is readable of a failed copy.
     pub const SALVAGE: Self = Self(4);
+    /// The control log keeps what drills and verifications have found, until the backup agent has repaired it.
+    pub const BACKUP_FINDINGS: Self = Self(4);
 
     /// Changes of settings, rights, folders and addresses have stamps, and the merge carries them.
     pub const PROPERTIES: Self = Self(4);

@@ -19,6 +19,8 @@ pub(crate) const BACKUPS: u8 = 0x26;
 
 /// The repositories of one DAG.
 pub const REPOSITORIES_MAX: usize = 16;
+/// The objects, and the mailboxes, that [`Findings`] name one by one.
+pub const FINDINGS_MAX: usize = 256;
 /// The log gets at most one progress report of a repository in this time.
 pub const RECORDED_EVERY_MS: u64 = 60_000;
 
@@ -34,6 +36,9 @@ pub struct BackupRecord {
     /// The last drill.
     #[prost(message, optional, tag = "3")]
     pub drill: Option<Drill>,
+    /// What the agent still has to record or repair. From DAG version 4.
+    #[prost(message, optional, tag = "4")]
+    pub findings: Option<Findings>,
     /// The newest DAG version that the agent supports; 0 if it reports none. Only the nodes' memory has it. It is
     /// always 0 in the log, because an older node would store the record without it.
     #[prost(uint32, tag = "13")]
@@ -65,7 +70,7 @@ pub struct Progress {
     /// The mailboxes that the agent knows.
     #[prost(uint64, tag = "6")]
     pub mailboxes: u64,
-    /// Those that have no usable base.
+    /// Those that have no base yet, or need an object that is missing or known to be bad.
     #[prost(uint64, tag = "7")]
     pub unprotected_mailboxes: u64,
     /// Since when every report has had such mailboxes, or no complete point. 0: this one has neither.
@@ -80,6 +85,35 @@ pub struct Progress {
     /// Why the last round failed; empty if it did not.
     #[prost(string, tag = "11")]
     pub failure: String,
+    /// The serial of the [`Findings`] that the agent has recorded and repaired. From DAG version 4.
+    #[prost(uint64, tag = "12")]
+    pub repaired_serial: u64,
+    /// When the last verification that read all objects started. From DAG version 4.
+    #[prost(uint64, tag = "13")]
+    pub verified_ms: u64,
+}
+
+/// What drills and verifications have found. They may run on a machine that cannot write to the repository.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Findings {
+    /// The time of the last report, or more if that is needed to exceed the serials before it.
+    #[prost(uint64, tag = "1")]
+    pub serial: u64,
+    /// The names of the objects that cannot be read.
+    #[prost(string, repeated, tag = "2")]
+    pub objects: Vec<String>,
+    /// The ids of the mailboxes that failed a drill.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub mailboxes: Vec<Vec<u8>>,
+    /// These mailboxes need a base at this restore point or a later one.
+    #[prost(uint64, tag = "4")]
+    pub base_from: u64,
+    /// The same for all mailboxes.
+    #[prost(uint64, tag = "5")]
+    pub all_bases_from: u64,
+    /// See [`Progress::verified_ms`].
+    #[prost(uint64, tag = "6")]
+    pub verified_ms: u64,
 }
 
 /// The result of a drill. Times are milliseconds since 1970.
@@ -130,6 +164,46 @@ impl BackupRecord {
         let location = self.progress.as_ref().map(|progress| progress.location.as_str());
         location.filter(|location| !location.is_empty()).unwrap_or(&self.repository)
     }
+
+    /// Whether a drill or a verification has found damage that the agent has not repaired.
+    pub fn awaits_repair(&self) -> bool {
+        self.findings.as_ref().is_some_and(|it| {
+            !it.objects.is_empty() || !it.mailboxes.is_empty() || it.all_bases_from > 0
+        })
+    }
+
+    /// The record with this report of the agent, and without the findings that it says are repaired.
+    #[must_use]
+    pub fn with_progress(&self, progress: Option<Progress>) -> Self {
+        let repaired = progress.as_ref().map(|it| it.repaired_serial);
+        let findings = self.findings.clone().filter(|it| Some(it.serial) != repaired);
+        Self { progress, findings, ..self.clone() }
+    }
+}
+
+impl Findings {
+    /// Adds a report. If there is too much to name, every mailbox needs a base.
+    pub fn add(&mut self, more: &Self) {
+        self.serial = more.serial.max(self.serial.saturating_add(1));
+        self.base_from = self.base_from.max(more.base_from);
+        self.all_bases_from = self.all_bases_from.max(more.all_bases_from);
+        self.verified_ms = self.verified_ms.max(more.verified_ms);
+        let fits =
+            [unite(&mut self.objects, &more.objects), unite(&mut self.mailboxes, &more.mailboxes)];
+        if fits.contains(&false) {
+            self.all_bases_from = self.all_bases_from.max(self.base_from);
+        }
+    }
+}
+
+/// Returns whether all items fit.
+fn unite<T: Ord + Clone>(items: &mut Vec<T>, more: &[T]) -> bool {
+    items.extend_from_slice(more);
+    items.sort_unstable();
+    items.dedup();
+    let fits = items.len() <= FINDINGS_MAX;
+    items.truncate(FINDINGS_MAX);
+    fits
 }
 
 impl Progress {
@@ -162,9 +236,8 @@ pub fn newest<'a>(
 
 /// The recorded repositories, each with the newest report that is known. One that is only `heard` was forgotten.
 pub fn current(recorded: &[BackupRecord], heard: &[BackupRecord]) -> Vec<BackupRecord> {
-    let updated = |record: &BackupRecord| BackupRecord {
-        progress: newest(&record.repository, heard.iter().chain([record])).cloned(),
-        ..record.clone()
+    let updated = |record: &BackupRecord| {
+        record.with_progress(newest(&record.repository, heard.iter().chain([record])).cloned())
     };
     recorded.iter().map(updated).collect()
 }
@@ -190,7 +263,7 @@ pub fn due(recorded: &[BackupRecord], heard: &[BackupRecord], now_ms: u64) -> Ve
     };
     let due = recorded.iter().zip(current(recorded, heard)).filter(is_due);
     let order = |record| NoteBackup { record, only_if_known: true };
-    due.map(|(_, new)| order(BackupRecord { drill: None, ..new })).collect()
+    due.map(|(_, new)| order(BackupRecord { drill: None, findings: None, ..new })).collect()
 }
 
 /// Why one more repository cannot be recorded beside these, if it cannot.
@@ -216,12 +289,19 @@ pub(super) fn note<V: StateView>(
     if let Some(failed) = no_room(&recorded, &record.repository) {
         return Ok(Verdict::failed(failed));
     }
-    let after = BackupRecord {
-        repository: record.repository.clone(),
-        progress: newest(&record.repository, before.into_iter().chain([record])).cloned(),
-        drill: record.drill.clone().or_else(|| before?.drill.clone()),
-        ..BackupRecord::default()
-    };
+    let progress = newest(&record.repository, before.into_iter().chain([record])).cloned();
+    let repository = record.repository.clone();
+    let first = BackupRecord { repository, ..BackupRecord::default() };
+    let mut after = before.unwrap_or(&first).with_progress(progress);
+    // Another drill may have passed only because it chose other mailboxes.
+    let keeps_failure = after.awaits_repair() && after.drill.as_ref().is_some_and(|it| !it.passed);
+    if let Some(drill) = record.drill.as_ref().filter(|it| !(it.passed && keeps_failure)) {
+        after.drill = Some(drill.clone());
+    }
+    if let Some(findings) = &record.findings {
+        let serial = after.progress.as_ref().map_or(0, |it| it.repaired_serial);
+        after.findings.get_or_insert(Findings { serial, ..Findings::default() }).add(findings);
+    }
     change.put(text_key(BACKUPS, &record.repository), &after);
     Ok(Verdict::Audited)
 }

@@ -91,3 +91,54 @@ fn unprotected_mailboxes_count_from_the_first_report_of_an_unbroken_run() {
     }
     assert_eq!(since, [0, 20, 20, 0, 50]);
 }
+
+fn drilled(passed: bool, findings: Option<Findings>) -> Order {
+    let drill = Some(Drill { passed, ..Drill::default() });
+    note(BackupRecord { repository: "r".into(), drill, findings, ..Default::default() }, false)
+}
+
+fn failed(mailbox: u8) -> Option<Findings> {
+    let mailboxes = [[mailbox; 16].into()].into();
+    Some(Findings { serial: NOW, mailboxes, base_from: 8, ..Findings::default() })
+}
+
+#[test]
+fn a_failed_drill_stays_until_the_agent_has_repaired_all_that_was_found() {
+    let mut scene = Scene::of_version(4, "A1", &[]);
+    let repaired = |serial, repaired_serial| {
+        let progress = Some(Progress { serial, repaired_serial, ..Progress::default() });
+        BackupRecord { progress, ..report("r", 0, 0) }
+    };
+    let state = |scene: &Scene| {
+        let record = &scene.control.backups[0];
+        (record.drill.as_ref().unwrap().passed, record.awaits_repair())
+    };
+    scene.done(drilled(false, failed(1)));
+    scene.done(drilled(false, failed(2)));
+    // The agent had seen only the first report.
+    scene.done(note(repaired(1, NOW), true));
+    scene.done(drilled(true, None));
+    assert_eq!(state(&scene), (false, true));
+    let findings = scene.control.backups[0].findings.clone().unwrap();
+    assert_eq!((findings.serial, findings.mailboxes.len()), (NOW + 1, 2));
+
+    assert!(!current(&scene.control.backups, &[repaired(2, NOW + 1)])[0].awaits_repair());
+    scene.done(note(repaired(2, NOW + 1), true));
+    assert_eq!(state(&scene), (false, false));
+    scene.done(drilled(true, None));
+    assert_eq!(state(&scene), (true, false));
+
+    // No clock makes new findings look repaired.
+    scene.done(drilled(false, failed(3).map(|it| Findings { serial: NOW + 1, ..it })));
+    scene.done(note(repaired(3, NOW + 1), true));
+    assert_eq!(state(&scene), (false, true));
+}
+
+#[test]
+fn findings_that_are_too_many_to_name_affect_every_mailbox() {
+    let mut all = Findings::default();
+    (0..=u8::MAX).for_each(|mailbox| all.add(&failed(mailbox).unwrap()));
+    assert_eq!((all.mailboxes.len(), all.all_bases_from), (FINDINGS_MAX, 0));
+    all.add(&Findings { mailboxes: [[1, 2].into()].into(), base_from: 9, ..Findings::default() });
+    assert_eq!((all.mailboxes.len(), all.all_bases_from), (FINDINGS_MAX, 9));
+}

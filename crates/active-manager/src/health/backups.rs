@@ -22,13 +22,13 @@ pub(super) fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> 
     let mut say = |code, message| found.push(Finding { code, node: None, database: None, message });
     for record in backup::current(&state.backups, &reports.backups) {
         let name = record.name();
-        if let Some(progress) = &record.progress {
-            if let Some(what) = behind(progress, reports.at_ms) {
-                say(Code::BackupBehind, format!("the backup in {name} {what}"));
-            }
-            if let Some(what) = incomplete(progress, reports.at_ms) {
-                say(Code::BackupIncomplete, format!("the backup in {name} {what}"));
-            }
+        if let Some(what) = record.progress.as_ref().and_then(|it| behind(it, reports.at_ms)) {
+            say(Code::BackupBehind, format!("the backup in {name} {what}"));
+        }
+        let unrepaired = || "has damage that its agent has not repaired yet".into();
+        let what = record.progress.as_ref().and_then(|it| incomplete(it, reports.at_ms));
+        if let Some(what) = what.or_else(|| record.awaits_repair().then(unrepaired)) {
+            say(Code::BackupIncomplete, format!("the backup in {name} {what}"));
         }
         if let Some(drill) = record.drill.as_ref().filter(|drill| !drill.passed) {
             let ago = span(Millis(reports.at_ms.saturating_sub(drill.reported_ms)));

@@ -23,6 +23,10 @@ pub struct BackupLine {
     /// Why the agent's last round failed. Null if it did not.
     pub failure: Option<String>,
     pub last_drill: Option<DrillLine>,
+    /// A drill or a verification has found damage that the agent has not repaired yet.
+    pub awaits_repair: bool,
+    /// When the last verification that read all objects started.
+    pub last_verified: Option<String>,
 }
 
 /// The result of a drill.
@@ -63,5 +67,7 @@ pub fn line(backup: &BackupStatus) -> BackupLine {
         damaged_objects: progress.map(|it| it.damaged_objects),
         failure: progress.and_then(|it| text(&it.failure)),
         last_drill: backup.drill.as_ref().map(drill),
+        awaits_repair: backup.awaits_repair,
+        last_verified: progress.and_then(|it| time(it.verified_ms)),
     }
 }

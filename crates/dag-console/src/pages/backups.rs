@@ -28,9 +28,10 @@ fn backup(dag: &Dag, backup: &BackupStatus) -> Backup {
     let is_incomplete = progress.unprotected_mailboxes > 0
         && dag.status.warnings.iter().any(|it| it.code == "BACKUP_INCOMPLETE");
     let age = backup.age_ms.map(|age| words::span(age.saturating_add(dag.snapshot.lag_ms())));
+    let is_damaged = progress.damaged_objects > 0 || backup.awaits_repair;
     let state = match age {
         None => Icon::WARN.with("No restore point"),
-        Some(age) if progress.damaged_objects > 0 => Icon::STOP.with(format!("Corrupt, {age} old")),
+        Some(age) if is_damaged => Icon::STOP.with(format!("Corrupt, {age} old")),
         Some(age) if is_behind => Icon::WARN.with(format!("Behind, {age} old")),
         Some(age) if is_incomplete => Icon::WARN.with(format!("Incomplete, {age} old")),
         Some(age) => Icon::OK.with(format!("{age} old")),
@@ -54,6 +55,9 @@ fn backup(dag: &Dag, backup: &BackupStatus) -> Backup {
         let (protected, all) = (words::count(protected), words::count(progress.mailboxes));
         facts.push(("Restorable mailboxes", format!("{protected} of {all}")));
         facts.push(("Locked against deletion", if progress.locked { "yes" } else { "no" }.into()));
+    }
+    if progress.verified_ms > 0 {
+        facts.push(("Last read in full", format!("{} UTC", words::moment(progress.verified_ms))));
     }
     if progress.damaged_objects > 0 {
         facts.push(("Missing or corrupt objects", words::count(progress.damaged_objects)));

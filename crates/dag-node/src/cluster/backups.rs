@@ -59,6 +59,7 @@ impl Node {
 
 /// A record at this time.
 pub fn shown(record: BackupRecord, now_ms: u64) -> api::BackupStatus {
+    let awaits_repair = record.awaits_repair();
     let BackupRecord { repository, progress, drill, .. } = record;
     let age = |time_ms: u64| (time_ms > 0).then(|| now_ms.saturating_sub(time_ms));
     let drill_time_ms = drill.as_ref().map_or(0, |drill| drill.reported_ms);
@@ -70,6 +71,7 @@ pub fn shown(record: BackupRecord, now_ms: u64) -> api::BackupStatus {
         drill: drill.map(shown_drill),
         drill_time_ms,
         drill_age_ms: age(drill_time_ms).unwrap_or_default(),
+        awaits_repair,
     }
 }
 
@@ -83,6 +85,7 @@ fn shown_progress(progress: Progress) -> api::BackupProgress {
         locked: progress.locked,
         damaged_objects: progress.damaged_objects,
         failure: progress.failure,
+        verified_ms: progress.verified_ms,
         ..api::BackupProgress::default()
     }
 }

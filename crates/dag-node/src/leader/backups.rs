@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::control::backup::{
-    self, BackupRecord, Drill, ForgetBackup, NoteBackup, Progress,
+    self, BackupRecord, Drill, Findings, ForgetBackup, NoteBackup, Progress,
 };
 use active_manager::control::{ControlState, Order, Rejection};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::backup_service_client::BackupServiceClient;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_types::{DagVersion, NodeId};
+use dag_types::{DagVersion, MailboxId, NodeId};
 use tokio::time::Instant;
 
 use super::orders::peer_error;
@@ -25,6 +25,7 @@ use crate::request::status;
 
 const ID_BYTES_MAX: usize = 64;
 const LOCATION_BYTES_MAX: usize = 200;
+const OBJECT_BYTES_MAX: usize = 200;
 const FAILURE_BYTES_MAX: usize = 500;
 /// How long the control leader may take for another node.
 const FORWARD: Duration = Duration::from_secs(6);
@@ -53,45 +54,55 @@ impl Leader {
         let until_ms = |id: u64| Some((id, *said.databases_until_ms.get(&id)?));
         let databases_until_ms =
             state.databases.iter().filter_map(|it| until_ms(it.database)).collect();
-        let progress = Some(progress(said).received(before, now_ms));
+        let progress = Some(progress(said, state.dag.version()).received(before, now_ms));
         let record = BackupRecord { repository: id.clone(), progress, ..Default::default() };
         if known.is_none() {
             self.note_backup(record.clone()).await?;
         }
         let kept = BackupRecord { newest_dag_version, databases_until_ms, ..record.clone() };
         self.node.backups.keep(kept, &state);
-        let record = BackupRecord { drill: known.and_then(|it| it.drill.clone()), ..record };
-        Ok(api::ReportBackupResponse { backup: Some(shown(record, now_ms)) })
+        let record = known.unwrap_or(&record).with_progress(record.progress.clone());
+        let findings = record.findings.clone().map(for_agent);
+        Ok(api::ReportBackupResponse { backup: Some(shown(record, now_ms)), findings })
     }
 
-    /// Records the result of a drill.
+    /// Records the result of a drill or a verification.
     pub async fn report_drill(
         &self,
         request: api::ReportDrillRequest,
     ) -> Result<api::ReportDrillResponse, Problem> {
         let id = &request.repository_id;
         let state = self.check_report(&request.dag_id, id)?;
-        let said = request.drill.clone();
-        let said = said.ok_or(BadMessage { field: "drill", wanted: "the drill's result" })?;
+        let findings = request.findings.as_ref().map(findings).transpose()?;
+        if request.drill.is_none() {
+            findings.as_ref().ok_or(BadMessage { field: "drill", wanted: "the drill's result" })?;
+            self.node.check_dag_version(DagVersion::BACKUP_FINDINGS)?;
+        }
         if let Some((leader, mut client)) = self.other_leader(request.forwarded)? {
             let request = timed(api::ReportDrillRequest { forwarded: true, ..request });
             let response = client.report_drill(request).await;
             return Ok(response.map_err(|refused| peer_error(leader, &refused))?.into_inner());
         }
         let (heard, now_ms) = (self.node.heard_backups(), self.node.wall().0);
-        let api::BackupDrill { passed, mailboxes, messages, point_ms, failure } = said;
-        let failure = bounded(&failure, FAILURE_BYTES_MAX);
-        let drill = Drill { reported_ms: now_ms, passed, mailboxes, messages, point_ms, failure };
+        let drill = request.drill.clone().map(|said| {
+            let api::BackupDrill { passed, mailboxes, messages, point_ms, failure } = said;
+            let failure = bounded(&failure, FAILURE_BYTES_MAX);
+            Drill { reported_ms: now_ms, passed, mailboxes, messages, point_ms, failure }
+        });
+        // An older node would store the record without them.
+        let findings = findings.filter(|_| state.dag.version() >= DagVersion::BACKUP_FINDINGS);
         let known = backup::current(&state.backups, &heard);
-        let progress = backup::newest(id, &known).cloned();
         let record = BackupRecord {
             repository: id.clone(),
-            progress,
-            drill: Some(drill),
+            progress: backup::newest(id, &known).cloned(),
+            drill,
+            findings: findings.map(|it| Findings { serial: now_ms, ..it }),
             ..BackupRecord::default()
         };
         self.note_backup(record.clone()).await?;
-        Ok(api::ReportDrillResponse { backup: Some(shown(record, now_ms)) })
+        let mut status = shown(record, now_ms);
+        status.awaits_repair |= known.iter().any(|it| it.repository == *id && it.awaits_repair());
+        Ok(api::ReportDrillResponse { backup: Some(status) })
     }
 
     /// Removes a repository from the status.
@@ -162,7 +173,9 @@ fn timed<T>(message: T) -> tonic::Request<T> {
     request
 }
 
-fn progress(said: api::BackupProgress) -> Progress {
+fn progress(said: api::BackupProgress, version: DagVersion) -> Progress {
+    // An older node would store the record without these.
+    let if_known = |value| if version >= DagVersion::BACKUP_FINDINGS { value } else { 0 };
     Progress {
         location: bounded(&said.location, LOCATION_BYTES_MAX),
         complete_until_ms: said.complete_until_ms,
@@ -172,8 +185,40 @@ fn progress(said: api::BackupProgress) -> Progress {
         locked: said.locked,
         damaged_objects: said.damaged_objects,
         failure: bounded(&said.failure, FAILURE_BYTES_MAX),
+        repaired_serial: if_known(said.repaired_serial),
+        verified_ms: if_known(said.verified_ms),
         ..Progress::default()
     }
+}
+
+/// A caller's findings, within the bounds of a record.
+fn findings(said: &api::BackupFindings) -> Result<Findings, BadMessage> {
+    let is_name = |name: &String| {
+        name.len() <= OBJECT_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic())
+    };
+    if !said.objects.iter().all(is_name) {
+        let wanted = "names of at most 200 visible ASCII characters";
+        return Err(BadMessage { field: "findings.objects", wanted });
+    }
+    if !said.mailbox_ids.iter().all(|id| MailboxId::from_slice(id).is_some()) {
+        return Err(BadMessage { field: "findings.mailbox_ids", wanted: "IDs of 16 bytes" });
+    }
+    let mut bounded = Findings::default();
+    bounded.add(&Findings {
+        serial: 0,
+        objects: said.objects.clone(),
+        mailboxes: said.mailbox_ids.iter().map(|id| id.to_vec()).collect(),
+        base_from: said.base_from,
+        all_bases_from: said.all_bases_from,
+        verified_ms: said.verified_ms,
+    });
+    Ok(bounded)
+}
+
+fn for_agent(findings: Findings) -> api::BackupFindings {
+    let Findings { serial, objects, mailboxes, base_from, all_bases_from, verified_ms } = findings;
+    let mailbox_ids = mailboxes.into_iter().map(Into::into).collect();
+    api::BackupFindings { serial, objects, mailbox_ids, base_from, all_bases_from, verified_ms }
 }
 
 /// A caller's text as one printable line.

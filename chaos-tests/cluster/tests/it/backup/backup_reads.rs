@@ -341,7 +341,7 @@ async fn reports_reach_every_node_and_survive_a_restart_without_filling_the_log(
         dag_id: dag_id(&channel).await?,
         repository_id: "main".into(),
         drill: Some(drill),
-        forwarded: false,
+        ..Default::default()
     };
     let mut client = Client::new(channel.clone());
     let stranger = api::ReportDrillRequest { dag_id: vec![1; 16].into(), ..request.clone() };

@@ -12,8 +12,11 @@ pub fn show(backups: &[BackupLine]) -> String {
     let headers = ["BACKUP", "AGE", "PROTECTED", "LOCK", "LAST DRILL", "REPOSITORY"];
     let mut text = format!("\n\n{}", table(headers, backups.iter().map(row)));
     for backup in backups {
+        let name = backup.location.as_ref().unwrap_or(&backup.repository_id);
+        if let Some(time) = &backup.last_verified {
+            text.push_str(&format!("\nAll of {name} was last read at {time}."));
+        }
         if let Some(failure) = &backup.failure {
-            let name = backup.location.as_ref().unwrap_or(&backup.repository_id);
             text.push_str(&format!("\nThe last attempt to back up to {name} failed: {failure}"));
         }
     }
