@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::context::Context;
 use crate::health::Job;
+use crate::lock;
 use crate::mirror::{Mirror, Saved, is_mirror_fault};
 use crate::resume::resume;
 use crate::rounds::{Rounds, SecondAgent};
@@ -87,9 +88,19 @@ pub async fn once(context: Arc<Context>, mirror: &Mirror, recorded: Saved) -> an
         Schedule::new(context.clone()).drain().await?;
         rounds.describe().await;
         status::assess(&context, rounds.point(), &rounds.names());
-        // `backup status` learns only from a point that a base has found or filled a gap.
+        // The response has what drills and verifications have found.
+        report(&context, reported_dag(&context, &rounds)).await;
+        status::assess(&context, rounds.point(), &rounds.names());
+        // Damage is repaired at a later point than its own.
+        if context.health.gauges().needs_repair {
+            take_round(&context, &mut rounds, None).await?;
+            Schedule::new(context.clone()).drain().await?;
+            status::assess(&context, rounds.point(), &rounds.names());
+        }
+        // `backup status` learns only from a point what was found, and that a base has filled a gap.
         let gaps = context.health.gauges().missing_bodies;
-        if gaps.unwrap_or(0) != recorded_gaps.unwrap_or(0) {
+        let is_recorded = lock(&context.damage).is_recorded(&context.repository);
+        if gaps.unwrap_or(0) != recorded_gaps.unwrap_or(0) || !is_recorded {
             take_round(&context, &mut rounds, None).await?;
         }
     }
@@ -110,7 +121,7 @@ pub async fn once(context: Arc<Context>, mirror: &Mirror, recorded: Saved) -> an
         failures.push(crate::upkeep::describe_gaps(count));
     }
     if let Some(count @ 1..) = gauges.unprotected.filter(|_| failures.is_empty()) {
-        failures.push(format!("{count} mailboxes have no base yet"));
+        failures.push(format!("{count} mailboxes are unprotected; see `dagctl backup status`"));
     }
     ensure!(failures.is_empty(), failures.join("\n"));
     Ok(())

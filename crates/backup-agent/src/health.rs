@@ -52,6 +52,12 @@ pub struct Gauges {
     pub point: Option<u64>,
     pub mailboxes: Option<u64>,
     pub unprotected: Option<u64>,
+    /// Some of those are unprotected because of damage.
+    pub needs_repair: bool,
+    /// For the DAG only: the serial of its findings that are recorded and repaired.
+    pub repaired_serial: u64,
+    /// When the last verification that read all objects started; 0 if there was none.
+    pub last_verification_ms: Option<u64>,
     /// Whether the target passed the lock test when the repository was created.
     pub is_locked: Option<bool>,
     /// When the first lock ends among the objects that the latest point needs; 0 if one has no lock.
@@ -163,7 +169,11 @@ fn register_gauges(registry: &mut Registry, gauges: &Gauges, now_ms: u64) {
         ),
         ("restore_point", "The number of the latest restore point", count(gauges.point)),
         ("mailboxes", "Mailboxes in the backup", count(gauges.mailboxes)),
-        ("unprotected_mailboxes", "Mailboxes without a usable base", count(gauges.unprotected)),
+        (
+            "unprotected_mailboxes",
+            "Mailboxes that have no base, or need an object that is missing or bad",
+            count(gauges.unprotected),
+        ),
         ("locked", "1 if the target passed the lock test", count(gauges.is_locked.map(u64::from))),
         (
             "lock_remaining_seconds",
@@ -180,6 +190,11 @@ fn register_gauges(registry: &mut Registry, gauges: &Gauges, now_ms: u64) {
             "last_drill_timestamp_seconds",
             "When the last drill passed; 0 if there was none, or if it failed",
             gauges.last_drill_ms.map(seconds),
+        ),
+        (
+            "last_verification_timestamp_seconds",
+            "When the last verification that read all objects started; 0 if there was none",
+            gauges.last_verification_ms.map(seconds),
         ),
         (
             "last_comparison_timestamp_seconds",
@@ -226,6 +241,9 @@ mod tests {
             point: Some(1),
             mailboxes: Some(1),
             unprotected: Some(0),
+            needs_repair: false,
+            repaired_serial: 0,
+            last_verification_ms: Some(1),
             is_locked: Some(true),
             locked_until_ms: Some(1),
             damaged: Some(0),

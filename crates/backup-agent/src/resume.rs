@@ -34,6 +34,7 @@ pub async fn resume(context: &Context, mirror: &Mirror, old: &Saved) -> anyhow::
         context.checked_now_ms().await?;
         context.upload(segment).await?;
     }
+    repository.recall_findings().await?;
     let mut saved = old.clone();
     if let Some(latest) = repository.latest().filter(|_| !is_last()) {
         tracing::info!(

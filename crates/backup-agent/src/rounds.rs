@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
+use backup::Sealed;
 use backup_rules::Round;
 use dag_types::{DatabaseId, MailboxId};
 use tokio::task::JoinSet;
@@ -56,6 +57,8 @@ pub struct Rounds<'a> {
     reading: Option<Reading>,
     /// A segment that is in the outbox, and not known to be uploaded.
     sending: Option<Prepared>,
+    /// The latest segment, in case the target loses it.
+    sent: Option<Sealed>,
     has_backlog: bool,
 }
 
@@ -75,6 +78,7 @@ impl<'a> Rounds<'a> {
             finished: BTreeMap::new(),
             reading: None,
             sending: None,
+            sent: None,
             has_backlog: false,
         }
     }
@@ -119,6 +123,7 @@ impl<'a> Rounds<'a> {
         let overview = context.source.overview().await;
         let sending = self.sending.as_ref().map(|prepared| prepared.segment.name);
         guard::check_repository(&context, self.point.saved.segment, sending).await?;
+        self.replace_lost_segment().await?;
         self.send().await?;
         while let Some(ended) = self.running.try_join_next() {
             self.end_capture(ended?)?;
@@ -152,6 +157,22 @@ impl<'a> Rounds<'a> {
     pub async fn describe(&mut self) {
         let result = self.description.write_if_due(&self.context, &self.point.saved).await;
         self.context.health.note(Job::Dag, "", &result);
+    }
+
+    /// Uploads the latest segment again if the target has lost it. After the loss of any other, the round ends with a
+    /// `dag/` object, and the mailboxes that changed in it get new bases.
+    async fn replace_lost_segment(&self) -> anyhow::Result<()> {
+        let repository = &self.context.repository;
+        if let Some(segment) = self.sent.as_ref().filter(|it| repository.object(it.name).is_none())
+        {
+            tracing::error!(
+                code = "OBJECT_MISSING",
+                "the repository has lost {}, which is uploaded again; check its storage",
+                segment.name
+            );
+            self.context.upload(segment).await?;
+        }
+        Ok(())
     }
 
     async fn read_directory(&mut self, overview: Overview) -> anyhow::Result<Arc<Round>> {
@@ -265,6 +286,7 @@ impl<'a> Rounds<'a> {
             self.has_backlog |= captured.has_backlog || lane.check.is_some();
             views.insert(database, captured.view);
         }
+        self.sent = Some(prepared.segment);
         let (saved, round) = (prepared.saved, Some(prepared.round));
         self.point =
             self.context.publish(Point { saved, rows: self.mirror.snapshot(), round, views });

@@ -2,6 +2,7 @@
 
 mod dag;
 mod interruptions;
+mod protection;
 mod retention;
 mod saving;
 mod world;

@@ -3,7 +3,7 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | [`schedule`], [`base`] | which mailbox is next; its verification and its base |
-//! | [`damage`] | what is missing or corrupt, and which mailboxes that affects |
+//! | [`damage`] | what is missing or corrupt |
 //! | [`expiry`], [`locks`] | deletes what no retained point needs; watches and extends locks |
 
 mod base;
@@ -21,7 +21,7 @@ pub use self::base::describe_gaps;
 pub use self::damage::Damage;
 use self::expiry::Expiry;
 use self::locks::Locks;
-pub use self::schedule::{Schedule, anchor};
+pub use self::schedule::Schedule;
 use crate::context::{Context, millis};
 use crate::health::Job;
 use crate::lock;

@@ -106,6 +106,7 @@ impl Report {
         let Record { repository, source, checks, .. } = record;
         let mut databases: BTreeMap<&str, (DatabaseLine, Option<Timestamp>)> = BTreeMap::new();
         let (mut empty, mut warnings) = (Vec::new(), source.warnings.clone());
+        let mut protections = BTreeMap::new();
         for (mailbox, database) in mailboxes {
             let (line, oldest) = databases.entry(database).or_default();
             line.mailboxes += 1;
@@ -118,7 +119,10 @@ impl Report {
                 }
                 None => empty.push(Note::new(mailbox, "the agent had not saved it yet")),
             }
-            let lacks_objects = |it: &State| !repository.is_protected(it.point, &it.entry);
+            let lacks_objects = |it: &State| {
+                let protection = protections.entry(it.point);
+                !protection.or_insert_with(|| repository.protection(it.point)).covers(&it.entry)
+            };
             if mailbox.states().any(lacks_objects) {
                 warnings.push(format!(
                     "{}: its first backup was not complete, or objects are missing, so its \

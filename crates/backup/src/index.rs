@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{MailboxRef, Mark, ObjectName, PointHeader, text};
+use crate::{Findings, MailboxRef, Mark, ObjectName, PointHeader, text};
 
 pub(crate) const INDEX_MEMBER: &str = "index.json.zst";
 
@@ -27,6 +27,9 @@ pub(crate) struct Index {
     /// In a segment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub point: Option<PointHeader>,
+    /// In a segment, what checks had found when it was written.
+    #[serde(skip_serializing_if = "Findings::is_empty")]
+    pub findings: Findings,
     /// The catalog replaces the previous one instead of changing it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub fresh: bool,

@@ -12,7 +12,8 @@
 //! | rebuild a mirror | [`Repository::scan_mailbox`], [`Repository::changes`] |
 //! | record a decision | [`Repository::write_mark`], [`Repository::marks`] |
 //! | retain or delete | [`Repository::objects`], [`Repository::needs`], [`Repository::delete`] |
-//! | check | [`Repository::problems`], [`Repository::verify`] |
+//! | check | [`Repository::survey`], [`Repository::protection`], [`Repository::problems`], [`Repository::recheck`] |
+//! | pass on what a check found | [`Repository::sum_up_findings`], [`Repository::recall_findings`] |
 //!
 //! Writers do no IO. They return [`Sealed`] objects, which must be uploaded in the order in which they are returned.
 //!
@@ -26,6 +27,7 @@ mod archive;
 mod config;
 mod entry;
 mod error;
+mod findings;
 mod index;
 mod key;
 mod mark;
@@ -42,13 +44,14 @@ mod write;
 pub use crate::config::{Config, FORMAT};
 pub use crate::entry::{DatabaseState, MailboxEntry, MailboxRef, PointHeader};
 pub use crate::error::{Damage, Error};
+pub use crate::findings::{FailedMailbox, Findings};
 pub use crate::key::Key;
 pub use crate::mark::{Erasure, Hold, Mark, Marks, Restore, Scope};
 pub use crate::mark_directory::MarkDirectory;
 pub use crate::name::{HEAD, Kind, MarkKind, ObjectName};
 pub use crate::repository::{
-    Body, Changes, Highest, History, Needs, Object, Point, PointInfo, Problem, ROLLUP_SPANS,
-    Repository, RowChange, SavedBodies, SavedMailbox, Scanned, Step,
+    Body, Changes, Highest, History, Needs, Object, Point, PointInfo, Problem, Protection,
+    ROLLUP_SPANS, Repository, RowChange, SavedBodies, SavedMailbox, Scanned, Step,
 };
 pub use crate::settings::{LOCK_MARGIN, Settings, Tls};
 pub use crate::text::{millis, timestamp};

@@ -76,6 +76,17 @@ impl Kind {
         }
     }
 
+    /// Whether it goes ahead of another object. It then refers to none.
+    pub(crate) fn is_ahead(&self) -> bool {
+        match *self {
+            Self::Bodies { .. } => true,
+            Self::Rollup { part, .. } | Self::Base { part, .. } | Self::Dag { part, .. } => {
+                part != HEAD
+            }
+            Self::Segment { .. } | Self::Mark { .. } => false,
+        }
+    }
+
     fn parse(stem: &str) -> Option<Self> {
         let number = |text: &str| text.parse().ok().filter(|number| *number <= LAST_NUMBER);
         let (folders, file) = stem.rsplit_once('/')?;

@@ -3,6 +3,7 @@
 mod bodies;
 mod cache;
 mod fetch;
+mod findings;
 mod history;
 mod listing;
 mod loading;
@@ -10,9 +11,11 @@ mod marks;
 mod needs;
 mod points;
 mod problem;
+mod protection;
 mod rollup;
 mod rows;
 mod unreadable;
+mod survey;
 mod walk;
 
 use std::fmt;
@@ -21,7 +24,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use backup_target::{CONFIG, Target, VersionId};
 use dag_types::DagId;
 use jiff::Timestamp;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
 pub use self::bodies::{Body, SavedBodies};
 use self::fetch::Caches;
@@ -30,6 +33,7 @@ use self::listing::Listing;
 pub use self::needs::Needs;
 pub use self::points::{Highest, Point, PointInfo};
 pub use self::problem::Problem;
+pub use self::protection::Protection;
 pub use self::rollup::ROLLUP_SPANS;
 pub use self::rows::{SavedMailbox, Scanned};
 use crate::write::Sealer;
@@ -65,6 +69,8 @@ pub struct Repository {
 struct Shared {
     target: Arc<dyn Target>,
     listing: RwLock<Listing>,
+    /// Held during a survey, so that a second one reads nothing again.
+    surveys: Mutex<()>,
     caches: Caches,
     reads: Semaphore,
 }
@@ -107,6 +113,7 @@ impl Repository {
         let shared = Arc::new(Shared {
             target,
             listing: RwLock::new(Listing::new(trust_until)),
+            surveys: Mutex::new(()),
             caches: Caches::default(),
             reads: Semaphore::new(READS),
         });
@@ -238,6 +245,7 @@ impl Repository {
         if object.size != sealed.bytes.len() as u64 {
             self.verify(name).await?;
         }
+        self.listing_mut().note_upload(name);
         self.settle_forks().await?;
         Ok(object)
     }

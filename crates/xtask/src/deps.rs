@@ -71,7 +71,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ("certificates", &["files"]),
     ("dag-types", &[]),
     ("compression", &[]),
-    ("backup", &["backup-target", "dag-types", "directory", "files", "mailbox", "units"]),
+    (
+        "backup",
+        &["backup-rules", "backup-target", "dag-types", "directory", "files", "mailbox", "units"],
+    ),
     ("mailbox", &["dag-types"]),
     ("active-manager", &["dag-types"]),
     ("directory", &["dag-types"]),

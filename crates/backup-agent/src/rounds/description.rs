@@ -19,7 +19,8 @@ impl Description {
     /// One is due at the start, every `dag_interval`, when the databases change, and after damage.
     pub async fn write_if_due(&mut self, context: &Context, saved: &Saved) -> anyhow::Result<()> {
         let Some(segment) = saved.segment else { return Ok(()) };
-        if context.needs_description.swap(false, Ordering::SeqCst) {
+        let is_readable = context.repository.protection(saved.number()).has_directory();
+        if context.needs_description.swap(false, Ordering::SeqCst) || !is_readable {
             self.last = None;
         }
         let (dag, now_ms) = (saved.ledger.dag, context.now_ms());

@@ -58,6 +58,8 @@ impl Prepared {
             }
         }
         writer.add_directory_rows(saved.directory_changes(old));
+        let findings = lock(&context.damage).record(&context.repository, writer.number());
+        writer.set_findings(findings);
         let mut objects = writer.finish(header(context, reading, &saved))?;
         let segment = objects.pop().expect("a writer returns its head");
         context.upload_all(objects).await?;

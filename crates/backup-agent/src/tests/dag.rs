@@ -8,9 +8,9 @@ use anyhow::{Context as _, ensure};
 use backup_rules::Kind;
 use bytes::Bytes;
 use dag_api::admin::v1::{
-    BackupDigest, BackupProgress, BackupRow, BackupToken, BodyChunk, DescribeDagResponse,
-    ListDigestsResponse, ReadBodiesResponse, ReadChangesResponse, ReadRowsResponse,
-    ReportBackupRequest, ReportBackupResponse,
+    BackupDigest, BackupFindings, BackupProgress, BackupRow, BackupToken, BodyChunk,
+    DescribeDagResponse, ListDigestsResponse, ReadBodiesResponse, ReadChangesResponse,
+    ReadRowsResponse, ReportBackupRequest, ReportBackupResponse,
 };
 use dag_types::{DagId, DatabaseId, LogId, MailboxId, Millis, NodeId, Write};
 use directory::MailboxRecord as Listed;
@@ -51,6 +51,8 @@ pub struct State {
     /// The journal leaves out the rows of this mailbox.
     pub overlooked: Option<MailboxId>,
     pub report: Option<BackupProgress>,
+    /// What a drill or a verification has reported, until the agent has repaired it.
+    pub findings: Option<BackupFindings>,
 }
 
 #[derive(Clone, Default)]
@@ -194,8 +196,11 @@ impl Source for Dag {
     }
 
     fn report(&self, report: ReportBackupRequest) -> Reply<'_, ReportBackupResponse> {
-        self.state().report = report.progress;
-        ready(Ok(ReportBackupResponse::default())).boxed()
+        let (mut state, repaired) =
+            (self.state(), report.progress.as_ref().map(|it| it.repaired_serial));
+        state.findings.take_if(|findings| Some(findings.serial) == repaired);
+        state.report = report.progress;
+        ready(Ok(ReportBackupResponse { backup: None, findings: state.findings.clone() })).boxed()
     }
 }
 

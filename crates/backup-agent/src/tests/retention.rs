@@ -98,13 +98,12 @@ async fn a_hold_keeps_a_mailbox_without_locks_until_it_ends() -> Result<()> {
 async fn a_missing_or_corrupt_object_is_reported_and_only_the_affected_mailboxes_get_bases()
 -> Result<()> {
     let ann = format!("bases/{}", id("ann"));
-    // Without a segment, nobody knows which mailboxes it changed.
     for (prefix, at, is_lost, bases) in [
         (&*ann, 0, true, 1),
         (&*ann, 0, false, 1),
         ("bodies/", 0, true, 1),
         ("bodies/", 0, false, 1),
-        ("segments/", 1, true, 2),
+        ("segments/", 1, true, 1),
         ("segments/", 1, false, 1),
         ("dag/", 2, false, 0),
     ] {

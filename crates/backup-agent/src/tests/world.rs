@@ -28,7 +28,7 @@ pub struct World {
     pub settings: Settings,
     /// The agent's clock.
     pub now_ms: Arc<AtomicU64>,
-    key: Key,
+    pub key: Key,
     directory: TempDir,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use backup::{BaseWriter, Body, Error, Kind, MailboxEntry, ObjectName, Scanned};
+use backup::{BaseWriter, Body, Error, FailedMailbox, Findings, MailboxEntry, Scanned};
 use backup_rules::Slot;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -21,7 +21,7 @@ use crate::source::bodies::Bodies;
 const SAMPLE_BODIES: usize = 16;
 /// The first base of a mailbox of this size may outlast its view.
 const LONG_BYTES: u64 = 1 << 30;
-/// The subject under which a failed verification is noted until the mailbox has a new base.
+/// The subject under which a failed verification is noted until a base follows it.
 const VERIFIED: &str = "before a base";
 
 /// Works on the latest point, so the mailbox may have changed or gone since it was found due.
@@ -33,31 +33,22 @@ pub async fn tend(context: &Context, slot: Slot, need: Need) -> anyhow::Result<(
     if need == Need::Gaps && !can_fill_gap(context, &point, slot, &entry).await? {
         return Ok(());
     }
-    let is_anchored = anchor(&context.repository, &entry).is_some();
-    if is_anchored && !lock(&context.damage).broken.contains(&slot) {
-        let gaps = lock(&context.gaps).of(slot, point.saved.number());
-        match verify(context, point.saved.number(), &entry, &gaps).await {
-            Ok(()) if need == Need::Verification => {
-                lock(&context.damage).suspects.remove(&slot);
-                return Ok(());
+    // Whatever the old base is like, it must not prevent the new one.
+    if !matches!(need, Need::Protection { .. }) {
+        let number = point.saved.number();
+        let gaps = lock(&context.gaps).of(slot, number);
+        if let Err(error) = verify(context, number, &entry, &gaps).await {
+            if error.is_damage() {
+                let mailboxes = vec![FailedMailbox { mailbox: slot.mailbox, base_from: number }];
+                context.repository.adopt_findings(&Findings { mailboxes, ..Findings::default() });
             }
-            Ok(()) => {}
-            Err(error) if error.is_damage() || matches!(error, Error::Unprotected { .. }) => {
-                lock(&context.damage).broken.insert(slot);
-                let error =
-                    anyhow!(error).context(format!("mailbox {} needs a new one", entry.mailbox));
-                context.health.note(Job::Verification, VERIFIED, &Err::<(), _>(error));
-            }
-            Err(error) => return Err(error.into()),
+            let error =
+                anyhow!(error).context(format!("mailbox {} needs a new one", entry.mailbox));
+            context.health.note(Job::Verification, VERIFIED, &Err::<(), _>(error));
         }
     }
     write(context, &point, slot, &entry).await?;
-    let mut damage = lock(&context.damage);
-    damage.suspects.remove(&slot);
-    damage.broken.remove(&slot);
-    if damage.broken.is_empty() {
-        context.health.note(Job::Verification, VERIFIED, &Ok(()));
-    }
+    context.health.note(Job::Verification, VERIFIED, &Ok(()));
     Ok(())
 }
 
@@ -100,8 +91,8 @@ pub fn describe_gaps(count: u64) -> String {
     )
 }
 
-/// Rebuilds the rows, which must have the mirror's digest. Every body but the gaps must be in an object that is not
-/// known to be damaged, and some are read.
+/// Rebuilds the rows, which must have the mirror's digest. Every body but the gaps must have a location, and some are
+/// read.
 async fn verify(
     context: &Context,
     point: u64,
@@ -120,9 +111,6 @@ async fn verify(
         }
     };
     let bodies = repository.scan_mailbox(point, entry, collect).await?;
-    if !repository.is_protected(point, entry) {
-        return Err(Error::Unprotected { mailbox: entry.mailbox, point });
-    }
     hashes.retain(|hash| !gaps.contains(hash));
     let wanted: Vec<BodyDigest> =
         sample(point, hashes.len()).take(SAMPLE_BODIES).map(|at| hashes[at]).collect();
@@ -130,16 +118,8 @@ async fn verify(
     while let Some(body) = read.next().await {
         body.content?;
     }
-    let mut objects = BTreeSet::new();
-    for hash in hashes {
-        objects.insert(bodies.location(&hash).ok_or(Error::UnknownBody(hash))?.object);
-    }
-    for object in objects {
-        if repository.object(object).is_none() || lock(&context.damage).has(object) {
-            repository.verify(object).await?;
-        }
-    }
-    Ok(())
+    let unknown = hashes.into_iter().find(|hash| bodies.location(hash).is_none());
+    unknown.map_or(Ok(()), |hash| Err(Error::UnknownBody(hash)))
 }
 
 async fn write(
@@ -149,16 +129,6 @@ async fn write(
     entry: &MailboxEntry,
 ) -> anyhow::Result<()> {
     let repository = &context.repository;
-    // It would get the same names as the damaged one, and the oldest version of a name counts.
-    let is_of_this_point = |name: &ObjectName| {
-        let this = (entry.mailbox, point.saved.number());
-        matches!(name.kind, Kind::Base { mailbox, number, .. } if (mailbox, number) == this)
-    };
-    ensure!(
-        !lock(&context.damage).broken.contains(&slot)
-            || repository.objects(is_of_this_point).is_empty(),
-        "its base at the latest point is damaged, and is replaced after the next round"
-    );
     context.checked_now_ms().await?;
     let mut writer =
         repository.base_writer(point.saved.segment.context("there is no point")?, entry)?;

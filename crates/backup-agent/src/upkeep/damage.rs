@@ -1,13 +1,13 @@
-//! Finds missing and corrupt objects, and decides which mailboxes have to be verified because of them.
+//! Finds missing and corrupt objects, and reports them. The repository remembers them, and decides which mailboxes
+//! they affect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-use backup::{Kind, MailboxEntry, MailboxRef, Needs, ObjectName, Problem};
-use backup_rules::Slot;
+use backup::{Findings, Kind, MailboxEntry, Needs, ObjectName, Problem, Repository};
 
-use super::anchor;
 use crate::context::Context;
+use crate::health::Job;
 use crate::lock;
 
 /// Each pass reads about this much of the repository, and at least one object.
@@ -19,10 +19,12 @@ const LOGGED: usize = 20;
 /// What is known to be wrong with the retained objects.
 #[derive(Default)]
 pub struct Damage {
-    /// The mailboxes that may be affected, and have not been verified since.
-    pub suspects: BTreeSet<Slot>,
-    /// The mailboxes that failed their verification, and have no new base yet.
-    pub broken: BTreeSet<Slot>,
+    /// The serial of the DAG's findings that the repository has adopted.
+    pub adopted: u64,
+    /// What the last segment was given to record.
+    pub recorded: Findings,
+    /// The serial that it includes, and the first point that does.
+    recorded_serial: (u64, u64),
     known: BTreeSet<Identity>,
     /// The oldest needed segment, and what is needed if that could be determined. Gaps before it are from expiry.
     retained: Option<(u64, Option<Needs>)>,
@@ -33,9 +35,24 @@ impl Damage {
         self.retained = Some((needs.as_ref().map_or(oldest, Needs::first_segment), needs));
     }
 
-    /// Whether the last review found this object missing or corrupt.
-    pub fn has(&self, object: ObjectName) -> bool {
-        self.known.contains(&Identity::Damaged(object))
+    /// The findings for the segment with this number.
+    pub fn record(&mut self, repository: &Repository, number: u64) -> Findings {
+        if self.recorded_serial.0 != self.adopted {
+            self.recorded_serial = (self.adopted, number);
+        }
+        self.recorded = repository.sum_up_findings();
+        self.recorded.clone()
+    }
+
+    /// Whether the last segment has all that is known.
+    pub fn is_recorded(&self, repository: &Repository) -> bool {
+        self.recorded_serial.0 == self.adopted && self.recorded == repository.sum_up_findings()
+    }
+
+    /// The serial of the DAG's findings that this point is known to record, or 0.
+    pub fn serial_at(&self, point: u64) -> u64 {
+        let (serial, since) = self.recorded_serial;
+        if point >= since { serial } else { 0 }
     }
 
     pub fn first_segment(&self) -> Option<u64> {
@@ -43,36 +60,46 @@ impl Damage {
     }
 }
 
-/// Lists all objects again, and reads those that have disappeared and a sample of the others. The repository remembers
-/// what is wrong with them.
+/// Lists all objects again, surveys them, and reads a sample. Another sample is of those that are known to be bad,
+/// because an operator may have put them right.
 pub async fn inspect(context: &Context) -> anyhow::Result<()> {
     let repository = &context.repository;
     // A file system that is not mounted would look like the loss of everything.
     repository.refresh().await?;
-    let mut names = Vec::new();
-    repository.objects(|name| {
-        names.push(*name);
-        false
-    });
     {
         let _alone = context.listing.write().await;
         repository.reload().await?;
     }
-    let mut wanted: BTreeSet<ObjectName> =
-        names.iter().copied().filter(|name| repository.object(*name).is_none()).collect();
-    let mut bytes = 0;
+    let mut all = Vec::new();
+    repository.objects(|name| {
+        all.push(*name);
+        false
+    });
+    let bad = lock(&context.damage).recorded.objects.clone();
+    let sampled = read_sample(context, &bad).await.and(read_sample(context, &all).await);
+    survey(context).await;
+    Ok(sampled?)
+}
+
+async fn read_sample(context: &Context, names: &[ObjectName]) -> Result<(), backup::Error> {
+    let (repository, mut bytes) = (&context.repository, 0);
     for at in sample(context.now_ms(), names.len()).take(SAMPLE_OBJECTS) {
-        if bytes < SAMPLE_BYTES && wanted.insert(names[at]) {
-            bytes += repository.object(names[at]).map_or(0, |object| object.size);
-        }
-    }
-    for name in wanted {
-        match repository.verify(name).await {
-            Err(error) if !error.is_damage() => return Err(error.into()),
-            _ => {}
+        if let Some(object) = repository.object(names[at]).filter(|_| bytes < SAMPLE_BYTES) {
+            bytes += object.size;
+            repository.recheck(object.name).await?;
         }
     }
     Ok(())
+}
+
+/// Surveys the latest point. This reads nothing unless the agent has just started, or something is wrong.
+pub async fn survey(context: &Context) {
+    let (repository, Some(point)) = (&context.repository, context.latest()) else { return };
+    let entries = point.saved.entries.values().filter(|it| !repository.is_erased(it.mailbox.id));
+    let entries: Vec<MailboxEntry> = entries.copied().collect();
+    let retained_from = lock(&context.damage).first_segment();
+    let surveyed = repository.survey(point.saved.number(), &entries, retained_from).await;
+    context.health.note(Job::Verification, "for missing objects", &surveyed.map_err(Into::into));
 }
 
 /// The positions below `count`, each once, spread evenly from a start that depends on the seed.
@@ -84,15 +111,17 @@ pub fn sample(seed: u64, count: usize) -> impl Iterator<Item = usize> {
     (0..count as u128).map(move |at| ((u128::from(start) + at * STRIDE) % count as u128) as usize)
 }
 
-/// Reports what listing and reading have found since the last call, and notes the mailboxes that it may affect. The
-/// repository must not be in the middle of a new listing.
+/// Reports what listing and reading have found since the last call.
 pub fn review(context: &Context) {
     let (repository, mut damage) = (&context.repository, lock(&context.damage));
-    let Some(((first, needs), point)) = damage.retained.as_ref().zip(context.latest()) else {
-        return;
-    };
+    let Some((first, needs)) = damage.retained.as_ref() else { return };
+    needs.iter().for_each(|needs| repository.forget_expired_failures(needs));
     let mut problems = repository.problems(*first);
-    let forks = Reach::of(&Vec::from_iter(&problems)).forks;
+    let fork = |problem: &Problem| match problem {
+        Problem::Fork { abandoned } => abandoned.kind.point(),
+        _ => None,
+    };
+    let forks: BTreeSet<u64> = problems.iter().filter_map(fork).collect();
     problems.retain(|problem| match problem {
         // A second agent wrote it for its abandoned segment, so nothing is lost.
         Problem::Damaged { object, damage: backup::Damage::Foreign }
@@ -107,13 +136,6 @@ pub fn review(context: &Context) {
         problems.iter().filter(|problem| !damage.known.contains(&Identity::of(problem))).collect();
     log(&new);
     context.needs_description.fetch_or(new.iter().any(|it| it.is_loss()), Ordering::SeqCst);
-    if !new.is_empty() {
-        let reach = Reach::of(&new);
-        let affected = point.saved.entries.iter().filter(|(_, it)| reach.includes(context, it));
-        damage.suspects.extend(affected.map(|(slot, _)| *slot));
-    }
-    damage.suspects.retain(|slot| point.saved.has_rows(*slot));
-    damage.broken.retain(|slot| point.saved.has_rows(*slot));
     damage.known = problems.iter().map(Identity::of).collect();
     context.health.gauges().damaged = Some(lost_objects(&problems));
 }
@@ -152,43 +174,6 @@ impl Identity {
             Problem::MissingMarks { last, .. } => Self::MarksUntil(*last),
             Problem::Config(_) | Problem::Unsigned { .. } => Self::Other,
         }
-    }
-}
-
-/// The mailboxes that some problems may affect.
-#[derive(Default)]
-struct Reach {
-    /// Those whose restore starts at this point or before.
-    until: u64,
-    /// Those whose base is of one of these points, where another agent may have written it.
-    forks: BTreeSet<u64>,
-    mailboxes: BTreeSet<MailboxRef>,
-}
-
-impl Reach {
-    fn of(problems: &[&Problem]) -> Self {
-        let mut reach = Self::default();
-        for problem in problems {
-            match problem {
-                Problem::Gap { last, .. } => reach.until = reach.until.max(*last),
-                Problem::Fork { abandoned } => reach.forks.extend(abandoned.kind.point()),
-                Problem::Damaged { object, .. } => match object.kind {
-                    Kind::Segment { number, .. } => reach.until = reach.until.max(number),
-                    // Any later segment may refer to it.
-                    Kind::Bodies { .. } => reach.until = u64::MAX,
-                    Kind::Base { mailbox, .. } => reach.mailboxes.extend([mailbox]),
-                    Kind::Rollup { .. } | Kind::Dag { .. } | Kind::Mark { .. } => {}
-                },
-                _ => {}
-            }
-        }
-        reach
-    }
-
-    fn includes(&self, context: &Context, entry: &MailboxEntry) -> bool {
-        let is_reached = |point: u64| point <= self.until || self.forks.contains(&point);
-        self.mailboxes.contains(&entry.mailbox)
-            || anchor(&context.repository, entry).is_some_and(|anchor| is_reached(anchor.point))
     }
 }
 

@@ -1,10 +1,10 @@
-//! Decides which mailboxes get a base or a verification next, and runs a few at a time.
+//! Decides which mailboxes get a base next, and runs a few at a time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use backup::{MailboxEntry, Repository};
-use backup_rules::{Slot, base_due_ms};
+use backup::{MailboxEntry, Protection, Repository};
+use backup_rules::{Slot, Verdict, base_due_ms};
 use tokio::task::JoinSet;
 
 use super::{base, damage};
@@ -47,8 +47,6 @@ pub enum Need {
     Protection {
         bytes: u64,
     },
-    /// It gets a base only if it fails its verification.
-    Verification,
     Renewal {
         due_ms: u64,
     },
@@ -107,17 +105,18 @@ impl Schedule {
 
     async fn review(&self) {
         let _not_listing = self.context.listing.read().await;
+        damage::survey(&self.context).await;
         damage::review(&self.context);
     }
 
     fn plan(&mut self, point: &Point) {
         let (context, saved) = (&*self.context, &point.saved);
         let (now_ms, mut due) = (context.now_ms(), Vec::new());
-        let mut needs = BTreeMap::new();
+        let (protection, mut needs) =
+            (context.repository.protection(saved.number()), BTreeMap::new());
         for (slot, entry) in saved.entries.iter().filter(|(slot, _)| saved.has_rows(**slot)) {
-            needs.extend(
-                need(context, *slot, entry, saved.number(), now_ms).map(|need| (*slot, need)),
-            );
+            let need = need(context, &protection, *slot, entry, saved.number(), now_ms);
+            needs.extend(need.map(|need| (*slot, need)));
         }
         self.paused.retain(|slot, _| needs.contains_key(slot));
         let failing: BTreeSet<String> = self.paused.keys().map(|slot| subject(*slot)).collect();
@@ -180,6 +179,7 @@ impl Schedule {
 
 fn need(
     context: &Context,
+    protection: &Protection,
     slot: Slot,
     entry: &MailboxEntry,
     point: u64,
@@ -188,17 +188,16 @@ fn need(
     if context.repository.is_erased(slot.mailbox) {
         return None;
     }
-    let (is_broken, is_suspect) = {
-        let damage = lock(&context.damage);
-        (damage.broken.contains(&slot), damage.suspects.contains(&slot))
+    let anchor = match protection.verdict(entry) {
+        Verdict::Protected => anchor(&context.repository, entry),
+        // A base of this point would not help, and might get the names of the damaged one.
+        Verdict::Damaged { base_from } if base_from > point => return None,
+        Verdict::Damaged { .. } | Verdict::Waiting => None,
     };
-    let Some(anchor) = anchor(&context.repository, entry).filter(|_| !is_broken) else {
-        return Some(Need::Protection { bytes: entry.size_bytes });
-    };
+    let Some(anchor) = anchor else { return Some(Need::Protection { bytes: entry.size_bytes }) };
     let due_ms = base_due_ms(slot.mailbox, anchor.time_ms, millis(context.settings.cycle));
     match due_ms <= now_ms && anchor.point < point {
         true => Some(Need::Renewal { due_ms }),
-        false if is_suspect => Some(Need::Verification),
         false => {
             let has_gaps = !lock(&context.gaps).of(slot, point).is_empty();
             (has_gaps && anchor.point < point).then_some(Need::Gaps)

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use backup_rules::Losses;
 use backup_target::{Version, VersionId};
 use dag_types::MailboxId;
 use jiff::Timestamp;
@@ -18,6 +19,8 @@ struct Stored {
     version: Box<str>,
     size: u64,
     received: Timestamp,
+    /// A survey has read its index, or this handle has written it.
+    is_surveyed: bool,
 }
 
 /// A part of the way from one point back to an earlier one.
@@ -29,6 +32,23 @@ pub(super) enum Link {
         first: u64,
         last: u64,
     },
+}
+
+/// Something that mailboxes share, and that is missing or bad.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Loss {
+    Segments { first: u64, last: u64 },
+    Bodies(ObjectName),
+}
+
+/// What a loss affects.
+#[derive(Debug, Default)]
+pub(super) struct Reach {
+    /// The last point that needs it, or 0 if none does.
+    pub point: u64,
+    pub losses: Losses,
+    /// It has changes of the directory or of the list of mailboxes.
+    pub has_catalog: bool,
 }
 
 /// Whether a rollup that starts before the wanted range may stand in for segments.
@@ -59,6 +79,14 @@ pub(super) struct Listing {
     pub damage: BTreeMap<ObjectName, Damage>,
     /// The heads that cannot be used, and why.
     pub avoided: BTreeMap<ObjectName, Error>,
+    /// The objects that the next survey asks for: an index refers to them, or they have vanished or changed.
+    pub doubtful: BTreeSet<ObjectName>,
+    /// What surveys have found of each loss, and the losses that need no other look until the next full listing.
+    pub reach: BTreeMap<Loss, Reach>,
+    pub traced: BTreeSet<Loss>,
+    /// See [`crate::Findings`].
+    pub failed: Losses,
+    pub verified: Option<Timestamp>,
     /// Why `config` was not used.
     pub config_error: Option<Error>,
 }
@@ -97,8 +125,11 @@ impl Listing {
             }
         }
         let Version { id, size, received, .. } = version;
-        let stored = Stored { version: id.0.as_str().into(), size: *size, received: *received };
-        self.objects.insert(name, stored);
+        let (version, size, received) = (id.0.as_str().into(), *size, *received);
+        let stored = Stored { version, size, received, is_surveyed: false };
+        if let Some(earlier) = self.objects.insert(name, stored) {
+            self.carry_over(name, &earlier);
+        }
         match name.kind {
             Kind::Segment { number, .. } if self.segments(number..=number).count() > 1 => {
                 self.forks.insert(number);
@@ -121,6 +152,7 @@ impl Listing {
         self.abandoned.remove(&name);
         self.damage.remove(&name);
         self.avoided.remove(&name);
+        self.doubtful.remove(&name);
         if let Kind::Segment { number, .. } = name.kind
             && self.segments(number..=number).next().is_none()
         {
@@ -128,14 +160,96 @@ impl Listing {
         }
     }
 
-    /// Takes over what reading has found, as far as it still applies.
+    /// Notes that a listing no longer shows an object.
+    pub fn lose(&mut self, name: ObjectName) {
+        if self.objects.contains_key(&name) {
+            self.remove(name);
+            self.doubtful.insert(name);
+        }
+    }
+
+    /// Notes that this handle has stored an object.
+    pub fn note_upload(&mut self, name: ObjectName) {
+        self.doubtful.remove(&name);
+        if self.damage.get(&name) == Some(&Damage::Missing) {
+            self.acquit(name);
+        }
+        // A rollup refers to objects that no survey may have seen.
+        if !matches!(name.kind, Kind::Rollup { part: HEAD, .. }) {
+            self.mark_surveyed(name);
+        }
+    }
+
+    /// Notes that an object is intact.
+    pub fn acquit(&mut self, name: ObjectName) {
+        if self.damage.remove(&name).is_some() {
+            self.avoided.retain(|_, cause| cause.object() != Some(name));
+            self.objects.entry(name).and_modify(|stored| stored.is_surveyed = false);
+            self.traced.clear();
+        }
+    }
+
+    pub fn is_surveyed(&self, name: &ObjectName) -> bool {
+        self.objects.get(name).is_some_and(|stored| stored.is_surveyed)
+    }
+
+    pub fn mark_surveyed(&mut self, name: ObjectName) {
+        self.objects.entry(name).and_modify(|stored| stored.is_surveyed = true);
+    }
+
+    /// Forgets the reach of all other losses.
+    pub fn retain_reach(&mut self, losses: &[Loss]) {
+        let losses: BTreeSet<&Loss> = losses.iter().collect();
+        self.reach.retain(|loss, _| losses.contains(loss));
+        self.traced.retain(|loss| losses.contains(loss));
+    }
+
+    /// No damage is known in any part of a base, a rollup or a `dag/` object.
+    pub fn is_sound(&self, head: ObjectName) -> bool {
+        self.is_usable(&head) && self.damage_of(head).is_none()
+    }
+
+    fn damage_of(&self, head: ObjectName) -> Option<Error> {
+        let parts = ObjectName::first(head.kind)..=ObjectName::last(head.kind.ahead(u32::MAX));
+        self.damage.range(parts).next().map(|(part, damage)| damage.clone().of(*part))
+    }
+
+    /// A reader that meets their damage uses smaller rollups or segments instead.
+    pub fn avoid_unsound_rollups(&mut self) {
+        let heads = self.rollups(0..=u64::MAX).map(|(_, head)| head);
+        let unsound: Vec<_> =
+            heads.filter_map(|head| Some((head, self.damage_of(head)?))).collect();
+        self.avoided.extend(unsound);
+    }
+
+    /// An object that was listed before stays surveyed, unless it has vanished or changed its length.
+    fn carry_over(&mut self, name: ObjectName, earlier: &Stored) {
+        match self.objects.get_mut(&name).filter(|stored| stored.size == earlier.size) {
+            Some(stored) => stored.is_surveyed = earlier.is_surveyed,
+            None => self.doubtful.extend([name]),
+        }
+    }
+
+    /// Takes over what reading has found, as far as it still applies. The segments after the last one stay, because
+    /// they may have been uploaded during the listing; the caller lists them again.
     pub fn inherit(&mut self, earlier: Self) {
+        let last = self.segments(0..=u64::MAX).next_back();
+        self.doubtful = earlier.doubtful;
+        for (name, stored) in earlier.objects {
+            match matches!(name.kind, Kind::Segment { .. }) && Some(name) > last {
+                true => self.objects.extend([(name, stored)]),
+                false => self.carry_over(name, &stored),
+            }
+        }
+        (self.reach, self.failed, self.verified) =
+            (earlier.reach, earlier.failed, earlier.verified);
         // A missing object has returned if it is listed, and a damaged one has gone if it is not.
-        let applies = |name: &ObjectName, damage: &Damage| {
-            self.objects.contains_key(name) != (*damage == Damage::Missing)
-        };
         let mut damage = earlier.damage;
-        damage.retain(|name, damage| applies(name, damage));
+        damage.retain(|name, damage| {
+            let applies = self.objects.contains_key(name) != (*damage == Damage::Missing);
+            self.doubtful.extend((!applies).then_some(*name));
+            applies
+        });
         self.avoided = earlier.avoided;
         self.avoided.retain(|head, cause| {
             self.objects.contains_key(head)
@@ -146,7 +260,7 @@ impl Listing {
     }
 
     pub fn object(&self, name: ObjectName) -> Option<Object> {
-        let Stored { version, size, received } = self.objects.get(&name)?;
+        let Stored { version, size, received, .. } = self.objects.get(&name)?;
         Some(Object {
             name,
             version: VersionId(version.to_string()),

@@ -20,6 +20,8 @@ const MANY_SEGMENTS: u64 = 20_000;
 const LISTINGS: usize = 8;
 /// A gap this close to the end may come from an upload during the listing.
 const RECENT_SEGMENTS: u64 = 1_000;
+/// The segments before the latest that each refresh lists again. A server that crashes loses its last writes.
+const RELISTED_SEGMENTS: u64 = 30;
 
 /// The oldest version of `config` that the key accepts.
 pub(super) async fn read_config(target: &dyn Target, key: &Key) -> Result<Config, Error> {
@@ -79,13 +81,14 @@ impl Repository {
     /// this handle uploads meanwhile may be absent from the listing until the next call.
     pub async fn reload(&self) -> Result<(), Error> {
         let listing = self.list().await?;
+        let end = listing.segments(0..=u64::MAX).next_back().and_then(|it| it.kind.point());
+        let end = end.unwrap_or(0);
         {
             let mut current = self.listing_mut();
             let earlier = mem::replace(&mut *current, listing);
             current.inherit(earlier);
         }
         self.clear_caches();
-        let end = self.latest().map_or(0, |latest| latest.number);
         let recent = end.saturating_sub(RECENT_SEGMENTS)..=end;
         let links = self.listing().cover(recent, Overlap::Forbidden);
         let gap = links.iter().find_map(|link| match link {
@@ -95,7 +98,8 @@ impl Repository {
         self.list_from(gap.unwrap_or(end).min(end)).await
     }
 
-    /// Checks that `config` is still there and is the same, and lists new segments and marks. It takes four requests.
+    /// Checks that `config` is still there and is the same, and lists the marks and the last segments, which reveals
+    /// the loss of those. It takes four requests.
     pub async fn refresh(&self) -> Result<(), Error> {
         let (target, key) = (&self.shared.target, &self.sealer.key);
         if read_config(&**target, key).await?.id != self.config.id {
@@ -104,16 +108,36 @@ impl Repository {
         }
         let marks = target.list("marks/", None).await?;
         self.listing_mut().add(key, &marks);
-        self.list_from(self.latest().map_or(0, |latest| latest.number)).await
+        let latest = self.latest().map_or(0, |latest| latest.number);
+        self.list_from(latest.saturating_sub(RELISTED_SEGMENTS)).await
     }
 
-    /// Lists the segments from this number on. Every successor of a segment has a later time, and so a later name.
-    async fn list_from(&self, number: u64) -> Result<(), Error> {
-        let before = self.listing().chain(0..=number.saturating_sub(1)).next_back();
-        let after = before.map(|name| name.to_string());
-        let segments = self.shared.target.list("segments/", after.as_deref()).await?;
-        self.listing_mut().add(&self.sealer.key, &segments);
-        self.settle_forks().await
+    /// Lists the segments from this number on, and from earlier ones while all of those are lost. Every successor of a
+    /// segment has a later time, and so a later name.
+    async fn list_from(&self, mut number: u64) -> Result<(), Error> {
+        loop {
+            let before = self.listing().chain(0..=number.saturating_sub(1)).next_back();
+            let after = before.map(|name| name.to_string());
+            // One that is uploaded during the request is not expected.
+            let expected: Vec<ObjectName> = self.listing().segments(number..=u64::MAX).collect();
+            let segments = self.shared.target.list("segments/", after.as_deref()).await?;
+            let stored = segments.iter().filter(|version| !version.is_delete_marker);
+            let shown: BTreeSet<&str> = stored.map(|version| version.name.as_str()).collect();
+            {
+                let mut listing = self.listing_mut();
+                listing.add(&self.sealer.key, &segments);
+                for name in expected {
+                    let text = name.to_string();
+                    if !shown.contains(text.as_str()) && Some(text) > after {
+                        listing.lose(name);
+                    }
+                }
+            }
+            match before.filter(|_| shown.is_empty()).and_then(|name| name.kind.point()) {
+                Some(earlier) => number = earlier.saturating_sub(RECENT_SEGMENTS),
+                None => return self.settle_forks().await,
+            }
+        }
     }
 
     /// Lists what refers to a segment before the segments, so that an upload in between does not look like a loss.

@@ -58,18 +58,12 @@ impl Listing {
         let bases = || self.bases(entry.mailbox, entry.entered..=point);
         // A base at a fork may belong to the abandoned branch.
         let mut sound =
-            bases().filter(|name| self.is_sound_base(*name)).filter_map(|it| it.kind.point());
+            bases().filter(|name| self.is_sound(*name)).filter_map(|it| it.kind.point());
         match sound.rfind(|number| !self.forks.contains(number)) {
             Some(number) => (number, number + 1),
             None if entry.needs_base && bases().next().is_none() => (entry.entered, point),
             None => (entry.entered, entry.entered),
         }
-    }
-
-    /// No damage is known in any part of the base.
-    fn is_sound_base(&self, head: ObjectName) -> bool {
-        let parts = ObjectName::first(head.kind)..=ObjectName::last(head.kind.ahead(u32::MAX));
-        self.is_usable(&head) && self.damage.range(parts).next().is_none()
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use jiff::Timestamp;
 
 use super::{PointInfo, Repository};
-use crate::{Damage, Error, Kind, ObjectName};
+use crate::{Damage, Error, Kind, Needs, ObjectName};
 
 /// Something that an operator should know. Its text is one or two sentences.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,6 +77,12 @@ impl fmt::Display for Problem {
 }
 
 impl Repository {
+    /// Forgets that objects are missing if these points do not need them, because they have expired.
+    pub fn excuse_expired(&self, needs: &Needs) {
+        let damage = &mut self.listing_mut().damage;
+        damage.retain(|name, damage| *damage != Damage::Missing || needs.contains(name));
+    }
+
     /// What the listing shows, and what reading has found so far. Expiry also leaves gaps, around the objects that a
     /// hold keeps, so those that end before the point `from` are left out. Use [`crate::Needs::first_segment`], or 0.
     pub fn problems(&self, from: u64) -> Vec<Problem> {

@@ -69,13 +69,6 @@ impl Listing {
 }
 
 impl Repository {
-    /// Whether the listing has what a mailbox needs at a point: a base or its creation, and every segment since. It
-    /// reads nothing.
-    pub fn is_protected(&self, point: u64, entry: &MailboxEntry) -> bool {
-        let trail = self.listing().trail(point, entry);
-        trail.is_ok_and(|links| links.iter().all(|link| matches!(link, Link::Object(_))))
-    }
-
     /// Reads a mailbox at a point. Damage to a segment is an error only if the mailbox had changes in it.
     pub async fn mailbox(
         &self,

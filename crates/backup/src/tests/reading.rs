@@ -21,7 +21,7 @@ async fn every_mailbox_is_read_at_every_point() {
         for number in 1..=world.number() {
             for (mailbox, (entry, _)) in &world.truth(number).mailboxes {
                 let is_protected = world.protected(number).contains(&mailbox.id);
-                assert_eq!(repository.is_protected(number, entry), is_protected);
+                assert_eq!(repository.protection(number).covers(entry), is_protected);
                 let expected = Error::Unprotected { mailbox: *mailbox, point: number };
                 let error = world.read(&repository, number, mailbox.id).await.err();
                 assert_eq!(error, (!is_protected).then_some(expected), "seed {seed}");

@@ -10,7 +10,7 @@ use mailbox::keys::{BodyDigest, table};
 use super::{BodyLocation, Packer, Sealed, Sealer, number_of};
 use crate::text::{Hex, millis, timestamp};
 use crate::wire::{self, Catalog};
-use crate::{Error, Kind, MailboxEntry, MailboxRef, ObjectName, PointHeader};
+use crate::{Error, Findings, Kind, MailboxEntry, MailboxRef, ObjectName, PointHeader};
 
 /// Writes the segment of one round. Rows and bodies may be added in any order and in any number of calls; of two
 /// writes to one key, the later counts.
@@ -49,6 +49,11 @@ impl SegmentWriter {
     /// segment sets, all of which enter at it. For an agent that has lost its mirror and cannot read the latest point.
     pub fn start_afresh(&mut self) {
         self.catalog.is_fresh = true;
+    }
+
+    /// Records what checks have found, for the next start of the agent and for other readers.
+    pub fn set_findings(&mut self, findings: Findings) {
+        self.packer.index.findings = findings;
     }
 
     /// Adds changed and deleted rows of a mailbox. It fails for a key of another mailbox.

@@ -8,8 +8,10 @@ mod forget;
 mod history;
 mod hold;
 mod init;
+mod report;
 mod status;
 mod subject;
+mod verify;
 
 use std::time::Duration;
 
@@ -38,6 +40,12 @@ pub enum BackupCommand {
     /// The drill runs a node on this machine, only reads the repository, and reports its result to
     /// the DAG for `dagctl status`. It exits with code 3 if it finds a problem.
     Drill(drill::DrillArgs),
+    /// Read and check every object of the repository, so that the agent repairs any damage
+    ///
+    /// The command only reads the repository, needs no room for mail, and resumes after an
+    /// interruption. It reports its result to the DAG, from which the agent learns it. It exits with
+    /// code 3 if an object is missing or damaged.
+    Verify(verify::VerifyArgs),
     /// Keep a mailbox's present restore points until a date, for a litigation hold. Needs no DAG
     ///
     /// A hold cannot be shortened or removed. It also keeps other mailboxes' data in the objects
@@ -76,6 +84,7 @@ pub async fn run(
         BackupCommand::Init(args) => init::run(&args, admin, tls, form).await,
         BackupCommand::Status(args) => status::run(&args, form).await,
         BackupCommand::Drill(args) => drill::run(&args, admin, form).await,
+        BackupCommand::Verify(args) => verify::run(&args, admin, form).await,
         BackupCommand::History(args) => history::run(&args, form).await,
         BackupCommand::Hold(args) => hold::run(&args, form).await,
         BackupCommand::Erase(args) => erase::run(&args, form).await,

@@ -7,6 +7,7 @@ mod no_server;
 mod parts;
 mod runbook;
 mod ways_out;
+mod verification;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,20 +1,18 @@
 //! `dagctl backup drill`: restores mailboxes into a temporary DAG, and compares every message with the backup.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use backup::Repository;
 use backup_restore::PATIENCE;
 use backup_restore::drill::{self, Drilled, choose};
 use backup_restore::saved::exact;
 use backup_restore::source::Source;
-use dag_admin::deadline::Deadline;
-use dag_admin::member::{BackupClient, Member};
 use dag_admin::words;
-use dag_api::admin::v1::{BackupDrill, ReportDrillRequest};
+use dag_api::admin::v1::BackupDrill;
+use dag_types::MailboxId;
 use local_cluster::{Lifetime, LocalCluster, UpOptions, shipped};
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::report::{Reporter, findings, with_report};
 use crate::admin::Admin;
 use crate::command::{dag, local};
 use crate::exit::Exit;
@@ -23,11 +21,7 @@ use crate::output::{Form, bytes, span};
 use crate::repository::PointArgs;
 use crate::restore::outcome::lines;
 use crate::restore::progress;
-use crate::target::{self, Known, Target};
-use crate::way::Way;
-
-/// How long one node may take to record the result.
-const REPORT: Duration = Duration::from_secs(10);
+use crate::target;
 
 /// Which mailboxes are tried, and where.
 #[derive(Debug, clap::Args)]
@@ -59,6 +53,8 @@ pub struct DrillArgs {
 /// Runs a drill, and reports its result to the DAG. `admin` is an error if the command line names no cluster.
 pub async fn run(args: &DrillArgs, admin: &Result<Admin>, form: Form) -> Result {
     let repository = args.point.repository.open().await?;
+    let settings = &args.point.repository.file;
+    let reporter = Reporter { admin, settings, repository: &repository, is_off: args.no_report };
     let source = match Source::at(&repository, args.point.at).await {
         Ok(source) => source,
         // A mistyped time says nothing about the backup.
@@ -66,7 +62,8 @@ pub async fn run(args: &DrillArgs, admin: &Result<Admin>, form: Form) -> Result 
         Err(failure) => {
             let drill = BackupDrill { failure: failure.why.join(" "), ..BackupDrill::default() };
             let failure = Failure { exit: Exit::Unhealthy, ..failure };
-            return Err(with_report(failure, report(args, admin, &repository, drill).await));
+            let found = findings(&repository, &[], repository.latest().map_or(0, |it| it.number));
+            return Err(with_report(failure, reporter.send(Some(drill), found).await));
         }
     };
     let sample = if args.all { usize::MAX } else { args.sample as usize };
@@ -86,7 +83,9 @@ pub async fn run(args: &DrillArgs, admin: &Result<Admin>, form: Form) -> Result 
         point_ms: backup::millis(source.header.directory_complete_until),
         failure: lines(&drilled.failed).join("; "),
     };
-    let reported = report(args, admin, &repository, result).await;
+    let failed: Vec<MailboxId> =
+        drilled.failed.iter().filter_map(|note| note.mailbox_id.parse().ok()).collect();
+    let reported = reporter.send(Some(result), findings(&repository, &failed, source.number)).await;
     drilled.reported = reported == Ok(true);
     form.print(&drilled, show)?;
     if drilled.passed {
@@ -95,15 +94,6 @@ pub async fn run(args: &DrillArgs, admin: &Result<Admin>, form: Form) -> Result 
     let what = format!("The drill failed for {}.", words::mailboxes(drilled.failed.len() as u64));
     let failure = Failure { why: lines(&drilled.failed), ..Failure::new(Exit::Unhealthy, what) };
     Err(with_report(failure.next("dagctl backup status"), reported))
-}
-
-fn with_report(failure: Failure, reported: Result<bool>) -> Failure {
-    match reported {
-        Ok(_) => failure,
-        Err(unreported) => {
-            failure.why(format!("{} {}", unreported.what, unreported.why.join("; ")))
-        }
-    }
 }
 
 /// The restored mail is removed however the drill ends, except by SIGKILL.
@@ -145,53 +135,6 @@ fn private_directory(parent: &Path) -> Result<tempfile::TempDir> {
             .why(error)
             .why("choose another one with --folder")
     })
-}
-
-/// Tells the cluster of the command line, or else the agent's nodes. Returns false if neither is known.
-async fn report(
-    args: &DrillArgs,
-    admin: &Result<Admin>,
-    repository: &Repository,
-    drill: BackupDrill,
-) -> Result<bool> {
-    let admin = match admin {
-        _ if args.no_report => None,
-        Ok(admin) => Some(admin.clone()),
-        Err(_) => agents_nodes(args)?,
-    };
-    let Some(admin) = admin else { return Ok(false) };
-    let mut failure = Failure::new(Exit::Failed, "Cannot report the drill to the DAG.");
-    let dag = repository.dag().await.ok().flatten().or(repository.config().dag);
-    let request = ReportDrillRequest {
-        dag_id: dag.map(|id| id.0.to_vec()).unwrap_or_default().into(),
-        repository_id: repository.config().id.clone(),
-        drill: Some(drill),
-        forwarded: false,
-    };
-    for node in admin.nodes() {
-        match Member::at(admin.way(), &node.admin)
-            .call(REPORT, &request, BackupClient::report_drill)
-            .await
-        {
-            Ok(_) => return Ok(true),
-            Err(status) => failure = failure.why(format!("{node}: {}", status.message())),
-        }
-    }
-    Err(failure.why("specify the DAG with --nodes, or add --no-report"))
-}
-
-fn agents_nodes(args: &DrillArgs) -> Result<Option<Admin>> {
-    let settings = args.point.repository.file.read()?;
-    let nodes = settings.nodes.iter().filter_map(|node| node.parse().ok());
-    let nodes: Vec<Known> = nodes.map(|address| Known::at(&address)).collect();
-    if nodes.is_empty() {
-        return Ok(None);
-    }
-    let way = match &settings.tls {
-        Some(tls) => Way::with_tls(&tls.authority, Some((&tls.certificate, &tls.key)))?,
-        None => Way::default(),
-    };
-    Ok(Some(Admin::within(Target { nodes, folder: None, way }, Deadline::default())))
 }
 
 fn show(drilled: &Drilled) -> String {

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use active_manager::health::backup_age_limit_ms;
-use backup::{Error, Kind, MarkKind, Point, PointInfo, Problem, Repository, Settings};
+use backup::{
+    Error, Kind, MailboxEntry, MarkKind, Point, PointInfo, Problem, Repository, Settings,
+};
 use backup_restore::repository::cannot_use;
-use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -19,8 +20,6 @@ use crate::repository::RepositoryArgs;
 const LOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
 /// How many findings of a kind a person is shown.
 const SHOWN: usize = 10;
-/// The objects that are probed concurrently.
-const PROBES: usize = 32;
 
 /// Which repository is shown.
 #[derive(Debug, clap::Args)]
@@ -47,6 +46,8 @@ struct Status {
     messages: Option<u64>,
     /// The address, or else the id, of each mailbox that cannot be restored at the latest point.
     unprotected_mailboxes: Vec<String>,
+    /// When the last verification that read all objects started.
+    last_verified: Option<String>,
     erased_mailboxes: usize,
     holds: Vec<HoldLine>,
     objects: u64,
@@ -56,6 +57,9 @@ struct Status {
     healthy: bool,
     problems: Vec<String>,
     warnings: Vec<String>,
+    /// Those of the problems that are missing or damaged objects.
+    #[serde(skip)]
+    losses: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -80,14 +84,25 @@ impl From<PointInfo> for PointLine {
 /// Shows the status. Exits with code 3 if it has a problem.
 pub async fn run(args: &StatusArgs, form: Form) -> Result {
     let (settings, repository) = (args.repository.file.read()?, args.repository.open().await?);
-    let status = Status::read(&repository, &settings).await;
-    let status = status.map_err(cannot_use("read the status of the backup"))?;
+    let status = async {
+        repository.recall_findings().await?;
+        Status::read(&repository, &settings).await
+    };
+    let status = status.await.map_err(cannot_use("read the status of the backup"))?;
     form.print(&status, Status::page)?;
     match status.healthy {
         true => Ok(()),
         false => Err(Failure::new(Exit::Unhealthy, "The backup has a problem.")
             .why("see docs/runbooks/backup-failing.md")),
     }
+}
+
+/// Surveys the repository as the status does, and returns what is missing or known to be bad.
+pub(super) async fn losses(
+    repository: &Repository,
+    settings: &Settings,
+) -> Result<Vec<String>, Error> {
+    Ok(Status::read(repository, settings).await?.losses)
 }
 
 impl Status {
@@ -111,8 +126,20 @@ impl Status {
             ..Self::default()
         };
 
-        probe_bases(repository).await?;
         let latest = status.note(repository.point_at(None).await)?;
+        let number = repository.latest().map_or(0, |point| point.number);
+        let entries = latest.iter().flat_map(|point| point.mailboxes.values());
+        let entries: Vec<MailboxEntry> =
+            entries.filter(|it| !repository.is_erased(it.mailbox.id)).copied().collect();
+        // With a damaged base, the retained points need older objects.
+        repository.survey(number, &entries, None).await?;
+        let mut needs = None;
+        if let Some(oldest) = oldest.filter(|_| latest.is_some()) {
+            needs = status.note(repository.needs(oldest.number..=u64::MAX, None).await)?;
+        }
+        let first_needed = needs.as_ref().map(|needs| needs.first_segment());
+        repository.survey(number, &entries, first_needed).await?;
+        status.last_verified = repository.sum_up_findings().verified.map(|it| format!("{it:.0}"));
         if let Some(latest) = &latest {
             status.read_point(repository, latest, settings, now);
         }
@@ -129,12 +156,9 @@ impl Status {
         }));
 
         // Expiry leaves gaps before the segments that are needed.
-        let mut first_needed = 0;
-        if let Some(oldest) = oldest.filter(|_| latest.is_some()) {
-            let needs = status.note(repository.needs(oldest.number..=u64::MAX, None).await)?;
-            first_needed = needs.map_or(0, |needs| needs.first_segment());
-        }
-        for problem in repository.problems(first_needed) {
+        needs.iter().for_each(|needs| repository.excuse_expired(needs));
+        for problem in repository.problems(first_needed.unwrap_or(0)) {
+            status.losses.extend(problem.is_loss().then(|| problem.to_string()));
             match problem {
                 Problem::Covered { .. } | Problem::Unsigned { .. } => &mut status.warnings,
                 _ => &mut status.problems,
@@ -163,7 +187,9 @@ impl Status {
         now: Timestamp,
     ) {
         let entries = || point.mailboxes.values();
-        let saved = entries().filter(|it| !repository.is_protected(point.number, it));
+        let protection = repository.protection(point.number);
+        let saved =
+            entries().filter(|it| !repository.is_erased(it.mailbox.id) && !protection.covers(it));
         let unsaved =
             point.directory.values().filter(|it| it.is_live() && point.entry(it.id()).is_err());
         let unprotected = saved.map(|it| it.mailbox.id).chain(unsaved.map(|it| it.id()));
@@ -267,6 +293,8 @@ impl Status {
             row("Messages", messages.to_string());
         }
         row("Stored", format!("{} in {} objects", bytes(self.size_bytes), self.objects));
+        let never = || "never (see `dagctl backup verify`)".to_owned();
+        row("Read in full", self.last_verified.clone().unwrap_or_else(never));
         for hold in &self.holds {
             row("Hold", format!("{} until {}", hold.mailbox, hold.until));
         }
@@ -285,27 +313,12 @@ impl Status {
     }
 }
 
-/// Lets the repository find the bases that are truncated or overwritten. It then reports them as problems.
-async fn probe_bases(repository: &Repository) -> Result<(), Error> {
-    let bases = repository.objects(|name| matches!(name.kind, Kind::Base { .. }));
-    let mut probes =
-        stream::iter(bases).map(|it| repository.probe(it.name)).buffer_unordered(PROBES);
-    while let Some(probed) = probes.next().await {
-        if let Err(error) = probed
-            && !error.is_damage()
-        {
-            return Err(error);
-        }
-    }
-    Ok(())
-}
-
 fn name(point: Option<&Point>, id: dag_types::MailboxId) -> String {
     let record = point.and_then(|point| point.directory.get(&id));
     record.map_or_else(|| id.to_string(), |record| record.address.clone())
 }
 
-fn shortened(all: &[String]) -> Vec<String> {
+pub(super) fn shortened(all: &[String]) -> Vec<String> {
     let more = (all.len() > SHOWN).then(|| format!("and {} more (see -o json)", all.len() - SHOWN));
     all.iter().take(SHOWN).cloned().chain(more).collect()
 }

@@ -1,0 +1,40 @@
+//! What checks have found, in the form in which each segment passes it on.
+
+use dag_types::MailboxId;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::{ObjectName, text};
+
+/// What a new reader would learn only by reading everything again. Missing objects are not among it, because a
+/// [survey](crate::Repository::survey) finds those.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Findings {
+    /// Objects that exist, and cannot be read.
+    #[serde(with = "text::strings")]
+    pub objects: Vec<ObjectName>,
+    /// Mailboxes that failed a check of their own, such as a drill.
+    pub mailboxes: Vec<FailedMailbox>,
+    /// Every mailbox needs a base at this point or a later one, because there was too much to name.
+    pub all_bases_from: u64,
+    /// When the last verification that read all objects started.
+    #[serde(with = "text::optional")]
+    pub verified: Option<Timestamp>,
+}
+
+/// A mailbox that could not be restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedMailbox {
+    /// Its id.
+    #[serde(with = "text::string")]
+    pub mailbox: MailboxId,
+    /// It needs a base at this point or a later one.
+    pub base_from: u64,
+}
+
+impl Findings {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}

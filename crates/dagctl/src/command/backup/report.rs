@@ -1,0 +1,112 @@
+//! Tells the DAG what a drill or a verification has found. The agent learns it from there.
+
+use std::time::Duration;
+
+use backup::{Findings, Repository};
+use dag_admin::deadline::Deadline;
+use dag_admin::member::{BackupClient, Member};
+use dag_api::admin::v1::{BackupDrill, BackupFindings, ReportDrillRequest};
+use dag_types::MailboxId;
+
+use crate::admin::Admin;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::repository::SettingsArgs;
+use crate::target::{Known, Target};
+use crate::way::Way;
+
+/// How long one node may take to record the result.
+const REPORT: Duration = Duration::from_secs(10);
+
+/// Where results go.
+pub struct Reporter<'a> {
+    /// An error if the command line names no cluster.
+    pub admin: &'a Result<Admin>,
+    pub settings: &'a SettingsArgs,
+    pub repository: &'a Repository,
+    pub is_off: bool,
+}
+
+/// What reading has found, with the mailboxes that failed at a point.
+pub fn findings(repository: &Repository, failed: &[MailboxId], point: u64) -> BackupFindings {
+    let Findings { objects, all_bases_from, verified, .. } = repository.sum_up_findings();
+    BackupFindings {
+        serial: 0,
+        objects: objects.iter().map(ToString::to_string).collect(),
+        mailbox_ids: failed.iter().map(|id| id.0.to_vec().into()).collect(),
+        base_from: point + 1,
+        all_bases_from,
+        verified_ms: verified.map_or(0, backup::millis),
+    }
+}
+
+/// Whether the agent has something to repair.
+pub fn has_damage(findings: &BackupFindings) -> bool {
+    !findings.objects.is_empty() || !findings.mailbox_ids.is_empty() || findings.all_bases_from > 0
+}
+
+/// Adds to a failure that it could not be reported.
+pub fn with_report(failure: Failure, reported: Result<bool>) -> Failure {
+    match reported {
+        Ok(_) => failure,
+        Err(unreported) => {
+            failure.why(format!("{} {}", unreported.what, unreported.why.join("; ")))
+        }
+    }
+}
+
+impl Reporter<'_> {
+    /// Tells the cluster of the command line, or else the agent's nodes. Returns false if neither is known.
+    pub async fn send(&self, drill: Option<BackupDrill>, findings: BackupFindings) -> Result<bool> {
+        let admin = match self.admin {
+            _ if self.is_off => None,
+            Ok(admin) => Some(admin.clone()),
+            Err(_) => self.agents_nodes()?,
+        };
+        let Some(admin) = admin else { return Ok(false) };
+        let what = if drill.is_some() { "drill" } else { "verification" };
+        let mut failure =
+            Failure::new(Exit::Failed, format!("Cannot report the {what} to the DAG."));
+        let (repository, needs_repair) = (self.repository, has_damage(&findings));
+        let dag = repository.dag().await.ok().flatten().or(repository.config().dag);
+        let request = ReportDrillRequest {
+            dag_id: dag.map(|id| id.0.to_vec()).unwrap_or_default().into(),
+            repository_id: repository.config().id.clone(),
+            findings: (needs_repair || drill.is_none()).then_some(findings),
+            drill,
+            forwarded: false,
+        };
+        for node in admin.nodes() {
+            let member = Member::at(admin.way(), &node.admin);
+            match member.call(REPORT, &request, BackupClient::report_drill).await {
+                Ok(response)
+                    if needs_repair
+                        && !response.backup.as_ref().is_some_and(|it| it.awaits_repair) =>
+                {
+                    crate::output::warn(
+                        "The agent will not learn of this damage, because the DAG is below version 4. \
+                         Raise its version, and run this command again.",
+                    );
+                    return Ok(true);
+                }
+                Ok(_) => return Ok(true),
+                Err(status) => failure = failure.why(format!("{node}: {}", status.message())),
+            }
+        }
+        Err(failure.why("specify the DAG with --nodes, or add --no-report"))
+    }
+
+    fn agents_nodes(&self) -> Result<Option<Admin>> {
+        let settings = self.settings.read()?;
+        let nodes = settings.nodes.iter().filter_map(|node| node.parse().ok());
+        let nodes: Vec<Known> = nodes.map(|address| Known::at(&address)).collect();
+        if nodes.is_empty() {
+            return Ok(None);
+        }
+        let way = match &settings.tls {
+            Some(tls) => Way::with_tls(&tls.authority, Some((&tls.certificate, &tls.key)))?,
+            None => Way::default(),
+        };
+        Ok(Some(Admin::within(Target { nodes, folder: None, way }, Deadline::default())))
+    }
+}
