@@ -111,6 +111,10 @@ impl Target for Directory {
         })
     }
 
+    fn can_lock(&self) -> bool {
+        false
+    }
+
     fn now(&self) -> Reply<'_, Timestamp> {
         self.call(Operation::Now, "", |root, _| root.now())
     }

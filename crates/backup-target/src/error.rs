@@ -52,6 +52,8 @@ pub enum ErrorKind {
     NotFound,
     /// The credentials are wrong or do not permit the call.
     Denied,
+    /// The version is in an archive storage class, from which it must be retrieved before it can be read.
+    Archived,
     /// The version is locked.
     Locked,
     /// The target has no space, or its quota is used up.
@@ -76,6 +78,7 @@ impl ErrorKind {
             Self::NoRepository => "TARGET_MISSING",
             Self::NotFound => "OBJECT_MISSING",
             Self::Denied => "TARGET_DENIED",
+            Self::Archived => "OBJECT_ARCHIVED",
             Self::Locked => "OBJECT_LOCKED",
             Self::Full => "TARGET_FULL",
             Self::Unavailable => "TARGET_UNAVAILABLE",
@@ -95,12 +98,19 @@ impl ErrorKind {
             }
             Self::NotFound => "Check that no lifecycle rule or other program deletes objects.",
             Self::Denied => "Check the credentials and their permissions.",
+            Self::Archived => {
+                "Retrieve this version from its archive storage class with the provider's tools, \
+                 and remove the lifecycle or tiering rule that moved it there."
+            }
             Self::Locked => "It can be deleted when its lock has expired.",
             Self::Full => "Add space to the target or raise its quota.",
             Self::Unavailable | Self::TimedOut => "Check the target and the connection to it.",
             Self::ClockSkew => "Synchronise the clocks of this machine and the server.",
             Self::Unsupported => "Use a bucket with versioning and Object Lock.",
-            Self::BadResponse => "Check that the endpoint is the address of an S3 API.",
+            Self::BadResponse => {
+                "If the server sent an error code, look it up in the server's manual. Otherwise, \
+                 check that the endpoint is the address of an S3 API."
+            }
         }
     }
 

@@ -124,6 +124,11 @@ pub trait Target: Debug + Send + Sync {
         until: Timestamp,
     ) -> Reply<'a, ()>;
 
+    /// Whether this kind of target can have locks. Only a test shows whether they hold.
+    fn can_lock(&self) -> bool {
+        true
+    }
+
     /// The time by the clock that sets [`Version::received`] and ends locks. S3 rounds it down to a second.
     fn now(&self) -> Reply<'_, Timestamp>;
 }

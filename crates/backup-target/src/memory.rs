@@ -98,8 +98,13 @@ impl Memory {
     /// An empty target that locks every new version for this long.
     pub fn locking(period: Duration) -> Self {
         let it = Self::new();
-        it.state().lock = Some(period);
+        it.set_lock(Some(period));
         it
+    }
+
+    /// Changes how long new versions are locked.
+    pub fn set_lock(&self, period: Option<Duration>) {
+        self.state().lock = period;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

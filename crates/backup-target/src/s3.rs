@@ -4,9 +4,11 @@ mod bucket;
 mod credentials;
 mod http;
 mod lock;
+mod policy;
 mod rejection;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod xml;
 
 use std::collections::BTreeSet;
@@ -24,19 +26,23 @@ use hyper::StatusCode;
 use jiff::Timestamp;
 use md5::{Digest as _, Md5};
 use rusty_s3::{Bucket, Credentials, Method, UrlStyle};
+use tokio::time::Instant;
 
-use self::http::{Client, Response};
+pub use self::bucket::{Permission, Setting};
+use self::http::{Client, Proxy, Response};
 pub use self::lock::{Flaw, LOCK_TESTS, Verdict};
+pub use self::policy::{LONGEST_LOCK_DAYS, Policy, Provider};
+use self::throttle::Throttle;
 use self::xml::{Next, Page};
 use crate::error::Cause;
 use crate::{Error, ErrorKind, Location, MAX_READ, Operation, Reply, Retention, Settings, Target};
 use crate::{Version, VersionId, name};
 
-/// How long a request may make no progress.
+/// How long a request may make no progress, and how long a call is repeated while it is throttled.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How often a request is sent at most. The pause between two attempts doubles.
+/// How often a request may fail in another way. The pause between two attempts doubles.
 const ATTEMPTS: u32 = 5;
-const FIRST_PAUSE: Duration = Duration::from_millis(150);
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
 /// How many of the attempts may time out.
 const TIMEOUTS: u32 = 2;
 /// How long a signature is valid. It is also how far the server's clock may be ahead.
@@ -52,6 +58,7 @@ pub struct S3 {
     credentials_file: PathBuf,
     credentials: Mutex<Credentials>,
     client: Client,
+    throttle: Throttle,
     first_pause: Duration,
     /// Set once the server has responded that it cannot list versions.
     is_unversioned: AtomicBool,
@@ -135,13 +142,21 @@ impl S3 {
         if settings.ca.is_some() && !is_https {
             return Err("`ca` is set, but the endpoint does not start with https://".to_owned());
         }
+        let proxy = match settings.proxy.as_deref() {
+            Some(_) if !is_https => {
+                return Err("`proxy` is set, but the endpoint does not start with https://".into());
+            }
+            Some(url) => Some(Proxy::new(url, credentials::proxy_login(&file)?.as_deref())?),
+            None => None,
+        };
         Ok(Self {
             location: settings.location.to_string(),
             bucket,
             prefix: prefix.clone(),
             credentials: Mutex::new(credentials::read(&file)?),
             credentials_file: file,
-            client: Client::new(is_https, settings.ca.as_deref(), patience)?,
+            client: Client::new(is_https, settings.ca.as_deref(), proxy, patience)?,
+            throttle: Throttle::new(),
             first_pause: FIRST_PAUSE,
             is_unversioned: AtomicBool::new(false),
         })
@@ -201,14 +216,40 @@ impl S3 {
 
     /// Sends a request until the server accepts or rejects it. Every request of this module is safe to repeat.
     async fn exchange(&self, request: &Request<'_>) -> Result<Response, Cause> {
-        let (mut attempts, mut timeouts) = (0, 0);
+        let (mut attempts, mut timeouts, mut throttled) = (0, 0, 0);
+        // It starts with the first rejection, because a large upload may take longer than that.
+        let mut throttled_until = None;
         loop {
+            let turn = self.throttle.turn(Instant::now() + self.client.patience).await?;
             let key = self.credentials.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            let cause = match self.client.exchange(self.sign(request, &key)?, request.limit).await {
+            let sent = self.client.exchange(self.sign(request, &key)?, request.limit).await;
+            let is_throttled = sent.as_ref().is_ok_and(rejection::is_throttling);
+            match sent {
+                Ok(_) => turn.end(is_throttled),
+                Err(_) => drop(turn),
+            }
+            let cause = match sent {
                 Ok(response) => match rejection::of(&response) {
+                    Some(cause) if is_throttled && cause.kind == ErrorKind::Unavailable => {
+                        let asked = throttle::retry_after(&response);
+                        let until = Instant::now() + self.client.patience;
+                        let until = *throttled_until.get_or_insert(until);
+                        if !self.throttle.pause(throttled, asked, until).await {
+                            return Err(cause);
+                        }
+                        throttled += 1;
+                        continue;
+                    }
                     Some(cause) if cause.kind == ErrorKind::Unavailable => cause,
                     Some(cause)
                         if cause.kind == ErrorKind::Denied && self.reload_credentials(&key) =>
+                    {
+                        cause
+                    }
+                    // Some of Hetzner's gateways respond like this while they do not know a new bucket yet.
+                    Some(cause)
+                        if attempts + 1 < ATTEMPTS
+                            && rejection::is_bare(&response, &["AccessDenied", "NoSuchBucket"]) =>
                     {
                         cause
                     }
@@ -227,7 +268,7 @@ impl S3 {
                 cause = cause.detail,
                 "retrying an S3 request"
             );
-            tokio::time::sleep(self.first_pause * (1 << (attempts - 1))).await;
+            tokio::time::sleep(throttle::jittered(self.first_pause * (1 << (attempts - 1)))).await;
         }
     }
 
@@ -359,6 +400,8 @@ impl S3 {
         match rejection::of(&response) {
             None => xml::retention(&response.body),
             Some(cause) if cause.kind == ErrorKind::Unsupported => Ok(None),
+            // Ceph before release 16 does not say that the bucket has no Object Lock.
+            Some(_) if rejection::is_bare(&response, &["InvalidRequest"]) => Ok(None),
             Some(cause) => Err(cause),
         }
     }
@@ -460,7 +503,7 @@ fn has_range(response: &Response, range: &Range<u64>) -> bool {
     })
 }
 
-/// The region in a host name of the form `s3.REGION.DOMAIN`, or the one that servers without regions expect.
+/// The region in a host name of the form `s3.REGION.DOMAIN` or of Hetzner, or the one that servers without regions expect.
 fn region_of(endpoint: &str) -> String {
     let host = endpoint.split('/').nth(2).unwrap_or_default();
     let labels: Vec<&str> = host.split('.').collect();
@@ -469,6 +512,7 @@ fn region_of(endpoint: &str) -> String {
         ["s3", region, _, _, ..] | ["s3", "dualstack", region, _, _, ..] if is_region(region) => {
             region
         }
+        [region, "your-objectstorage", _] => region,
         _ => "us-east-1",
     }
     .to_owned()

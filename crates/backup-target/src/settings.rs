@@ -128,6 +128,9 @@ pub struct Settings {
     /// CA certificates (PEM) that verify the S3 server, in place of the system's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
+    /// The URL of an HTTP proxy through which the S3 server is reached.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<String>,
     /// Whether the bucket's name is part of the host name instead of the path.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_host: bool,
@@ -142,6 +145,7 @@ impl Settings {
             region: None,
             credentials: None,
             ca: None,
+            proxy: None,
             virtual_host: false,
         }
     }
@@ -172,6 +176,7 @@ impl Settings {
             ("region", self.region.is_some()),
             ("credentials", self.credentials.is_some()),
             ("ca", self.ca.is_some()),
+            ("proxy", self.proxy.is_some()),
             ("virtual_host", self.virtual_host),
         ];
         if let Some((setting, _)) = of_s3.into_iter().find(|(_, is_set)| *is_set) {

@@ -1,100 +1,111 @@
-//! Setting up a bucket: Object Lock with a default retention, and the policy that limits the agent.
+//! Setting up a bucket with Object Lock and a default retention, and testing who may change that.
 
+use std::fmt;
+
+use hyper::StatusCode;
 use rusty_s3::Method;
 
-use super::{Request, S3, rejection, xml};
+use super::{LONGEST_LOCK_DAYS, Policy, Provider, Request, S3, rejection, xml};
 use crate::error::Cause;
 use crate::{ErrorKind, Operation, Reply};
 
-/// What the agent and `dagctl` need.
-const ALLOWED: [&str; 9] = [
-    "ListBucket",
-    "ListBucketVersions",
-    "GetBucketObjectLockConfiguration",
-    "GetObject",
-    "GetObjectVersion",
-    "GetObjectRetention",
-    "PutObject",
-    "PutObjectRetention",
-    "DeleteObjectVersion",
-];
+/// A part of a bucket's configuration with which the lock could be undermined.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Setting {
+    /// The lock of new objects.
+    DefaultRetention,
+    /// Whether an object that is overwritten stays.
+    Versioning,
+    /// The rules that delete or archive objects.
+    Lifecycle,
+    /// Who may do what.
+    Policy,
+}
 
-/// What would weaken the lock of new objects or lock readers out. Some servers include these in a permission to write.
-const DENIED: [&str; 8] = [
-    "BypassGovernanceRetention",
-    "DeleteBucket",
-    "DeleteBucketPolicy",
-    "PutBucketObjectLockConfiguration",
-    "PutBucketPolicy",
-    "PutBucketVersioning",
-    "PutEncryptionConfiguration",
-    "PutLifecycleConfiguration",
-];
+impl fmt::Display for Setting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::DefaultRetention => "default retention",
+            Self::Versioning => "versioning",
+            Self::Lifecycle => "lifecycle rules",
+            Self::Policy => "policy",
+        })
+    }
+}
 
-/// `principal` is JSON.
-fn policy(bucket: &str, principal: &str) -> String {
-    let statement = |effect: &str, actions: &[&str]| {
-        let actions: Vec<String> = actions.iter().map(|it| format!("\"s3:{it}\"")).collect();
-        let actions: Vec<String> = actions.chunks(3).map(|line| line.join(", ")).collect();
-        let actions = actions.join(",\n        ");
-        format!(
-            r#"    {{
-      "Effect": "{effect}",
-      "Principal": {principal},
-      "Resource": ["arn:aws:s3:::{bucket}", "arn:aws:s3:::{bucket}/*"],
-      "Action": [
-        {actions}
-      ]
-    }}"#
-        )
-    };
-    let (allow, deny) = (statement("Allow", &ALLOWED), statement("Deny", &DENIED));
-    format!("{{\n  \"Version\": \"2012-10-17\",\n  \"Statement\": [\n{allow},\n{deny}\n  ]\n}}")
+/// How the server responded to an attempt to write a [`Setting`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Permission {
+    /// It denied the request, or does not implement it.
+    Denied,
+    /// It accepted the request.
+    Granted,
+    /// It rejected the request for another reason, and may not have checked the permission.
+    Unknown,
 }
 
 impl S3 {
-    /// The bucket policy for the agent's user, as JSON in the form that this server accepts. `arn` identifies that
-    /// user, and needs no escaping.
-    pub fn policy<'a>(&'a self, arn: &'a str) -> Reply<'a, String> {
+    /// The policy for the agent's user, as JSON in the form that this server accepts. `arn` identifies that user, and
+    /// needs no escaping. `days` is the bucket's default retention.
+    pub fn policy<'a>(&'a self, arn: &'a str, days: u64) -> Reply<'a, String> {
         self.call(Operation::Configure, "", async move {
             let response = self.exchange(&Request::bucket(Method::Head)).await?;
-            // SeaweedFS rejects the standard form.
-            let principal = match response.header("server") {
-                Some(server) if server.starts_with("SeaweedFS") => format!("[\"{arn}\"]"),
-                _ => format!("{{\"AWS\": [\"{arn}\"]}}"),
+            let provider = match response.header("server").unwrap_or_default() {
+                server if server.starts_with("AmazonS3") => Provider::Aws,
+                server if server.starts_with("MinIO") => Provider::Minio,
+                server if server.starts_with("SeaweedFS") => Provider::Seaweedfs,
+                _ => Provider::Ceph,
             };
-            Ok(policy(self.bucket.name(), &principal))
+            let policy = Policy {
+                provider,
+                bucket: self.bucket.name(),
+                principal: Some(arn),
+                is_read_only: false,
+                longest_lock_days: LONGEST_LOCK_DAYS.max(days + 1),
+            };
+            Ok(policy.text())
         })
     }
 
-    /// Creates the bucket with Object Lock, unless it exists.
+    /// Creates the bucket, unless it exists. It has Object Lock if the server implements that.
     pub fn create_bucket(&self) -> Reply<'_, ()> {
         self.call(Operation::Configure, "", async {
             if self.exchange(&Request::bucket(Method::Head)).await?.status.is_success() {
                 return Ok(());
             }
-            let mut request =
-                Request::bucket(Method::Put).header("x-amz-bucket-object-lock-enabled", "true");
-            if self.bucket.region() != "us-east-1" {
-                let region = quick_xml::escape::escape(self.bucket.region());
-                let content = format!("<LocationConstraint>{region}</LocationConstraint>");
-                request = request.body(xml::document("CreateBucketConfiguration", &content));
+            let plain = || match self.bucket.region() {
+                "us-east-1" => Request::bucket(Method::Put),
+                region => {
+                    let region = quick_xml::escape::escape(region);
+                    let content = format!("<LocationConstraint>{region}</LocationConstraint>");
+                    let document = xml::document("CreateBucketConfiguration", &content);
+                    Request::bucket(Method::Put).body(document)
+                }
+            };
+            let lockable = plain().header("x-amz-bucket-object-lock-enabled", "true");
+            let mut response = self.exchange(&lockable).await?;
+            if response.status == StatusCode::NOT_IMPLEMENTED {
+                response = self.exchange(&plain()).await?;
             }
-            let response = self.exchange(&request).await?;
             let is_ours = xml::complaint(&response.body).code == "BucketAlreadyOwnedByYou";
             rejection::of(&response).filter(|_| !is_ours).map_or(Ok(()), Err)
         })
     }
 
+    /// For how many days the bucket is configured to lock new objects in compliance mode.
+    pub(super) async fn default_days(&self) -> Result<u64, Cause> {
+        match self.send(&lock_configuration(Method::Get)).await {
+            Err(Cause { kind: ErrorKind::Unsupported, .. }) => Ok(0),
+            response => xml::compliance_days(&response?.body),
+        }
+    }
+
     /// Locks every new object of the bucket in compliance mode for at least this many days. A longer default stays,
-    /// because another repository in the bucket may need it.
+    /// because another repository in the bucket may need it. It fails with [`ErrorKind::Unsupported`] if the bucket
+    /// cannot get Object Lock.
     pub fn raise_default_retention(&self, days: u64) -> Reply<'_, ()> {
         self.call(Operation::Configure, "", async move {
-            let present = match self.send(&lock_configuration(Method::Get)).await {
-                Err(Cause { kind: ErrorKind::Unsupported, .. }) => 0,
-                response => xml::compliance_days(&response?.body)?,
-            };
-            if present >= days {
+            if self.default_days().await? >= days {
                 return Ok(());
             }
             let content = format!(
@@ -102,23 +113,57 @@ impl S3 {
                  <Mode>COMPLIANCE</Mode><Days>{days}</Days></DefaultRetention></Rule>"
             );
             let document = xml::document("ObjectLockConfiguration", &content);
-            self.send(&lock_configuration(Method::Put).body(document)).await.map(drop)
+            let request = lock_configuration(Method::Put).body(document);
+            let response = self.exchange(&request).await?;
+            let Some(cause) = rejection::of(&response) else { return Ok(()) };
+            // Some servers add Object Lock to an existing bucket once it has versions. Others use the same code for a
+            // bucket that can never get it, and that bucket is left as it is.
+            let xml::Complaint { code, message, .. } = xml::complaint(&response.body);
+            if code != "InvalidBucketState" || !message.to_ascii_lowercase().contains("versioning")
+            {
+                return Err(cause);
+            }
+            self.send(&enable_versioning()).await?;
+            self.send(&request).await.map(drop)
         })
     }
 
-    /// Whether these credentials can change the default retention. It finds out by writing the present value again.
-    pub fn may_change_retention(&self) -> Reply<'_, bool> {
+    /// Finds out which settings of a locked bucket these credentials can change. No attempt changes anything: it
+    /// writes the present value again, or a document that cannot be parsed.
+    pub fn test_permissions(&self) -> Reply<'_, Vec<(Setting, Permission)>> {
         self.call(Operation::Configure, "", async move {
-            let present = self.send(&lock_configuration(Method::Get)).await?.body;
-            match self.send(&lock_configuration(Method::Put).body(present)).await {
-                Ok(_) => Ok(true),
-                Err(Cause { kind: ErrorKind::Denied, .. }) => Ok(false),
-                Err(cause) => Err(cause),
+            let invalid = |name| Request::bucket(Method::Put).query(name, "").body("<");
+            let retention = match self.send(&lock_configuration(Method::Get)).await {
+                Ok(present) => lock_configuration(Method::Put).body(present.body),
+                Err(cause) if cause.kind.is_transient() => return Err(cause),
+                Err(_) => invalid("object-lock"),
+            };
+            let mut found = Vec::new();
+            for (setting, attempt) in [
+                (Setting::DefaultRetention, retention),
+                (Setting::Versioning, enable_versioning()),
+                (Setting::Lifecycle, invalid("lifecycle")),
+                (Setting::Policy, invalid("policy")),
+            ] {
+                let response = self.exchange(&attempt).await?;
+                let permission = match rejection::of(&response) {
+                    None => Permission::Granted,
+                    Some(cause) if cause.kind == ErrorKind::Denied => Permission::Denied,
+                    Some(_) if response.status == StatusCode::NOT_IMPLEMENTED => Permission::Denied,
+                    Some(_) => Permission::Unknown,
+                };
+                found.push((setting, permission));
             }
+            Ok(found)
         })
     }
 }
 
 fn lock_configuration(method: Method) -> Request<'static> {
     Request::bucket(method).query("object-lock", "")
+}
+
+fn enable_versioning() -> Request<'static> {
+    let document = xml::document("VersioningConfiguration", "<Status>Enabled</Status>");
+    Request::bucket(Method::Put).query("versioning", "").body(document)
 }

@@ -4,8 +4,18 @@ use std::path::Path;
 
 use rusty_s3::Credentials;
 
-/// Reads the file. The error never quotes its content.
+/// Reads the access key from the file.
 pub(super) fn read(path: &Path) -> Result<Credentials, String> {
+    read_with(path, parse)
+}
+
+/// Reads the proxy's `USER:PASSWORD` from the file, if it has one.
+pub(super) fn proxy_login(path: &Path) -> Result<Option<String>, String> {
+    read_with(path, |text| Ok(values(text)?[3].map(str::to_owned)))
+}
+
+/// The error never quotes the file's content.
+fn read_with<T>(path: &Path, parse: fn(&str) -> Result<T, String>) -> Result<T, String> {
     let text = files::read_text(path).map_err(|error| {
         format!("cannot read the credentials file {}: {error}", files::secret_file_name(path))
     })?;
@@ -13,9 +23,9 @@ pub(super) fn read(path: &Path) -> Result<Credentials, String> {
 }
 
 /// Parses `NAME = VALUE` lines, as TOML, an AWS profile or a file of environment variables has them.
-pub(super) fn parse(text: &str) -> Result<Credentials, String> {
-    const NAMES: [&str; 3] = ["access_key_id", "secret_access_key", "session_token"];
-    let mut values = [None; 3];
+fn values(text: &str) -> Result<[Option<&str>; 4], String> {
+    const NAMES: [&str; 4] = ["access_key_id", "secret_access_key", "session_token", "proxy_login"];
+    let mut values = [None; 4];
     let lines = text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r'));
     for (number, line) in (1..).zip(lines) {
         let line = line.trim();
@@ -35,9 +45,13 @@ pub(super) fn parse(text: &str) -> Result<Credentials, String> {
             return Err(format!("line {number} repeats {name}; keep only one profile in the file"));
         }
     }
-    match values {
-        [Some(key), Some(secret), None] => Ok(Credentials::new(key, secret)),
-        [Some(key), Some(secret), Some(token)] => {
+    Ok(values)
+}
+
+pub(super) fn parse(text: &str) -> Result<Credentials, String> {
+    match values(text)? {
+        [Some(key), Some(secret), None, _] => Ok(Credentials::new(key, secret)),
+        [Some(key), Some(secret), Some(token), _] => {
             Ok(Credentials::new_with_token(key, secret, token))
         }
         _ => {

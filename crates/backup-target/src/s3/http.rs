@@ -1,4 +1,4 @@
-//! One HTTP exchange with deadlines. It follows no redirect and uses no proxy.
+//! One HTTP exchange with deadlines. It follows no redirect, and uses only the proxy in the settings.
 //!
 //! A signed URL is a credential, so no error contains one.
 
@@ -11,14 +11,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use certificates::{client, pem};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, SizeHint};
-use hyper::{HeaderMap, StatusCode};
+use hyper::header::HeaderValue;
+use hyper::{HeaderMap, StatusCode, Uri};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use jiff::Timestamp;
 use tokio::sync::Notify;
@@ -49,35 +53,76 @@ impl Response {
 
     /// The server's time.
     pub fn date(&self) -> Option<Timestamp> {
-        jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(self.header("date")?).ok()
+        self.time("date")
     }
+
+    /// The time in a header.
+    pub fn time(&self, name: &str) -> Option<Timestamp> {
+        jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(self.header(name)?).ok()
+    }
+}
+
+/// An HTTP proxy. It only opens a tunnel, so it sees no request.
+pub(super) struct Proxy {
+    url: Uri,
+    authorization: Option<HeaderValue>,
+}
+
+impl Proxy {
+    /// `login` is `USER:PASSWORD`.
+    pub fn new(url: &str, login: Option<&str>) -> Result<Self, String> {
+        let is_plain = |it: &Uri| it.scheme_str() == Some("http") && it.path() == "/";
+        let parsed = url.trim().parse().ok().filter(|it| is_plain(it) && !url.contains('@'));
+        // The text is not quoted, because it may contain a password.
+        let url = parsed.ok_or(
+            "the `proxy` must be a URL such as http://proxy.example.org:3128; put a password in \
+             the credentials file, as proxy_login = \"USER:PASSWORD\"",
+        )?;
+        let basic = login.map(|login| format!("Basic {}", BASE64.encode(login)).parse());
+        let authorization = basic.transpose().map_err(|_| "the `proxy_login` is invalid")?;
+        Ok(Self { url, authorization })
+    }
+}
+
+#[derive(Debug, Clone)]
+enum Pool {
+    Direct(legacy::Client<HttpsConnector<HttpConnector>, Upload>),
+    Proxied(legacy::Client<HttpsConnector<Tunnel<HttpConnector>>, Upload>),
 }
 
 /// A pool of connections.
 #[derive(Debug, Clone)]
 pub(super) struct Client {
-    pool: legacy::Client<HttpsConnector<HttpConnector>, Upload>,
+    pool: Pool,
     /// How long an exchange may make no progress.
     pub patience: Duration,
 }
 
 impl Client {
-    pub fn new(is_https: bool, ca: Option<&Path>, patience: Duration) -> Result<Self, String> {
+    pub fn new(
+        is_https: bool,
+        ca: Option<&Path>,
+        proxy: Option<Proxy>,
+        patience: Duration,
+    ) -> Result<Self, String> {
         let roots = if is_https { roots(ca)? } else { RootCertStore::empty() };
         let tls = client::trusting(roots).with_no_client_auth();
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(patience / 2));
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(tcp);
-        let pool = legacy::Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(Duration::from_secs(15))
-            .build(connector);
+        let https =
+            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
+        let mut builder = legacy::Client::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(Duration::from_secs(15));
+        let pool = match proxy {
+            None => Pool::Direct(builder.build(https.wrap_connector(tcp))),
+            Some(Proxy { url, authorization }) => {
+                let tunnel =
+                    authorization.into_iter().fold(Tunnel::new(url, tcp), Tunnel::with_auth);
+                Pool::Proxied(builder.build(https.wrap_connector(tunnel)))
+            }
+        };
         Ok(Self { pool, patience })
     }
 
@@ -90,10 +135,14 @@ impl Client {
         let unseen = transfer_time((request.body().len() as u64).min(BUFFERED));
         let progress = Arc::new(Notify::new());
         let request = request.map(|rest| Upload { rest, progress: progress.clone() });
-        let mut responding = pin!(self.pool.request(request));
+        let (responding, way) = match &self.pool {
+            Pool::Direct(pool) => (pool.request(request), "connection"),
+            Pool::Proxied(pool) => (pool.request(request), "connection through the proxy"),
+        };
+        let mut responding = pin!(responding);
         let response = loop {
             tokio::select! {
-                response = &mut responding => break response.map_err(|error| broken(&error))?,
+                response = &mut responding => break response.map_err(|error| broken(way, &error))?,
                 sent = timeout(self.patience + unseen, progress.notified()) => {
                     sent.map_err(|_| stalled("the server did not respond", self.patience + unseen))?;
                 }
@@ -116,7 +165,7 @@ impl Client {
             let frame =
                 frame.map_err(|_| stalled("the response did not end", started.elapsed()))?;
             let Some(frame) = frame else { break };
-            if let Some(data) = frame.map_err(|error| broken(&error))?.data_ref() {
+            if let Some(data) = frame.map_err(|error| broken(way, &error))?.data_ref() {
                 if (body.len() + data.len()) as u64 > limit {
                     return Err(too_long());
                 }
@@ -136,7 +185,7 @@ fn stalled(what: &str, after: Duration) -> Cause {
 }
 
 /// The outer errors only name the layer, so the innermost one is the detail.
-fn broken(mut error: &(dyn Error + 'static)) -> Cause {
+fn broken(way: &str, mut error: &(dyn Error + 'static)) -> Cause {
     // The `source` of an I/O error skips the error that it wraps.
     while let Some(inner) = match error.downcast_ref::<io::Error>() {
         Some(error) => error.get_ref().map(|it| it as &(dyn Error + 'static)),
@@ -150,7 +199,12 @@ fn broken(mut error: &(dyn Error + 'static)) -> Cause {
             format!("the server's certificate is not trusted ({text}); see the setting `ca`");
         return Cause::new(ErrorKind::Invalid, detail);
     }
-    Cause::new(ErrorKind::Unavailable, format!("the connection failed: {text}"))
+    // The type of a tunnel's error is not public.
+    if text.contains("proxy authorization required") {
+        let detail = "the proxy requires a login; check `proxy_login` in the credentials file";
+        return Cause::new(ErrorKind::Invalid, detail);
+    }
+    Cause::new(ErrorKind::Unavailable, format!("the {way} failed: {text}"))
 }
 
 fn roots(ca: Option<&Path>) -> Result<RootCertStore, String> {

@@ -15,6 +15,10 @@ pub const LOCK_TESTS: &str = "lock-tests/";
 
 const CONTENT: Bytes = Bytes::from_static(b"Holdfast tested the lock of this bucket.\n");
 const BYPASS: &str = "x-amz-bypass-governance-retention";
+/// While a default retention is not in effect yet, the test is repeated this often, after this many first pauses of a
+/// retry. That is every 5 seconds for 3 minutes.
+const REPETITIONS: u32 = 36;
+const PAUSES: u32 = 25;
 
 /// The result of the test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +59,34 @@ impl fmt::Display for Flaw {
 }
 
 impl S3 {
+    /// Runs [`Self::test_lock`] until new objects get the lock that the bucket is configured for, because a server may
+    /// take minutes to apply a new default retention. It calls `waiting` before its first pause.
+    pub async fn test_settled_lock(
+        &self,
+        id: &str,
+        waiting: impl FnOnce(),
+    ) -> Result<Verdict, Error> {
+        // The verdict never depends on the configuration, so credentials that cannot read it only do not wait.
+        let days = self.default_days().await.unwrap_or(0);
+        let is_settled = |verdict| match verdict {
+            Verdict::Locked(period) => (period.as_secs() + 43_200) / 86_400 >= days,
+            Verdict::NotLocked(Flaw::NoRetention | Flaw::Governance) => days == 0,
+            Verdict::NotLocked(Flaw::Shortened | Flaw::Destroyed) => true,
+        };
+        let (mut verdict, mut waiting) = (self.test_lock(id).await?, Some(waiting));
+        for repetition in 1..=REPETITIONS {
+            if is_settled(verdict) {
+                break;
+            }
+            if let Some(waiting) = waiting.take() {
+                waiting();
+            }
+            tokio::time::sleep(self.first_pause * PAUSES).await;
+            verdict = self.test_lock(&format!("{id}-{repetition:02}")).await?;
+        }
+        Ok(verdict)
+    }
+
     /// Stores an object as the agent would, and then tries to shorten its lock, to overwrite it, to hide it and to
     /// delete it. `id` makes its name unique. If the lock holds, two small versions remain.
     pub async fn test_lock(&self, id: &str) -> Result<Verdict, Error> {

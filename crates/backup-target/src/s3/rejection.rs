@@ -11,6 +11,27 @@ use crate::error::Cause;
 const SKEW: SignedDuration = SignedDuration::from_secs(super::SIGNATURE_SECONDS as i64 - 5);
 /// How much of a server's text is shown.
 const MAX_TEXT: usize = 200;
+/// The codes for a request that was signed for another region, or that creates a bucket in one.
+const WRONG_REGION: [&str; 6] = [
+    "AuthorizationHeaderMalformed",
+    "AuthorizationQueryParametersError",
+    "IllegalLocationConstraintException",
+    "InvalidLocationConstraint",
+    "InvalidRegionName",
+    "LocationConstraintConflict",
+];
+
+/// Whether the server asks for fewer requests.
+pub(super) fn is_throttling(response: &Response) -> bool {
+    matches!(response.status.as_u16(), 429 | 503)
+        || (!response.status.is_success() && complaint(&response.body).code == "SlowDown")
+}
+
+/// Whether a rejection has one of these codes and no message, as is usual for Ceph.
+pub(super) fn is_bare(response: &Response, codes: &[&str]) -> bool {
+    let Complaint { code, message, .. } = complaint(&response.body);
+    message.is_empty() && codes.contains(&code.as_str())
+}
 
 /// Why the server did not execute the request, or `None` if it did.
 pub(super) fn of(response: &Response) -> Option<Cause> {
@@ -30,11 +51,17 @@ pub(super) fn of(response: &Response) -> Option<Cause> {
     let kind = match (response.status.as_u16(), code.as_str()) {
         (_, "NoSuchBucket") => ErrorKind::NoRepository,
         (_, "NoSuchKey" | "NoSuchVersion") => ErrorKind::NotFound,
+        (_, "InvalidObjectState") => ErrorKind::Archived,
+        // A bucket lock of R2.
+        (_, "ObjectLockedByBucketPolicy") => ErrorKind::Locked,
         (501, _)
+        | (_, "InvalidBucketState")
         | (_, "NoSuchObjectLockConfiguration" | "ObjectLockConfigurationNotFoundError") => {
             ErrorKind::Unsupported
         }
-        (400, _) if mentions(&["missing object lock", "missing objectlock"]) => {
+        (400, _)
+            if mentions(&["missing object lock", "missing objectlock", "lock not configured"]) =>
+        {
             ErrorKind::Unsupported
         }
         (405, _) if response.header("x-amz-delete-marker") == Some("true") => ErrorKind::NotFound,
@@ -46,8 +73,11 @@ pub(super) fn of(response: &Response) -> Option<Cause> {
         (507, _) => ErrorKind::Full,
         _ if mentions(&["quota", "storagefull", "cap exceeded"]) => ErrorKind::Full,
         (500.., _) => ErrorKind::Unavailable,
-        (300..400, _)
-        | (_, "AuthorizationHeaderMalformed" | "AuthorizationQueryParametersError") => {
+        (_, "BucketAlreadyExists") => {
+            detail += "; another account has a bucket of this name";
+            ErrorKind::Invalid
+        }
+        (status, code) if (300..400).contains(&status) || WRONG_REGION.contains(&code) => {
             detail += &match region {
                 "" => "; check the `endpoint` and the `region`".to_owned(),
                 region => format!("; the bucket's `region` is {}", printable(region)),

@@ -1,5 +1,7 @@
 //! The client against a scripted server on loopback. The process tests use real servers.
 
+mod providers;
+
 use std::sync::Arc;
 
 use tempfile::TempDir;
@@ -338,9 +340,38 @@ async fn the_lock_test_believes_only_what_remains_after_its_attempts() {
 }
 
 #[tokio::test]
-async fn a_server_is_trusted_only_with_a_certificate_of_the_configured_ca() {
-    let issue = || rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let (own, foreign) = (issue(), issue());
+async fn a_throttled_call_continues_for_a_while_and_honours_retry_after() {
+    let mut often = vec![rejected(503, "SlowDown"); ATTEMPTS as usize];
+    often.extend([rejected(429, "TooManyRequests"), ok("")]);
+    Server::responding(often).await.client().put("a", "x".into()).await.unwrap();
+
+    let date = "date: Mon, 01 Jan 2001 00:00:00 GMT\r\n";
+    for asked in ["1", "Mon, 01 Jan 2001 00:00:01 GMT"] {
+        let busy = response(503, &format!("{date}retry-after: {asked}\r\n"), "");
+        let (server, started) = (Server::responding([busy, ok("")]).await, Instant::now());
+        server.client().put("a", "x".into()).await.unwrap();
+        assert!(started.elapsed() >= Duration::from_secs(1), "{asked}");
+    }
+
+    let server = Server::responding([rejected(503, "SlowDown")]).await;
+    let error = server.client_with(Duration::from_millis(300)).get("a", NONE, None).await;
+    assert!(error.is_err_and(|error| error.kind.is_transient()));
+
+    let server = Server::responding([response(429, "retry-after: 99999999999999\r\n", "")]).await;
+    let client = server.client();
+    for _ in 0..2 {
+        assert!(client.get("a", NONE, None).await.is_err_and(|error| error.kind.is_transient()));
+    }
+    assert_eq!(server.requests().len(), 1);
+}
+
+fn certificate() -> rcgen::CertifiedKey<rcgen::KeyPair> {
+    rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap()
+}
+
+/// A server with TLS that accepts everything, and settings that trust it.
+async fn trusted_server() -> Server {
+    let own = certificate();
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
     let tls = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
@@ -350,16 +381,55 @@ async fn a_server_is_trusted_only_with_a_certificate_of_the_configured_ca() {
         .unwrap();
     let mut server = Server::start_with(Some(Arc::new(tls).into()), |_| ok("")).await;
     let ca = server.folder.path().join("ca.pem");
-    server.settings.ca = Some(ca.clone());
+    std::fs::write(&ca, own.cert.pem()).unwrap();
+    server.settings.ca = Some(ca);
+    server
+}
 
-    std::fs::write(&ca, foreign.cert.pem()).unwrap();
+#[tokio::test]
+async fn a_server_is_trusted_only_with_a_certificate_of_the_configured_ca() {
+    let server = trusted_server().await;
+    server.client().put("a", "x".into()).await.unwrap();
+
+    std::fs::write(server.folder.path().join("ca.pem"), certificate().cert.pem()).unwrap();
     let error = server.client().put("a", "x".into()).await.unwrap_err().to_string();
     assert!(
-        error.contains("certificate is not trusted") && server.requests().is_empty(),
+        error.contains("certificate is not trusted") && server.requests().len() == 1,
         "{error}"
     );
-    std::fs::write(&ca, own.cert.pem()).unwrap();
+}
+
+#[tokio::test]
+async fn a_configured_proxy_carries_every_request_and_gets_its_login() {
+    let mut server = trusted_server().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    server.settings.proxy = Some(format!("http://{}", listener.local_addr().unwrap()));
+    let behind = server.settings.endpoint.clone().unwrap().replace("https://", "");
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.unwrap() > 0 {}
+            assert!(head.starts_with(&format!("CONNECT {behind} ")), "{head}");
+            if !head.contains(&format!(": Basic {}\r", BASE64.encode("ann:secret"))) {
+                stream.write_all(response(407, "", "").as_bytes()).await.unwrap();
+                continue;
+            }
+            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            let mut onward = tokio::net::TcpStream::connect(&behind).await.unwrap();
+            let _ = tokio::io::copy_bidirectional(&mut stream, &mut onward).await;
+        }
+    });
+
+    let error = server.client().put("a", "x".into()).await.unwrap_err().to_string();
+    assert!(error.contains("`proxy_login`") && server.requests().is_empty(), "{error}");
+    server.set_key("first\nproxy_login = 'ann:secret'");
     server.client().put("a", "x".into()).await.unwrap();
+
+    for url in ["proxy.example.org:3128", "socks5://example.org", "http://ann:secret@example.org"] {
+        server.settings.proxy = Some(url.to_owned());
+        let error = S3::open(&server.settings).unwrap_err().to_string();
+        assert!(error.contains("`proxy` must be") && !error.contains("secret"), "{error}");
+    }
 }
 
 #[test]
@@ -367,6 +437,10 @@ fn the_region_is_taken_from_the_host_name() {
     for (endpoint, region) in [
         ("https://s3.eu-central-1.example.org", "eu-central-1"),
         ("https://s3.dualstack.us-west-004.example.org/", "us-west-004"),
+        ("https://fsn1.your-objectstorage.com", "fsn1"),
+        ("https://s3.eu-central-2.wasabisys.com", "eu-central-2"),
+        ("https://s3.us-west-004.backblazeb2.com", "us-west-004"),
+        ("https://0123abcd.r2.cloudflarestorage.com", "us-east-1"),
         ("https://s3.backup.example.org", "us-east-1"),
         ("http://127.0.0.1:8333", "us-east-1"),
     ] {

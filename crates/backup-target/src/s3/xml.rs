@@ -89,8 +89,9 @@ struct Rule {
 #[serde(rename_all = "PascalCase", default)]
 struct DefaultRetention {
     mode: String,
-    days: u64,
-    years: u64,
+    /// Wasabi sends empty elements for a default that was removed.
+    days: String,
+    years: String,
 }
 
 fn bad(why: impl std::fmt::Display) -> Cause {
@@ -138,8 +139,13 @@ pub(super) fn retention(body: &[u8]) -> Result<Option<Retention>, Cause> {
 /// For how many days a bucket locks new objects in compliance mode.
 pub(super) fn compliance_days(body: &[u8]) -> Result<u64, Cause> {
     let LockConfiguration { rule } = parse(body, &["ObjectLockConfiguration"])?;
-    let lock = rule.map(|it| it.default_retention).filter(|it| it.mode == "COMPLIANCE");
-    Ok(lock.map_or(0, |lock| lock.days.max(lock.years.saturating_mul(365))))
+    let lock = rule.map(|it| it.default_retention).unwrap_or_default();
+    let number = |text: &str| match text.trim() {
+        "" => Ok(0),
+        text => text.parse::<u64>().map_err(bad),
+    };
+    let days = number(&lock.days)?.max(number(&lock.years)?.saturating_mul(365));
+    Ok(if lock.mode.trim().eq_ignore_ascii_case("COMPLIANCE") { days } else { 0 })
 }
 
 /// Parses the response of ListObjectVersions or ListObjectsV2.
