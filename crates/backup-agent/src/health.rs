@@ -58,7 +58,7 @@ pub struct Gauges {
     pub repaired_serial: u64,
     /// When the last verification that read all objects started; 0 if there was none.
     pub last_verification_ms: Option<u64>,
-    /// Whether the target passed the lock test when the repository was created.
+    /// Whether the target passed its latest lock test.
     pub is_locked: Option<bool>,
     /// When the first lock ends among the objects that the latest point needs; 0 if one has no lock.
     pub locked_until_ms: Option<u64>,

@@ -131,9 +131,9 @@ impl Configuration {
         let (config, needed) = (repository.config(), self.settings.lock_period().as_secs());
         if config.locked && config.lock_seconds < needed {
             tracing::warn!(
-                "the repository was created with a lock of {} hours, but `cycle` and `keep` need {} \
-                 hours; unless the bucket's default retention has been raised, the oldest retained \
-                 objects can be deleted",
+                "the last lock test found a lock of {} hours, but `cycle` and `keep` need {} hours, \
+                 so the oldest retained objects can be deleted; raise the bucket's default \
+                 retention, and run `dagctl backup test-lock`",
                 config.lock_seconds / 3_600,
                 needed / 3_600,
             );

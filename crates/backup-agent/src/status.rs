@@ -78,7 +78,7 @@ pub async fn report(context: &Context, dag: DagId) -> anyhow::Result<()> {
         interval_ms: millis(context.settings.interval),
         mailboxes: gauges.mailboxes.unwrap_or(0),
         unprotected_mailboxes: gauges.unprotected.unwrap_or(0),
-        locked: repository.config().locked && gauges.locked_until_ms != Some(0),
+        locked: gauges.is_locked == Some(true) && gauges.locked_until_ms != Some(0),
         damaged_objects: gauges.damaged.unwrap_or(0),
         failure: failures.into_iter().next().unwrap_or_default(),
         newest_dag_version: ReadableVersions::OURS.newest.0,

@@ -3,6 +3,7 @@
 mod dag;
 mod interruptions;
 mod protection;
+mod locks;
 mod retention;
 mod saving;
 mod world;

@@ -1,7 +1,9 @@
-//! The object `config`, which identifies a repository. It is the only one that is not encrypted.
+//! The object `config`, which identifies a repository, and the results of later lock tests. Neither is encrypted.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use backup_target::{CONFIG, Version};
 use bytes::Bytes;
 use dag_types::DagId;
 use jiff::Timestamp;
@@ -17,7 +19,7 @@ pub const FORMAT: u64 = 1;
 /// The length of a `config` that is read at most.
 pub(crate) const CONFIG_BYTES: u64 = 64 << 10;
 
-/// What a repository records about itself when it is created.
+/// What a repository records about itself when it is created, with the result of the latest lock test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     /// The repository's random id: 32 hexadecimal digits.
@@ -33,13 +35,57 @@ pub struct Config {
     pub locked: bool,
     /// How long the target locked a new object at that time; 0 if it did not.
     pub lock_seconds: u64,
+    /// When the locks end that objects got before the latest test. They may be longer than `lock_seconds`.
+    #[serde(skip)]
+    pub earlier_locks_end: Option<Timestamp>,
+    /// The number of the latest test, or 0 for the one in `config`.
+    #[serde(skip)]
+    pub lock_test: u64,
 }
 
 impl Config {
     /// The configuration of a new repository without a DAG and without a lock.
     pub fn new(created: Timestamp) -> Self {
         let id = uuid::Uuid::new_v4().simple().to_string();
-        Self { id, dag: None, created, locked: false, lock_seconds: 0 }
+        Self {
+            id,
+            dag: None,
+            created,
+            locked: false,
+            lock_seconds: 0,
+            earlier_locks_end: None,
+            lock_test: 0,
+        }
+    }
+
+    /// The name of the object that records a lock test. The name is the whole record. It starts like `config`, so the
+    /// request that finds `config` lists it too.
+    pub(crate) fn lock_result(&self, key: &Key, number: u64, seconds: u64) -> String {
+        let stem = format!("{CONFIG}.lock-{number:06}-{seconds}");
+        let mac = key.mac(Purpose::Config, format!("{stem} {}", self.id).as_bytes());
+        format!("{stem}-{}", &mac.to_hex()[..32])
+    }
+
+    /// Applies the authentic results in a listing. The target may have received a copy of a locked repository, so
+    /// nothing is locked unless it `can_lock`.
+    pub(crate) fn retested(mut self, key: &Key, listing: &[Version], can_lock: bool) -> Self {
+        if !can_lock {
+            return Self { locked: false, lock_seconds: 0, ..self };
+        }
+        for Version { name, received, .. } in listing.iter().filter(|it| !it.is_delete_marker) {
+            let mut fields = name.split('-').skip(1).map(|field| field.parse::<u64>().ok());
+            let Some((number, seconds)) = fields.next().flatten().zip(fields.next().flatten())
+            else {
+                continue;
+            };
+            if number > self.lock_test && *name == self.lock_result(key, number, seconds) {
+                let end = received.checked_add(Duration::from_secs(self.lock_seconds));
+                let end = Some(end.unwrap_or(Timestamp::MAX));
+                self.earlier_locks_end = self.earlier_locks_end.max(end);
+                (self.lock_test, self.locked, self.lock_seconds) = (number, seconds > 0, seconds);
+            }
+        }
+        self
     }
 
     pub(crate) fn encode(&self, key: &Key) -> Bytes {

@@ -7,6 +7,7 @@ mod findings;
 mod history;
 mod listing;
 mod loading;
+mod lock;
 mod marks;
 mod needs;
 mod points;
@@ -145,7 +146,7 @@ impl Repository {
         Self { sealer: Arc::new(sealer), ..self.clone() }
     }
 
-    /// What the repository recorded when it was created.
+    /// What the repository had recorded about itself when it was opened.
     pub fn config(&self) -> &Config {
         &self.config
     }

@@ -1,8 +1,7 @@
 //! Watches the locks of what the latest point needs, and extends those of the objects that are kept forever.
 
-use anyhow::Context as _;
-use backup::{Kind, Object, timestamp};
-use backup_target::{CONFIG, ErrorKind};
+use backup::{Object, timestamp};
+use backup_target::ErrorKind;
 
 use crate::context::Context;
 
@@ -16,15 +15,18 @@ pub struct Locks {
 
 impl Locks {
     pub async fn maintain(&mut self, context: &Context) -> anyhow::Result<()> {
-        let config = context.repository.config();
+        // The lock may have been tested again since the agent started.
+        let config = context.repository.current_config().await?;
+        context.health.gauges().is_locked = Some(config.locked);
         if !config.locked {
+            context.health.gauges().locked_until_ms = None;
             return Ok(());
         }
         measure(context).await?;
         let (now_ms, period_ms) =
             (context.checked_now_ms().await?, config.lock_seconds.saturating_mul(1_000));
         if now_ms >= self.next_extension_ms {
-            extend(context, now_ms.saturating_add(period_ms)).await?;
+            context.repository.lock_records(timestamp(now_ms.saturating_add(period_ms))).await?;
             self.next_extension_ms = now_ms.saturating_add(period_ms / EXTENSIONS);
         }
         Ok(())
@@ -57,16 +59,5 @@ async fn measure(context: &Context) -> anyhow::Result<()> {
         first_end_ms = Some(until_ms.min(first_end_ms.unwrap_or(u64::MAX)));
     }
     context.health.gauges().locked_until_ms = first_end_ms;
-    Ok(())
-}
-
-async fn extend(context: &Context, until_ms: u64) -> anyhow::Result<()> {
-    let (repository, until) = (&context.repository, timestamp(until_ms));
-    let target = repository.target();
-    let config = backup_target::find(&**target, CONFIG).await?.context("`config` is missing")?;
-    target.retain(CONFIG, &config.id, until).await?;
-    for mark in repository.objects(|name| matches!(name.kind, Kind::Mark { .. })) {
-        target.retain(&mark.name.to_string(), &mark.version, until).await?;
-    }
     Ok(())
 }

@@ -34,13 +34,14 @@ pub(super) async fn read_config(target: &dyn Target, key: &Key) -> Result<Config
         ErrorKind::NoRepository => absent(&error.detail),
         _ => error.into(),
     })?;
+    let listed = versions.clone();
     versions.retain(|version| version.name == CONFIG && !version.is_delete_marker);
     versions.truncate(CONFIG_VERSIONS);
     let mut first_error = None;
     for version in versions {
         let bytes = target.get(CONFIG, &version.id, Some(0..CONFIG_BYTES)).await?;
         match Config::decode(&bytes, key, location) {
-            Ok(config) => return Ok(config),
+            Ok(config) => return Ok(config.retested(key, &listed, target.can_lock())),
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
