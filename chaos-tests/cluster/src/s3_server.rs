@@ -2,7 +2,7 @@
 //! Garage (`garage`), which has none. Both are packages of conda-forge.
 
 use std::fs::{self, File, OpenOptions};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -32,6 +32,8 @@ pub enum User {
     Agent,
     /// May read and list.
     Reader,
+    /// May do nothing until a policy permits it.
+    Newcomer,
 }
 
 impl User {
@@ -65,7 +67,7 @@ impl S3Server {
         let folder = tempfile::Builder::new().prefix("holdfast-s3-").tempdir()?;
         let host = Ipv4Addr::new(127, 254, high, low);
         let server = Self { folder, host, is_garage, process: None, turn: None };
-        for user in [User::Admin, User::Agent, User::Reader] {
+        for user in [User::Admin, User::Agent, User::Reader, User::Newcomer] {
             let (id, secret) = user.key();
             let text = format!("access_key_id = {id:?}\nsecret_access_key = {secret:?}\n");
             fs::write(server.credentials(user), text)?;
@@ -89,6 +91,7 @@ impl S3Server {
             identity("admin", User::Admin, &["Admin", "Read", "List", "Write"]),
             identity("agent", User::Agent, &["Read", "List", "Write"]),
             identity("reader", User::Reader, &["Read", "List"]),
+            identity("newcomer", User::Newcomer, &[]),
         ];
         fs::write(server.path("s3.json"), json!({ "identities": identities }).to_string())?;
         server.start()?;
@@ -182,9 +185,14 @@ impl S3Server {
         self.folder.path()
     }
 
+    /// Where the server listens.
+    pub fn address(&self) -> SocketAddr {
+        (self.host, PORT).into()
+    }
+
     /// The server's URL.
     pub fn endpoint(&self) -> String {
-        format!("http://{}:{PORT}", self.host)
+        format!("http://{}", self.address())
     }
 
     /// A user's credentials file.

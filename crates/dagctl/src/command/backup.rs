@@ -12,6 +12,11 @@ mod report;
 mod status;
 mod subject;
 mod verify;
+mod lock;
+mod policy;
+mod status;
+mod subject;
+mod test_lock;
 
 use std::time::Duration;
 
@@ -28,6 +33,15 @@ pub enum BackupCommand {
     /// For S3, the command tests whether the bucket's Object Lock prevents deletion. It reports a
     /// bucket that fails the test, and any directory, as `not locked`.
     Init(Box<init::InitArgs>),
+    /// Print the permissions that the agent needs in a bucket, as a policy. Contacts no server
+    Policy(policy::PolicyArgs),
+    /// Test the bucket's lock and the agent's permissions again, and record the result. Needs no DAG
+    ///
+    /// Run it with the agent's credentials after you have changed the bucket's default retention or
+    /// the policy, or have copied the repository to a bucket. If the lock is new or longer, the
+    /// command also locks the existing objects, for at most keep + cycle + 5 days from their
+    /// upload. It exits with code 3 if the lock is too short, or if the credentials can weaken it.
+    TestLock(test_lock::TestLockArgs),
     /// Show the restore points, the lock and any problems of the repository. Needs no DAG
     Status(status::StatusArgs),
     /// Show when messages were added to a mailbox, moved, removed or lost. Needs no DAG
@@ -82,6 +96,8 @@ pub async fn run(
 ) -> Result {
     match command {
         BackupCommand::Init(args) => init::run(&args, admin, tls, form).await,
+        BackupCommand::Policy(args) => policy::run(&args, form),
+        BackupCommand::TestLock(args) => test_lock::run(&args, form).await,
         BackupCommand::Status(args) => status::run(&args, form).await,
         BackupCommand::Drill(args) => drill::run(&args, admin, form).await,
         BackupCommand::Verify(args) => verify::run(&args, admin, form).await,

@@ -1,5 +1,7 @@
 //! Backups to real S3 servers: SeaweedFS, whose lock holds, and Garage, which has none.
 
+mod retest;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};

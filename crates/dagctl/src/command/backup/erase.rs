@@ -166,7 +166,8 @@ async fn litigation_hold(repository: &Repository, life: &Life) -> Result<CheckLi
 fn expiry(repository: &Repository, settings: &Settings, point: u64, latest: &Point) -> Timestamp {
     let removed = repository.point_info(point).map_or(latest.time(), |point| point.time);
     let lock = Duration::from_secs(repository.config().lock_seconds);
-    removed.checked_add(lock.max(settings.lock_period()) + LAST_ROLLUP).unwrap_or(Timestamp::MAX)
+    let end = removed.checked_add(lock.max(settings.lock_period()) + LAST_ROLLUP);
+    end.unwrap_or(Timestamp::MAX).max(repository.config().earlier_locks_end.unwrap_or(removed))
 }
 
 impl Outcome {

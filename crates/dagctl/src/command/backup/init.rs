@@ -7,17 +7,15 @@ mod files;
 mod storage;
 
 use std::path::{Path, PathBuf, absolute};
-use std::time::Duration;
 
 use backup::{Config, Repository, Settings, Tls};
 use backup_restore::repository::cannot_use;
-use backup_target::{CONFIG, Location};
+use backup_target::{CONFIG, ErrorKind, Location};
 use dag_admin::identity::who_am_i;
 use dag_types::DagId;
 use serde::Serialize;
 
-use self::storage::Lock;
-use super::days;
+use super::lock::Lock;
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -60,6 +58,10 @@ pub struct InitArgs {
     /// CA certificates (PEM) used to verify the S3 server [default: the system's]
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
+    /// HTTP proxy through which the S3 server is reached, for example http://proxy.example.org:3128
+    #[arg(long, value_name = "URL")]
+    #[allow(rustdoc::bare_urls, reason = "the text is shown as help")]
+    proxy: Option<String>,
     /// Put the bucket's name in the host name instead of the path
     #[arg(long)]
     virtual_host: bool,
@@ -105,16 +107,25 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
     files::check_places(&settings, &path, spare.as_deref())?;
 
     let mut warnings = Vec::new();
-    let exists = match backup_target::find(&*target, CONFIG).await {
+    let setup = args.setup_credentials.as_deref();
+    let mut found = backup_target::find(&*target, CONFIG).await;
+    // A bucket policy can grant the agent its permissions only after the bucket has been created.
+    if let Some(credentials) = setup
+        && matches!(settings.repository.location, Location::S3 { .. })
+        && found.as_ref().is_err_and(|error| error.kind == ErrorKind::Denied)
+    {
+        storage::set_up(&settings, credentials).await?;
+        form.say(format!("The bucket of {location} is set up."));
+        found = backup_target::find(&*target, CONFIG).await;
+    }
+    let exists = match found {
         Ok(found) => found.is_some(),
-        Err(error) if storage::can_create(&settings, args.setup_credentials.is_some(), &error) => {
-            false
-        }
+        Err(error) if storage::can_create(&settings, setup.is_some(), &error) => false,
         Err(error) => return Err(storage::explain(&settings, error)),
     };
     let (repository, lock) = if exists {
         let repository = attach(&settings).await?;
-        let lock = Lock::recorded(repository.config());
+        let lock = Lock::recorded(&repository).await;
         // After a disaster, the nodes that `dagctl` knows may be empty or gone.
         if written.is_none() {
             warnings.extend(connect(&mut settings, admin, tls).await.map_or_else(
@@ -133,8 +144,8 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
         if former.is_none() {
             storage::check_empty(&settings, &*target).await?;
         }
-        let lock =
-            storage::prepare(&settings, args.setup_credentials.as_deref(), &mut warnings).await?;
+        let lock = storage::prepare(&settings, setup, form).await?;
+        warnings.extend(lock.warnings(&settings));
         let key = files::key(&settings.key)?;
         files::read_back(&key, &settings.key, spare.as_deref())?;
         if written.is_none() {
@@ -152,7 +163,10 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
             config.dag = former.dag().await.map_err(failed())?;
             warnings.push("The repository had lost its object `config`, and has a new one.".into());
         }
-        (Repository::create(target, key, config).await.map_err(failed())?, lock)
+        let repository = Repository::create(target, key, config).await.map_err(failed())?;
+        // The results of earlier tests may have outlasted a lost `config`.
+        repository.record_lock(lock_seconds).await.map_err(failed())?;
+        (repository, lock)
     };
 
     let file = quoted(&path.display().to_string());
@@ -192,6 +206,7 @@ impl InitArgs {
             region: self.region.clone(),
             credentials: file(&self.credentials)?,
             ca: file(&self.ca)?,
+            proxy: self.proxy.clone(),
             virtual_host: self.virtual_host,
         };
         let mut settings = Settings::new(repository, absolute(&self.key_out)?);
@@ -218,6 +233,7 @@ impl InitArgs {
             ("region", new.region.is_some() && old.region != new.region),
             ("credentials", new.credentials.is_some() && old.credentials != new.credentials),
             ("ca", new.ca.is_some() && old.ca != new.ca),
+            ("proxy", new.proxy.is_some() && old.proxy != new.proxy),
             ("virtual_host", new.virtual_host && !old.virtual_host),
         ];
         match differences.into_iter().find(|(_, differs)| *differs) {
@@ -297,21 +313,9 @@ impl Outcome {
                 format!("The backup repository {} exists, and the key opens it.", self.location)
             }
         }];
-        lines.push(match &self.lock.not_locked_because {
-            None => format!(
-                "Lock:           locked for {}",
-                days(Duration::from_secs(self.lock.lock_seconds))
-            ),
-            Some(why) => format!("Lock:           not locked: {why}"),
-        });
+        lines.push(self.lock.line());
         lines.push(format!("Key:            {} ({})", self.key.display(), self.public_key));
         lines.push(format!("Configuration:  {}", self.settings.display()));
-        if let Some(policy) = &self.lock.policy {
-            let user = storage::PRINCIPAL;
-            lines.push(format!(
-                "\nBucket policy; replace {user} with the ARN of the agent's user:\n{policy}"
-            ));
-        }
         lines.extend(self.warnings.iter().map(|warning| format!("Warning: {warning}")));
         lines.push(format!("Next: {}", self.next));
         lines.join("\n")

@@ -259,7 +259,8 @@ impl Status {
             };
             self.problems.push(format!(
                 "The newest segment is {found}. Set the bucket's default retention to {} in \
-                 compliance mode, and find out who changed it or `keep` and `cycle`.",
+                 compliance mode, and find out who changed it or `keep` and `cycle`. If the \
+                 repository was copied here, run `dagctl backup test-lock`.",
                 days(needed)
             ));
         }

@@ -1,52 +1,19 @@
 //! Preparing the directory or the bucket of a new repository, and testing its lock.
 
 use std::path::Path;
-use std::time::Duration;
 use std::{fs, io};
 
-use backup::{Config, Settings};
+use backup::Settings;
 use backup_restore::repository::cannot_use;
-use backup_target::s3::Verdict;
 use backup_target::{Error, ErrorKind, Location, S3, Target};
-use serde::Serialize;
 
 use super::super::days;
+use super::super::lock::{DAY, Lock};
 use super::refusal;
 use crate::change::typed_command;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-
-/// Stands for the agent's user in the printed policy.
-pub const PRINCIPAL: &str = "AGENT-ARN";
-
-const DAY: u64 = 86_400;
-/// A server sets an object's time and its lock from two readings of its clock.
-const TOLERANCE: Duration = Duration::from_secs(60);
-
-/// The result of the lock test.
-#[derive(Debug, Default, Serialize)]
-pub struct Lock {
-    pub locked: bool,
-    /// How long a new object is locked.
-    pub lock_seconds: u64,
-    pub not_locked_because: Option<String>,
-    /// The bucket policy, as text.
-    pub policy: Option<String>,
-}
-
-impl Lock {
-    fn absent(why: impl ToString) -> Self {
-        Self { not_locked_because: Some(why.to_string()), ..Self::default() }
-    }
-
-    /// The result at the time when the repository was created.
-    pub fn recorded(config: &Config) -> Self {
-        match config.locked {
-            true => Self { locked: true, lock_seconds: config.lock_seconds, ..Self::default() },
-            false => Self::absent("the target did not pass the lock test when it was created"),
-        }
-    }
-}
+use crate::output::Form;
 
 /// Whether this error of a first listing is one that [`prepare`] may cure.
 pub fn can_create(settings: &Settings, may_set_up: bool, error: &Error) -> bool {
@@ -56,12 +23,18 @@ pub fn can_create(settings: &Settings, may_set_up: bool, error: &Error) -> bool 
     }
 }
 
-/// The failure for an error of the first listing.
+/// The failure for an error of a call with the agent's credentials.
 pub fn explain(settings: &Settings, error: Error) -> Failure {
-    let is_missing = error.kind == ErrorKind::NoRepository;
-    let failure = cannot_use(format!("use {}", settings.repository.location))(error);
-    if !is_missing {
-        return failure;
+    let (kind, location) = (error.kind, &settings.repository.location);
+    let failure = cannot_use(format!("use {location}"))(error);
+    match (kind, location) {
+        (ErrorKind::NoRepository, _) => {}
+        (ErrorKind::Denied, Location::S3 { .. }) => {
+            return failure
+                .why("a new user has no permissions; apply its policy, and run this command again")
+                .next(format!("dagctl backup policy {location} --provider KIND"));
+        }
+        _ => return failure,
     }
     let lock = days(settings.lock_period());
     let why = format!(
@@ -89,62 +62,32 @@ pub async fn check_empty(settings: &Settings, target: &dyn Target) -> Result {
     found.map_or(Ok(()), |name| Err(refusal(format!("{location} is not empty: it has {name}"))))
 }
 
+/// Creates the bucket and sets its default retention, with an administrator's credentials.
+pub async fn set_up(settings: &Settings, credentials: &Path) -> Result {
+    let failed = |error: Error| cannot_use(format!("use {}", settings.repository.location))(error);
+    let credentials = Some(credentials.to_owned());
+    let owner = backup_target::Settings { credentials, ..settings.repository.clone() };
+    let owner = S3::open(&owner).map_err(failed)?;
+    owner.create_bucket().await.map_err(failed)?;
+    match owner.raise_default_retention(settings.lock_period().as_secs().div_ceil(DAY)).await {
+        // The lock test reports it.
+        Err(error) if error.kind == ErrorKind::Unsupported => Ok(()),
+        raised => raised.map_err(failed),
+    }
+}
+
 /// Makes the target ready for a new repository.
-pub async fn prepare(
-    settings: &Settings,
-    setup: Option<&Path>,
-    warnings: &mut Vec<String>,
-) -> Result<Lock> {
+pub async fn prepare(settings: &Settings, setup: Option<&Path>, form: Form) -> Result<Lock> {
     if let Location::Directory(path) = &settings.repository.location {
         create_directory(path).map_err(|error| refusal(format!("{}: {error}", path.display())))?;
-        return Ok(Lock::absent("whoever can write to a directory can delete the backup"));
+    } else if let Some(credentials) = setup {
+        set_up(settings, credentials).await?;
     }
-    let failed = |error: Error| cannot_use(format!("use {}", settings.repository.location))(error);
-    let needed = settings.lock_period();
-    if let Some(file) = setup {
-        let credentials = Some(file.to_owned());
-        let owner = backup_target::Settings { credentials, ..settings.repository.clone() };
-        let owner = S3::open(&owner).map_err(failed)?;
-        owner.create_bucket().await.map_err(failed)?;
-        match owner.raise_default_retention(needed.as_secs().div_ceil(DAY)).await {
-            // The test below reports it.
-            Err(error) if error.kind == ErrorKind::Unsupported => {}
-            raised => raised.map_err(failed)?,
-        }
+    let lock = Lock::test(settings, form).await.map_err(|error| explain(settings, error))?;
+    match lock.shortfall(settings) {
+        Some(why) => Err(Failure { exit: Exit::Refused, ..refusal(why) }),
+        None => Ok(lock),
     }
-
-    let bucket = S3::open(&settings.repository).map_err(failed)?;
-    let id = uuid::Uuid::new_v4().simple().to_string();
-    let period = match bucket.test_lock(&id).await.map_err(failed)? {
-        Verdict::NotLocked(flaw) => return Ok(Lock::absent(flaw)),
-        Verdict::Locked(period) => period,
-    };
-    if period + TOLERANCE < needed {
-        let why = format!(
-            "lock-period: found {}; needed {} (keep + cycle + 5 days); raise the bucket's default \
-             retention, or lower --keep and --cycle",
-            days(period),
-            days(needed)
-        );
-        return Err(Failure { exit: Exit::Refused, ..refusal(why) });
-    }
-    if period > needed + Duration::from_secs(DAY) {
-        let (period, needed) = (days(period), days(needed));
-        warnings.push(format!(
-            "The bucket locks objects for {period}, but {needed} are enough. Erased mail is \
-             stored that much longer."
-        ));
-    }
-    if bucket.may_change_retention().await.unwrap_or(true) {
-        warnings.push(
-            "The agent's credentials may be able to turn off the lock for new objects, or to add \
-             a lifecycle rule. Apply the bucket policy."
-                .into(),
-        );
-    }
-    let policy = Some(bucket.policy(PRINCIPAL).await.map_err(failed)?);
-    let lock_seconds = (period + TOLERANCE / 2).as_secs() / 60 * 60;
-    Ok(Lock { locked: true, lock_seconds, not_locked_because: None, policy })
 }
 
 /// Its parent must exist, because a missing parent is the sign of an unmounted file system.
