@@ -4,6 +4,7 @@ mod dag;
 mod interruptions;
 mod protection;
 mod locks;
+mod new_mailbox;
 mod retention;
 mod saving;
 mod world;

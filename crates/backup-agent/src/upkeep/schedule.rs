@@ -19,6 +19,8 @@ const WORKERS: usize = 3;
 const LARGE_MESSAGES: u64 = 100_000;
 /// The longest pause after a mailbox's base has failed repeatedly, apart from the time that the attempt took.
 const LONGEST_PAUSE_MS: u64 = 3_600_000;
+/// When a mailbox that was saved in a segment gets its first base, which a recovery without Holdfast needs.
+const FIRST_BASE_MS: u64 = 3_600_000;
 
 /// Where a restore of a mailbox starts: its newest base, or the segment in which it was saved whole.
 pub struct Anchor {
@@ -195,7 +197,10 @@ fn need(
         Verdict::Damaged { .. } | Verdict::Waiting => None,
     };
     let Some(anchor) = anchor else { return Some(Need::Protection { bytes: entry.size_bytes }) };
-    let due_ms = base_due_ms(slot.mailbox, anchor.time_ms, millis(context.settings.cycle));
+    let mut due_ms = base_due_ms(slot.mailbox, anchor.time_ms, millis(context.settings.cycle));
+    if !entry.mailbox.is_holding && context.repository.bases(entry.mailbox).is_empty() {
+        due_ms = due_ms.min(anchor.time_ms + FIRST_BASE_MS);
+    }
     match due_ms <= now_ms && anchor.point < point {
         true => Some(Need::Renewal { due_ms }),
         false => {

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use cluster::backup_agent::Backup;
-use cluster::{ANN, ask};
+use cluster::{ANN, CAT, ask};
 use serde_json::Value;
 use tempfile::TempDir;
 use testkit::scratch::Scratch;
@@ -14,25 +14,42 @@ use testkit::scratch::Scratch;
 use crate::store::sent::{CALM, KIB, MIB, Sent, noise, text};
 
 const MANUAL: &str = include_str!("../../../../../docs/reference/backup-format.md");
-const FROM_A_BASE: usize = 0;
-const FROM_SEGMENTS: usize = 1;
+const OWNER: usize = 0;
+const FORMER_OWNERS: usize = 1;
+const FROM_A_BASE: usize = 2;
+const FROM_SEGMENTS: usize = 3;
 
-/// Runs one of the manual's scripts in an empty directory, and returns that.
-fn recover(script: usize, key: &Path, repository: &Path, address: &str) -> anyhow::Result<TempDir> {
+/// Runs one of the manual's scripts in an empty directory. Returns that, and what the script printed. `subject` is the
+/// address or the mailbox's ID.
+fn run(
+    script: usize,
+    key: &Path,
+    repository: &Path,
+    subject: &str,
+) -> anyhow::Result<(TempDir, String)> {
     let mut scripts = MANUAL.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let script = scripts.nth(script).context("the manual has the script")?;
+    let lines = scripts.nth(script).context("the manual has the script")?;
     let folder = tempfile::tempdir()?;
     let mut command = Command::new("sh");
-    command.args(["-eu", "-c", script]).current_dir(folder.path());
-    command.env("KEY", key).env("REPOSITORY", repository).env("ADDRESS", address);
+    command.args(["-eu", "-c", lines]).current_dir(folder.path());
+    command.env("KEY", key).env("REPOSITORY", repository);
+    command.env(if script == FROM_A_BASE { "MAILBOX" } else { "ADDRESS" }, subject);
     let ending = ask::within(command, CALM)?;
-    ensure!(
-        ending.code == 0 && ending.words.trim().is_empty(),
-        "{}: {}",
-        ending.code,
-        ending.words
-    );
+    ensure!(ending.code == 0, "{}: {}", ending.code, ending.words);
+    Ok((folder, ending.words.trim().to_owned()))
+}
+
+/// Runs a script that unpacks messages.
+fn recover(script: usize, key: &Path, repository: &Path, mailbox: &str) -> anyhow::Result<TempDir> {
+    let (folder, words) = run(script, key, repository, mailbox)?;
+    ensure!(words.is_empty(), "{words}");
     Ok(folder)
+}
+
+fn expect_failure<T>(result: anyhow::Result<T>, words: &str) -> anyhow::Result<()> {
+    let error = result.err().map(|error| error.to_string());
+    ensure!(error.as_ref().is_some_and(|it| it.contains(words)), "{error:?} instead of {words}");
+    Ok(())
 }
 
 /// The folder, the UID and the text of every message in the lists of an unpacked base.
@@ -75,11 +92,49 @@ async fn the_manual_recovers_what_the_agent_saved_without_holdfast() -> anyhow::
     backup.once()?;
     drop(cluster);
 
-    let base = recover(FROM_A_BASE, &backup.key(), &backup.repository(), ANN)?;
+    let ann = run(OWNER, &backup.key(), &backup.repository(), ANN)?.1;
+    let base = recover(FROM_A_BASE, &backup.key(), &backup.repository(), &ann)?;
     ensure!(listed(base.path())? == expected, "the base has other messages than Ann had");
     ensure!(unpacked(base.path(), &of_ben.content).is_none(), "Ann's base has Ben's mail");
     let segments = recover(FROM_SEGMENTS, &backup.key(), &backup.repository(), ANN)?;
     ensure!(unpacked(segments.path(), &late).is_some_and(|it| it == late), "the late message");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs age"]
+async fn the_manual_never_takes_a_folder_or_a_former_alias_for_a_new_mailbox() -> anyhow::Result<()>
+{
+    let cluster = Scratch::shape("single-node").formed().await?;
+    let mut sent = Sent::to_new_database(&cluster)?;
+    sent.deliver(ANN, text(0, KIB)).await?;
+    ask::json(&cluster, &format!("mailbox add-address {ANN} {CAT}"))?;
+    cluster::trial::client(&cluster, CALM)?.create_folder(ANN, "", "dan@example.org").await?;
+    let backup = Backup::init(&cluster)?;
+    backup.once()?;
+    ask::json(&cluster, &format!("mailbox remove-address {ANN} {CAT}"))?;
+    ask::json(&cluster, &format!("mailbox create {CAT} --db DB1"))?;
+    let own = sent.deliver(CAT, text(1, KIB)).await?;
+    backup.once()?;
+
+    let (key, repository) = (backup.key(), backup.repository());
+    for script in [OWNER, FORMER_OWNERS] {
+        expect_failure(run(script, &key, &repository, "dan@example.org"), "this address")?;
+    }
+    let cat = run(OWNER, &key, &repository, CAT)?.1;
+    ensure!(run(FORMER_OWNERS, &key, &repository, CAT)?.1 == run(OWNER, &key, &repository, ANN)?.1);
+    expect_failure(recover(FROM_A_BASE, &key, &repository, &cat), "has no base")?;
+
+    // A short cycle stands in for the hour after which a new mailbox gets its base.
+    backup.set("cycle = '100ms'")?;
+    let mut base = None;
+    ask::eventually("the new mailbox has a base", CALM, || {
+        backup.once()?;
+        base = recover(FROM_A_BASE, &key, &repository, &cat).ok();
+        Ok(base.is_some())
+    })?;
+    let expected = [("INBOX".to_owned(), u64::from(own.uid), own.content.to_vec())];
+    ensure!(listed(base.context("a base")?.path())? == expected, "the base is not Cat's");
     Ok(())
 }
 
@@ -89,7 +144,10 @@ fn the_manual_recovers_the_sample_repository_whose_base_has_several_parts() -> a
     let sample =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/backup/tests/samples/format-1");
     let (key, repository) = (sample.join("backup.key"), sample.join("repository"));
-    let base = recover(FROM_A_BASE, &key, &repository, "usera1@example.org")?;
+    let found = run(OWNER, &key, &repository, "usera1@example.org")?.1;
+    // This mailbox was purged after the first point.
+    expect_failure(run(OWNER, &key, &repository, "userc3@example.org"), "no mailbox")?;
+    let base = recover(FROM_A_BASE, &key, &repository, &found)?;
     let messages = listed(base.path())?;
     let places: Vec<_> = messages.iter().map(|(folder, uid, _)| (folder.as_str(), *uid)).collect();
     ensure!(places == [("INBOX", 1), ("INBOX", 2), ("Archive/2027", 1)], "{places:?}");
@@ -99,7 +157,8 @@ fn the_manual_recovers_the_sample_repository_whose_base_has_several_parts() -> a
     let segments = recover(FROM_SEGMENTS, &key, &repository, "")?;
     ensure!(unpacked(segments.path(), late).is_some_and(|it| it == late), "the late message");
 
-    let unknown = recover(FROM_A_BASE, &key, &repository, "nobody@example.org").err();
-    ensure!(unknown.is_some_and(|error| error.to_string().contains("no base has this address")));
-    Ok(())
+    expect_failure(
+        run(FORMER_OWNERS, &key, &repository, "a1@example.org"),
+        "no base has this address",
+    )
 }
