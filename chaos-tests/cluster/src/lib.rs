@@ -25,7 +25,7 @@
 //! | [`operator`] | does what `dagctl status` advises, and knows nothing else |
 //! | [`power`] | machines that lose their power, and everything that was not flushed |
 //! | [`prometheus`] | what watches a cluster by the rules that we ship |
-//! | [`s3_server`] | SeaweedFS and Garage, as targets of a backup |
+//! | [`s3_server`], [`s3_proxy`] | SeaweedFS and Garage, as targets of a backup; their throttling and outages |
 //! | [`secured`] | a cluster with TLS, and callers with names |
 //! | [`sickness`] | slow disks, and links that drop large packets |
 //! | [`slow_link`] | a node whose link to the others is throttled and counted |
@@ -50,6 +50,7 @@ pub mod ops;
 pub mod power;
 pub mod prometheus;
 pub mod public;
+pub mod s3_proxy;
 pub mod s3_server;
 pub mod scripted_imap;
 pub mod secured;

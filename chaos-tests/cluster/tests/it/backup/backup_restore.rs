@@ -8,6 +8,7 @@ mod parts;
 mod runbook;
 mod ways_out;
 mod verification;
+mod s3_faults;
 
 use std::collections::BTreeMap;
 use std::fs;
