@@ -134,6 +134,10 @@ impl Target for Patient {
         Some(&*self.target)
     }
 
+    fn can_lock(&self) -> bool {
+        self.target.can_lock()
+    }
+
     fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Reply<'a, ()> {
         self.insist(move || self.target.put(name, content.clone()))
     }
