@@ -1,10 +1,11 @@
-//! The two ways to run: continuously, or once.
+//! The ways to run: continuously, once, or only to expire a retired repository.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
 use dag_types::DagId;
+use futures::FutureExt as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -28,7 +29,8 @@ const ATTEMPTS: (u32, Duration) = (3, Duration::from_secs(1));
 
 /// Runs until it is dropped, or until continuing would be wrong.
 pub async fn serve(context: Arc<Context>, mirror: &Mirror, recorded: Saved) -> anyhow::Result<()> {
-    let interval = context.settings.interval;
+    let (interval, mut upkeep) = (context.settings.interval, JoinSet::new());
+    upkeep.spawn(keep_house(context.clone()));
     let saved = loop {
         match resume(&context, mirror, &recorded).await {
             Ok(saved) => break saved,
@@ -37,9 +39,8 @@ pub async fn serve(context: Arc<Context>, mirror: &Mirror, recorded: Saved) -> a
         sleep(interval.min(RETRY)).await;
     };
     let mut rounds = Rounds::new(context.clone(), mirror, saved);
-    let (reports, mut upkeep) = (watch::Sender::new(DagId::NIL), JoinSet::new());
+    let reports = watch::Sender::new(DagId::NIL);
     upkeep.spawn(write_bases(context.clone()));
-    upkeep.spawn(keep_house(context.clone()));
     upkeep.spawn(send_reports(context.clone(), reports.subscribe()));
     loop {
         let started = Instant::now();
@@ -66,6 +67,28 @@ pub async fn serve(context: Arc<Context>, mirror: &Mirror, recorded: Saved) -> a
 /// Saves everything that was acknowledged before the call, and does all upkeep that is due. It does as much of this as
 /// it can, and fails unless that was all.
 pub async fn once(context: Arc<Context>, mirror: &Mirror, recorded: Saved) -> anyhow::Result<()> {
+    let result = save_once(context.clone(), mirror, recorded).await;
+    if context.latest().is_none() && context.upload_failed.notified().now_or_never().is_some() {
+        Housekeeping::new(context).make_room().await;
+    }
+    result
+}
+
+/// Expires a retired repository, once or until it is dropped.
+pub async fn expire_retired(context: Arc<Context>, is_once: bool) -> anyhow::Result<()> {
+    let mut housekeeping = Housekeeping::new(context.clone());
+    loop {
+        housekeeping.make_room().await;
+        if is_once {
+            let failures = context.health.failures(|_| true);
+            ensure!(failures.is_empty(), failures.join("\n"));
+            return Ok(());
+        }
+        sleep(housekeeping.period()).await;
+    }
+}
+
+async fn save_once(context: Arc<Context>, mirror: &Mirror, recorded: Saved) -> anyhow::Result<()> {
     let started_ms = context.now_ms();
     let saved = resume(&context, mirror, &recorded).await?;
     let mut rounds = Rounds::new(context.clone(), mirror, saved);
@@ -183,9 +206,15 @@ async fn write_bases(context: Arc<Context>) -> anyhow::Result<()> {
 async fn keep_house(context: Arc<Context>) -> anyhow::Result<()> {
     let (mut points, mut housekeeping) = (context.points(), Housekeeping::new(context.clone()));
     loop {
-        if context.latest().is_some() {
-            housekeeping.step().await;
+        tokio::select! {
+            biased;
+            changed = points.changed() => {
+                changed?;
+                if context.latest().is_some() {
+                    housekeeping.step().await;
+                }
+            }
+            () = context.upload_failed.notified() => housekeeping.make_room().await,
         }
-        points.changed().await?;
     }
 }

@@ -9,8 +9,9 @@ use anyhow::ensure;
 use backup::{Repository, Sealed, Settings};
 use backup_rules::{CLOCK_TOLERANCE_MS, Round, clock_offset_ms, is_clock_right};
 use dag_types::DatabaseId;
-use tokio::sync::{RwLock, Semaphore, watch};
+use tokio::sync::{Notify, RwLock, Semaphore, watch};
 
+use crate::calendar::Confirmation;
 use crate::gaps::Gaps;
 use crate::health::Health;
 use crate::lock;
@@ -50,10 +51,13 @@ pub struct Context {
     /// Held exclusively while the repository is listed again. That would miss a base that is uploaded meanwhile, and
     /// for a moment the newest segments seem lost. Rounds never wait for it.
     pub listing: RwLock<()>,
-    /// Objects of bodies from this number on may belong to a segment that is still to come.
+    /// Objects of bodies from this number on may belong to a segment that is still to come. Before the first round, any
+    /// may belong to the one in the outbox.
     pub ahead_from: AtomicU64,
     /// Set when damage makes the next point unreadable without a `dag/` object of its own.
     pub needs_description: AtomicBool,
+    pub upload_failed: Notify,
+    pub confirmation: Confirmation,
     clock: Clock,
     latest: watch::Sender<Option<Arc<Point>>>,
     published: Mutex<Vec<Weak<Point>>>,
@@ -70,6 +74,7 @@ impl Context {
         repository.set_cache_bytes(CACHE_BYTES);
         health.gauges().is_locked = Some(repository.config().locked);
         Self {
+            ahead_from: AtomicU64::new(if settings.retired { u64::MAX } else { 0 }),
             settings,
             source,
             repository: repository.with_object_bytes(OBJECT_BYTES),
@@ -79,8 +84,9 @@ impl Context {
             comparing: Semaphore::new(COMPARING),
             packing: Semaphore::new(PACKING),
             listing: RwLock::new(()),
-            ahead_from: AtomicU64::new(u64::MAX),
             needs_description: AtomicBool::new(false),
+            upload_failed: Notify::new(),
+            confirmation: Confirmation::default(),
             clock,
             latest: watch::Sender::new(None),
             published: Mutex::default(),
@@ -111,7 +117,7 @@ impl Context {
     }
 
     pub async fn upload(&self, object: &Sealed) -> Result<(), backup::Error> {
-        self.repository.put(object).await?;
+        self.repository.put(object).await.inspect_err(|_| self.upload_failed.notify_one())?;
         self.health.uploaded_bytes.inc_by(object.bytes.len() as u64);
         Ok(())
     }
@@ -146,7 +152,7 @@ impl Context {
     /// The number of the oldest point that anybody holds.
     pub fn oldest_in_use(&self) -> u64 {
         let published = lock(&self.published);
-        published.iter().find_map(Weak::upgrade).map_or(0, |point| point.saved.number())
+        published.iter().find_map(Weak::upgrade).map_or(u64::MAX, |point| point.saved.number())
     }
 }
 

@@ -8,11 +8,13 @@
 //! | [`rounds`], [`capture`] | restore points; the changes of one database |
 //! | [`mirror`], [`resume`] | the local copy of the rows; its repair at the start |
 //! | [`upkeep`] | bases, verification, rollups, expiry and locks |
+//! | [`calendar`] | the times that date and expire restore points |
 //! | [`gaps`] | the bodies that could not be saved |
 //! | [`health`], [`status`], [`web`] | metrics and failures; the report to the DAG; HTTP |
 #![forbid(unsafe_code)]
 
 mod agent;
+mod calendar;
 mod capture;
 mod context;
 mod gaps;
@@ -89,6 +91,9 @@ fn main() -> ExitCode {
     let check = async { Configuration::read(&arguments.config)?.check().await };
     let run = async {
         let configuration = Configuration::read(&arguments.config).context(Misconfigured)?;
+        if configuration.is_retired() {
+            return configuration.expire(arguments.once).await;
+        }
         let result =
             if arguments.once { configuration.once().await } else { configuration.serve().await };
         result.inspect_err(|error| is_second_agent = error.is::<SecondAgent>())

@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use self::description::Description;
 pub use self::guard::SecondAgent;
 use self::segment::{Prepared, Reading};
+use crate::calendar;
 use crate::capture::{Ahead, Captured, Check, Task};
 use crate::context::{Context, Point, millis};
 use crate::gaps::Gaps;
@@ -134,6 +135,7 @@ impl<'a> Rounds<'a> {
 
         let overview = overview?;
         guard::check_dag(&context, &self.point.saved, overview.dag).await?;
+        calendar::date(&context, self.point.saved.segment).await?;
         let round = self.read_directory(overview).await?;
         let mut awaited = self.start_captures(&round);
         let end = patience.map(|patience| Instant::now() + patience);
@@ -202,7 +204,7 @@ impl<'a> Rounds<'a> {
                 continue;
             }
             let is_due = |compared_ms: &u64| {
-                round.noted_ms().saturating_sub(*compared_ms) >= millis(context.settings.compare)
+                round.noted_ms().abs_diff(*compared_ms) >= millis(context.settings.compare)
             };
             let first =
                 saved.compared_ms.get(database).filter(|it| is_due(it)).map(|_| MailboxId::NIL);

@@ -4,11 +4,11 @@ pub mod bodies;
 pub mod nodes;
 pub mod pages;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{anyhow, ensure};
-use backup_rules::Kind;
+use backup_rules::{DagTime, Kind};
 use bytes::Bytes;
 use dag_api::admin::v1::{
     BackupToken, DescribeDagResponse, ListDigestsResponse, ReadBodiesResponse, ReadChangesResponse,
@@ -28,6 +28,8 @@ pub struct Overview {
     pub is_restoring: bool,
     /// The mailbox databases, with their names.
     pub databases: BTreeMap<DatabaseId, (String, Kind)>,
+    /// The IDs of the repositories that are up to date and protect every mailbox.
+    pub complete_backups: BTreeSet<String>,
 }
 
 /// The calls of `BackupService` that need no view.
@@ -38,6 +40,8 @@ pub trait Source: Send + Sync {
     /// The nodes with a copy by the last overview, healthy passive copies first.
     fn copies(&self, database: DatabaseId) -> Vec<NodeId>;
     fn open(&self, node: NodeId, token: BackupToken) -> Reply<'_, Arc<dyn View>>;
+    /// Nothing if the node runs a release that does not tell it.
+    fn time(&self) -> Reply<'_, Option<DagTime>>;
     fn describe(&self) -> Reply<'_, DescribeDagResponse>;
     fn report(&self, report: ReportBackupRequest) -> Reply<'_, ReportBackupResponse>;
 }

@@ -81,6 +81,33 @@ impl Configuration {
         }
     }
 
+    /// Whether [`Self::expire`] is all that the agent does.
+    pub fn is_retired(&self) -> bool {
+        self.settings.retired
+    }
+
+    /// Needs no mirror, and serves no metrics.
+    pub async fn expire(self, is_once: bool) -> anyhow::Result<()> {
+        let work = async {
+            let context = self.context(&self.open_repository().await?);
+            agent::expire_retired(context.clone(), is_once).await?;
+            let (repository, keep) = (&context.repository, self.settings.keep);
+            let end = repository.latest().and_then(|point| point.time.checked_add(keep).ok());
+            println!(
+                "{} is retired. Objects left: {}.{}",
+                repository.location(),
+                repository.totals().0,
+                end.map_or_else(String::new, |end| format!(
+                    " Its last point is retained until {end:.0}."
+                )),
+            );
+            Ok(())
+        };
+        let is_finished = until_stopped(work).await?.is_some();
+        ensure!(is_finished || !is_once, "interrupted; run it again to resume");
+        Ok(())
+    }
+
     pub async fn serve(self) -> anyhow::Result<()> {
         let claim = Claim::new(&self.settings.mirror).context(Misconfigured)?;
         if let Some(address) = self.settings.metrics {

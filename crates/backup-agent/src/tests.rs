@@ -1,10 +1,11 @@
 //! The whole agent against a DAG and a target in memory, with a clock that the tests set.
 
+mod clocks;
 mod dag;
 mod interruptions;
-mod protection;
 mod locks;
 mod new_mailbox;
+mod protection;
 mod retention;
 mod saving;
 mod world;

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::ROLLUP_SPANS;
+use tokio::time::Instant;
 
 pub use self::base::describe_gaps;
 pub use self::damage::Damage;
@@ -35,6 +36,8 @@ pub struct Housekeeping {
     expiry: Expiry,
     locks: Locks,
     next_pass_ms: u64,
+    /// When expiry last ran outside a pass.
+    made_room: Option<Instant>,
     /// Set by a failed rollup, so that it is not repeated before the next pass.
     skips_rollups: bool,
 }
@@ -42,12 +45,14 @@ pub struct Housekeeping {
 impl Housekeeping {
     pub fn new(context: Arc<Context>) -> Self {
         let (expiry, locks) = (Expiry::default(), Locks::default());
-        Self { context, expiry, locks, next_pass_ms: 0, skips_rollups: false }
+        Self { context, expiry, locks, next_pass_ms: 0, made_room: None, skips_rollups: false }
     }
 
     /// Does what is due after a new point.
     pub async fn step(&mut self) {
-        if self.context.now_ms() >= self.next_pass_ms {
+        // The last pass may have had a clock that was ahead.
+        let wait_ms = self.next_pass_ms.saturating_sub(self.context.now_ms());
+        if wait_ms == 0 || wait_ms > millis(self.period()) {
             self.pass().await;
         }
         if !self.skips_rollups {
@@ -67,9 +72,28 @@ impl Housekeeping {
         context.health.note(Job::Expiry, "", &retained);
         damage::review(context);
 
-        let period = context.settings.dag_interval.min(context.settings.keep / 2);
+        let period = self.period();
         let wait = if inspected.is_ok() && retained.is_ok() { period } else { period.min(RETRY) };
         (self.next_pass_ms, self.skips_rollups) = (started_ms.saturating_add(millis(wait)), false);
+    }
+
+    /// The time between two passes.
+    pub fn period(&self) -> Duration {
+        self.context.settings.dag_interval.min(self.context.settings.keep / 2)
+    }
+
+    /// Deletes what has expired although there is no new point, because the target is full or the repository retired.
+    pub async fn make_room(&mut self) {
+        if self.made_room.is_some_and(|at| at.elapsed() < self.period().min(RETRY)) {
+            return;
+        }
+        self.made_room = Some(Instant::now());
+        let expired = self.expiry.run(&self.context).await;
+        self.context.health.note(Job::Expiry, "", &expired);
+        // The next point ends the report of this failure.
+        if expired.is_err() {
+            self.next_pass_ms = 0;
+        }
     }
 
     async fn write_rollups(&self) -> anyhow::Result<()> {

@@ -4,7 +4,8 @@
 /// that the agent still works with, which is at most the latest.
 ///
 /// A restore to the very start of the period uses the last point before it, so that one is retained too. If no point was
-/// taken for a long time, this keeps the last backup for a whole period after the next one.
+/// taken for a long time, this keeps the last backup for a whole period after the next one. A point that a
+/// wrong clock has dated in the future expires with the next one that has a right date.
 pub fn oldest_retained(
     points: impl IntoIterator<Item = (u64, u64)>,
     now_ms: u64,
@@ -13,10 +14,9 @@ pub fn oldest_retained(
 ) -> Option<u64> {
     let (start_ms, mut oldest) = (now_ms.saturating_sub(keep_ms), None);
     for (number, time_ms) in points {
-        if oldest.is_some() && (time_ms > start_ms || number > in_use) {
-            break;
+        if oldest.is_none() || (time_ms <= start_ms && number <= in_use) {
+            oldest = Some(number);
         }
-        oldest = Some(number);
     }
     oldest
 }
@@ -45,6 +45,13 @@ mod tests {
             assert_eq!(oldest_retained(points, now_ms, 1_000, in_use), Some(expected), "{now_ms}");
         }
         assert_eq!(oldest_retained([], 1, 1, 1), None);
+    }
+
+    #[test]
+    fn a_point_that_is_dated_in_the_future_does_not_stop_expiry() {
+        let points = [(1, 100), (2, 900_000), (3, 300), (4, 400)];
+        assert_eq!(oldest_retained(points, 1_299, 1_000, 4), Some(1));
+        assert_eq!(oldest_retained(points, 1_300, 1_000, 4), Some(3));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use mailbox::digest::Digest;
 
 use crate::directory::{Directory, Kind, Presence, Slot};
 use crate::round::{Capture, Round};
+use crate::time::is_in_future;
 
 /// Everything that the mirror knows apart from rows. Times are milliseconds since 1970, and 0 means never.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -94,6 +95,7 @@ impl Ledger {
     ) -> Effects {
         let directory = round.directory();
         self.enter(directory.dag);
+        self.forget_future(round.noted_ms());
         self.forget_databases(|database| !directory.databases.contains_key(&database));
         let (mut effects, mut missing) = (Effects::default(), BTreeSet::new());
         for capture in captures {
@@ -114,6 +116,14 @@ impl Ledger {
         }
         self.directory_until_ms = round.noted_ms();
         effects
+    }
+
+    /// A time from a clock that was ahead would claim that mail is saved which is not.
+    fn forget_future(&mut self, now_ms: u64) {
+        let databases = self.databases.values_mut().map(|it| &mut it.complete_until_ms);
+        let mailboxes = self.mailboxes.values_mut().flat_map(|it| &mut it.kept_until_ms);
+        let times = databases.chain(mailboxes).chain([&mut self.directory_until_ms]);
+        times.filter(|time_ms| is_in_future(**time_ms, now_ms)).for_each(|time_ms| *time_ms = 0);
     }
 
     fn database_until_ms(&self, database: DatabaseId) -> u64 {

@@ -8,6 +8,7 @@
 //! | When does a mailbox need a base? | [`entrance`], [`base_due_ms`] |
 //! | Is a mailbox protected? | [`Losses::verdict`] |
 //! | What may be deleted? | [`oldest_retained`], [`may_delete`] |
+//! | Which time dates a point, and which expires one? | [`DagTime`] |
 //! | May the agent write at all? | [`accepts_dag`], [`is_clock_right`], [`is_sole_writer`] |
 #![no_std]
 #![forbid(unsafe_code)]
@@ -22,6 +23,7 @@ mod guards;
 mod ledger;
 mod protection;
 mod round;
+mod time;
 
 pub use crate::bases::{Entrance, base_due_ms, entrance};
 pub use crate::bodies::body_to_save;
@@ -33,3 +35,4 @@ pub use crate::guards::{
 pub use crate::ledger::{Effects, Entry, Ledger, Progress, is_awaited};
 pub use crate::protection::{Losses, Start, Verdict};
 pub use crate::round::{Capture, Method, Round, Step};
+pub use crate::time::{DAG_TOLERANCE_MS, DagTime, is_in_future};

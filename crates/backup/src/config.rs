@@ -35,6 +35,9 @@ pub struct Config {
     pub locked: bool,
     /// How long the target locked a new object at that time; 0 if it did not.
     pub lock_seconds: u64,
+    /// In a copy, the hash of the list of times at which the original received its objects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub original_times: Option<String>,
     /// When the locks end that objects got before the latest test. They may be longer than `lock_seconds`.
     #[serde(skip)]
     pub earlier_locks_end: Option<Timestamp>,
@@ -53,6 +56,7 @@ impl Config {
             created,
             locked: false,
             lock_seconds: 0,
+            original_times: None,
             earlier_locks_end: None,
             lock_test: 0,
         }

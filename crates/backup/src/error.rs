@@ -86,6 +86,12 @@ pub enum Error {
     /// The point that was asked for is lost. `earlier` selects the last point before the damage.
     #[error("The restore point cannot be read. {cause}{}", use_earlier(*.earlier))]
     PointLost { cause: Box<Error>, earlier: Option<Timestamp> },
+    #[error(
+        "The restore points around that time were dated by a wrong clock. Select the last one before \
+         them with --at {earlier}, the first one after them with --at {later}, or one of them with \
+         the time that `dagctl backup history` shows for it."
+    )]
+    Misdated { earlier: Timestamp, later: Timestamp },
     #[error("Restore point {point} has no mailbox {mailbox}. Choose a time at which it existed.")]
     UnknownMailbox { mailbox: MailboxRef, point: u64 },
     #[error(
@@ -132,6 +138,7 @@ impl Error {
             },
             Self::Gap { .. } => "SEGMENTS_MISSING",
             Self::NoPoint { .. } => "NO_RESTORE_POINT",
+            Self::Misdated { .. } => "POINTS_MISDATED",
             Self::PointLost { cause, .. } | Self::MailboxLost { cause, .. } => cause.code(),
             Self::UnknownMailbox { .. } => "MAILBOX_NOT_SAVED",
             Self::Unprotected { .. } => "MAILBOX_UNPROTECTED",

@@ -51,7 +51,7 @@ pub use crate::mark_directory::MarkDirectory;
 pub use crate::name::{HEAD, Kind, MarkKind, ObjectName};
 pub use crate::repository::{
     Body, Changes, Highest, History, Needs, Object, Point, PointInfo, Problem, Protection,
-    ROLLUP_SPANS, Repository, RowChange, SavedBodies, SavedMailbox, Scanned, Step,
+    ROLLUP_SPANS, Repository, RowChange, SavedBodies, SavedMailbox, Scanned, Step, TIMES_PREFIX,
 };
 pub use crate::settings::{LOCK_MARGIN, Settings, Tls};
 pub use crate::text::{millis, timestamp};

@@ -2,6 +2,7 @@
 
 mod bodies;
 mod cache;
+mod copy;
 mod fetch;
 mod findings;
 mod history;
@@ -15,8 +16,8 @@ mod problem;
 mod protection;
 mod rollup;
 mod rows;
-mod unreadable;
 mod survey;
+mod unreadable;
 mod walk;
 
 use std::fmt;
@@ -28,6 +29,8 @@ use jiff::Timestamp;
 use tokio::sync::{Mutex, Semaphore};
 
 pub use self::bodies::{Body, SavedBodies};
+use self::copy::OriginalTimes;
+pub use self::copy::TIMES_PREFIX;
 use self::fetch::Caches;
 pub use self::history::{Changes, History, RowChange, Step};
 use self::listing::Listing;
@@ -55,7 +58,7 @@ pub struct Object {
     pub version: VersionId,
     /// Its length in bytes.
     pub size: u64,
-    /// When the target received it, by the target's clock.
+    /// When the target received it, by the target's clock. In a copy, when the original did.
     pub received: Timestamp,
 }
 
@@ -111,9 +114,13 @@ impl Repository {
             error.operation == backup_target::Operation::Get
                 && (is_patient || !error.kind.is_transient())
         };
+        let original_times = match &config {
+            Ok(config) => OriginalTimes::read(&*target, config).await?,
+            Err(_) => OriginalTimes::default(),
+        };
         let shared = Arc::new(Shared {
             target,
-            listing: RwLock::new(Listing::new(trust_until)),
+            listing: RwLock::new(Listing::new(trust_until, original_times)),
             surveys: Mutex::new(()),
             caches: Caches::default(),
             reads: Semaphore::new(READS),

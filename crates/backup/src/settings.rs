@@ -41,6 +41,9 @@ pub struct Settings {
     /// How often a `dag/` object is written.
     #[serde(default = "seconds::<HOUR>", with = "span")]
     pub dag_interval: Duration,
+    /// Another repository has taken over. The agent saves nothing, and only deletes what expires.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retired: bool,
     /// The agent's own directory.
     #[serde(default = "default_mirror")]
     pub mirror: PathBuf,
@@ -92,6 +95,7 @@ impl Settings {
             keep: seconds::<{ 30 * DAY }>(),
             compare: seconds::<{ 7 * DAY }>(),
             dag_interval: seconds::<HOUR>(),
+            retired: false,
             mirror: default_mirror(),
             metrics: None,
             log_level: default_log_level(),

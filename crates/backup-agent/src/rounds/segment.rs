@@ -10,6 +10,7 @@ use bytes::Bytes;
 use dag_types::{DatabaseId, MailboxId, Write};
 use mailbox::backup::owner_of;
 
+use crate::calendar;
 use crate::capture::{Ahead, Captured, Check};
 use crate::context::Context;
 use crate::lock;
@@ -60,7 +61,12 @@ impl Prepared {
         writer.add_directory_rows(saved.directory_changes(old));
         let findings = lock(&context.damage).record(&context.repository, writer.number());
         writer.set_findings(findings);
-        let mut objects = writer.finish(header(context, reading, &saved))?;
+        let date = calendar::date(context, old.segment).await?;
+        if date.is_correction {
+            tracing::warn!("the last restore points are dated in the future; this one is not");
+            writer.correct_time();
+        }
+        let mut objects = writer.finish(header(context, reading, &saved, date.time_ms))?;
         let segment = objects.pop().expect("a writer returns its head");
         context.upload_all(objects).await?;
         saved.segment = Some(segment.name);
@@ -211,7 +217,7 @@ async fn add_bodies(
     lock(&context.gaps).add(writer.number(), gaps).context("cannot write to the mirror's disk")
 }
 
-fn header(context: &Context, reading: &Reading, saved: &Saved) -> PointHeader {
+fn header(context: &Context, reading: &Reading, saved: &Saved, time_ms: u64) -> PointHeader {
     let (overview, ledger) = (&reading.overview, &saved.ledger);
     let database = |(id, (name, kind)): (&DatabaseId, &(String, Kind))| DatabaseState {
         id: *id,
@@ -221,7 +227,7 @@ fn header(context: &Context, reading: &Reading, saved: &Saved) -> PointHeader {
     };
     let is_saved = |slot| saved.has_rows(slot) && !context.repository.is_erased(slot.mailbox);
     PointHeader {
-        time: timestamp(context.now_ms()),
+        time: timestamp(time_ms),
         dag: overview.dag,
         dag_version: overview.version,
         directory_complete_until: timestamp(ledger.directory_until_ms),

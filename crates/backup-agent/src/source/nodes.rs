@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use backup_rules::Kind;
+use backup_rules::{DagTime, Kind};
 use bytes::Bytes;
 use dag_admin::admin;
 use dag_admin::member::{BackupClient as Client, Member, Stub, retry};
@@ -44,6 +44,8 @@ const FAILOVER: Duration = Duration::from_secs(6);
 const PING: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(8));
 /// A whole page fits, so that a distant agent does not wait for acknowledgements.
 const WINDOW_BYTES: u32 = 8 << 20;
+/// A backup that is at most this much older than its interval is up to date.
+const CURRENT_MS: u64 = 3_600_000;
 
 const AGENT: Service = Service {
     shape: |endpoint| {
@@ -229,7 +231,15 @@ impl Source for Nodes {
                 (id >= DatabaseId::FIRST_MAILBOX_DATABASE)
                     .then(|| (id, (database.name.clone(), kind)))
             });
+            let complete = status.backups.iter().filter(|backup| {
+                let (Some(progress), Some(age_ms)) = (&backup.progress, backup.age_ms) else {
+                    return false;
+                };
+                progress.unprotected_mailboxes == 0
+                    && age_ms <= CURRENT_MS.saturating_add(progress.interval_ms)
+            });
             Ok(Overview {
+                complete_backups: complete.map(|backup| backup.repository_id.clone()).collect(),
                 dag: DagId::from_slice(&status.dag_id).context("the status has no DAG id")?,
                 version: status.dag_version,
                 is_restoring: status.restoring,
@@ -277,6 +287,17 @@ impl Source for Nodes {
             let (view, cursor) = opened.view.zip(opened.cursor).context("the node sent no view")?;
             let cursor = cursor.encode_to_vec().into();
             Ok(Arc::new(NodeView { nodes: self.clone(), address, view, cursor }) as _)
+        }
+        .boxed()
+    }
+
+    fn time(&self) -> Reply<'_, Option<DagTime>> {
+        let call =
+            |mut it: Client| async move { it.describe_dag(DescribeDagRequest::default()).await };
+        async move {
+            self.overview().await?;
+            let time = self.call(&self.best_address()?, BRIEF, call).await?.time;
+            Ok(time.map(|it| DagTime { agreed_ms: it.time_ms, steady_ms: it.expiry_time_ms }))
         }
         .boxed()
     }

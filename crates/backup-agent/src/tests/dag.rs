@@ -50,6 +50,8 @@ pub struct State {
     pub lost: Option<&'static str>,
     /// The journal leaves out the rows of this mailbox.
     pub overlooked: Option<MailboxId>,
+    /// Nothing stands for nodes of an earlier release.
+    pub time: Option<backup_rules::DagTime>,
     pub report: Option<BackupProgress>,
     /// What a drill or a verification has reported, until the agent has repaired it.
     pub findings: Option<BackupFindings>,
@@ -189,6 +191,10 @@ impl Source for Dag {
         let (database, state) = (DatabaseId(token.database_id), self.state());
         let (log, restarts) = (state.logs[&database].clone(), state.restarts);
         ready(Ok(Arc::new(Copy { dag: self.clone(), node, database, log, restarts }) as _)).boxed()
+    }
+
+    fn time(&self) -> Reply<'_, Option<backup_rules::DagTime>> {
+        ready(Ok(self.state().time)).boxed()
     }
 
     fn describe(&self) -> Reply<'_, DescribeDagResponse> {

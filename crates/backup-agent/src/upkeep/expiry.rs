@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use backup::{Kind, Needs, Object, ObjectName, Problem};
 use backup_rules::{may_delete, oldest_retained};
 use backup_target::ErrorKind;
 
 use super::locks::locked_until_ms;
+use crate::calendar;
 use crate::context::{Context, millis};
 use crate::lock;
 
@@ -26,25 +27,23 @@ impl Expiry {
     pub async fn run(&mut self, context: &Context) -> anyhow::Result<()> {
         let repository = &context.repository;
         repository.refresh().await?;
-        let now_ms = context.checked_now_ms().await?;
+        let now_ms = calendar::horizon_ms(context).await?;
         // Both are read before the listing is, so whatever starts later needs only what is retained anyway.
         let (in_use, ahead_from) =
             (context.oldest_in_use(), context.ahead_from.load(Ordering::SeqCst));
-        let readable = repository.oldest().map_or(0, |point| point.number);
-        let points = repository.points().into_iter().filter(|point| point.number >= readable);
-        let points = points.map(|point| (point.number, backup::millis(point.time)));
-        let Some(oldest) = oldest_retained(points, now_ms, millis(context.settings.keep), in_use)
-        else {
-            return Ok(());
-        };
-        let retained = repository.needs(oldest..=u64::MAX, None).await;
-        lock(&context.damage).set_retained(oldest, retained.as_ref().ok().cloned());
-        let mut needs = vec![retained.context("the oldest retained point cannot be read")?];
+        let mut needs = Vec::new();
+        if !has_ended(context, now_ms).await? {
+            let Some(retained) = needs_of_points(context, now_ms, in_use).await? else {
+                return Ok(());
+            };
+            needs.push(retained);
+        }
         let marks = count_marks(context);
         needs.extend(needs_of_marks(context, now_ms).await?);
 
         let is_needed = |name: &ObjectName| {
             needs.iter().any(|needs| needs.contains(name))
+                || matches!(name.kind, Kind::Mark { .. })
                 || matches!(name.kind, Kind::Bodies { number } if number >= ahead_from)
         };
         let is_due = |name: &ObjectName| {
@@ -84,6 +83,48 @@ impl Expiry {
         }
         Ok(())
     }
+}
+
+/// Whether the repository is retired and its last point has expired too. That needs another backup in its place.
+async fn has_ended(context: &Context, now_ms: u64) -> anyhow::Result<bool> {
+    let (repository, settings) = (&context.repository, &context.settings);
+    let end_ms =
+        repository.latest().map_or(0, |it| backup::millis(it.time) + millis(settings.keep));
+    if !settings.retired || now_ms < end_ms {
+        return Ok(false);
+    }
+    let backups = context.source.overview().await?.complete_backups;
+    ensure!(
+        backups.iter().any(|id| *id != repository.config().id),
+        "the last restore point has expired, but is kept until `dagctl status` shows another backup \
+         that is up to date and protects every mailbox"
+    );
+    Ok(true)
+}
+
+/// What the retained points need. Nothing if there is no point.
+async fn needs_of_points(
+    context: &Context,
+    now_ms: u64,
+    in_use: u64,
+) -> anyhow::Result<Option<Needs>> {
+    let repository = &context.repository;
+    let readable = repository.oldest().map_or(0, |point| point.number);
+    let points = repository.points().into_iter().filter(|point| point.number >= readable);
+    let points = points.map(|point| (point.number, backup::millis(point.time)));
+    let Some(oldest) = oldest_retained(points, now_ms, millis(context.settings.keep), in_use)
+    else {
+        return Ok(None);
+    };
+    // No pass has looked for damage yet, and with a damaged base the points need older objects.
+    if context.latest().is_none() {
+        let latest = repository.point_at(None).await?;
+        let entries = latest.mailboxes.values().filter(|it| !repository.is_erased(it.mailbox.id));
+        repository.survey(latest.number, &Vec::from_iter(entries.copied()), None).await?;
+    }
+    let retained = repository.needs(oldest..=u64::MAX, None).await;
+    lock(&context.damage).set_retained(oldest, retained.as_ref().ok().cloned());
+    retained.map(Some).context("the oldest retained point cannot be read")
 }
 
 fn count_marks(context: &Context) -> usize {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use backup::{MailboxEntry, Protection, Repository};
-use backup_rules::{Slot, Verdict, base_due_ms};
+use backup_rules::{DAG_TOLERANCE_MS, Slot, Verdict, base_due_ms};
 use tokio::task::JoinSet;
 
 use super::{base, damage};
@@ -198,6 +198,11 @@ fn need(
     };
     let Some(anchor) = anchor else { return Some(Need::Protection { bytes: entry.size_bytes }) };
     let mut due_ms = base_due_ms(slot.mailbox, anchor.time_ms, millis(context.settings.cycle));
+    // It is from a clock that was ahead, which the points no longer follow.
+    let latest_ms = context.repository.point_info(point).map_or(0, |it| backup::millis(it.time));
+    if anchor.time_ms > now_ms.max(latest_ms) + DAG_TOLERANCE_MS {
+        due_ms = now_ms;
+    }
     if !entry.mailbox.is_holding && context.repository.bases(entry.mailbox).is_empty() {
         due_ms = due_ms.min(anchor.time_ms + FIRST_BASE_MS);
     }

@@ -9,6 +9,7 @@ use dag_types::MailboxId;
 use jiff::Timestamp;
 
 use super::Object;
+use super::copy::OriginalTimes;
 use crate::{Damage, Error, HEAD, Key, Kind, MailboxRef, MarkKind, ObjectName};
 
 /// The names without a valid MAC that are remembered.
@@ -62,6 +63,8 @@ pub(super) enum Overlap {
 #[derive(Debug, Default)]
 pub(super) struct Listing {
     pub trust_until: Option<Timestamp>,
+    /// In a copy, they count instead of the times at which the target received the objects.
+    pub original_times: OriginalTimes,
     /// The trusted objects, and all restore marks.
     objects: BTreeMap<ObjectName, Stored>,
     pub untrusted: BTreeSet<ObjectName>,
@@ -92,8 +95,8 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    pub fn new(trust_until: Option<Timestamp>) -> Self {
-        Self { trust_until, ..Self::default() }
+    pub fn new(trust_until: Option<Timestamp>, original_times: OriginalTimes) -> Self {
+        Self { trust_until, original_times, ..Self::default() }
     }
 
     /// Adds what the target listed: all versions of some names, ordered by name and then by age.
@@ -118,14 +121,14 @@ impl Listing {
         if let Kind::Mark { number, .. } = name.kind {
             self.last_mark = self.last_mark.max(number);
         }
-        if self.trust_until.is_some_and(|limit| version.received > limit) {
+        let received = self.original_times.get(name).unwrap_or(version.received);
+        if self.trust_until.is_some_and(|limit| received > limit) {
             self.untrusted.insert(name);
             if !matches!(name.kind, Kind::Mark { kind: MarkKind::Restore, .. }) {
                 return;
             }
         }
-        let Version { id, size, received, .. } = version;
-        let (version, size, received) = (id.0.as_str().into(), *size, *received);
+        let (version, size) = (version.id.0.as_str().into(), version.size);
         let stored = Stored { version, size, received, is_surveyed: false };
         if let Some(earlier) = self.objects.insert(name, stored) {
             self.carry_over(name, &earlier);

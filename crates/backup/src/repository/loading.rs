@@ -9,7 +9,7 @@ use futures::stream::{self, StreamExt as _};
 use jiff::tz::Offset;
 
 use super::listing::{Link, Listing, Overlap};
-use super::{Object, Repository, Shared};
+use super::{Object, PointInfo, Repository, Shared};
 use crate::config::CONFIG_BYTES;
 use crate::{Config, Error, Key, Kind, ObjectName};
 
@@ -113,14 +113,17 @@ impl Repository {
         self.list_from(latest.saturating_sub(RELISTED_SEGMENTS)).await
     }
 
-    /// Lists the segments from this number on, and from earlier ones while all of those are lost. Every successor of a
-    /// segment has a later time, and so a later name.
+    /// Lists the segments from this number on, and from earlier ones while all of those are lost. The successors of a
+    /// segment have later times, and so later names, unless one has corrected a wrong clock.
     async fn list_from(&self, mut number: u64) -> Result<(), Error> {
         loop {
             let before = self.listing().chain(0..=number.saturating_sub(1)).next_back();
-            let after = before.map(|name| name.to_string());
             // One that is uploaded during the request is not expected.
             let expected: Vec<ObjectName> = self.listing().segments(number..=u64::MAX).collect();
+            let time = |name: ObjectName| PointInfo::of(name).map(|point| point.time);
+            let corrected = expected.iter().filter(|name| time(**name) < before.and_then(time));
+            let days = corrected.filter_map(|it| Some(it.to_string().rsplit_once('/')?.0.into()));
+            let after = days.min().or(before.map(|name| name.to_string()));
             let segments = self.shared.target.list("segments/", after.as_deref()).await?;
             let stored = segments.iter().filter(|version| !version.is_delete_marker);
             let shown: BTreeSet<&str> = stored.map(|version| version.name.as_str()).collect();
@@ -143,7 +146,7 @@ impl Repository {
 
     /// Lists what refers to a segment before the segments, so that an upload in between does not look like a loss.
     async fn list(&self) -> Result<Listing, Error> {
-        let mut listing = Listing::new(self.trust_until());
+        let mut listing = Listing::new(self.trust_until(), self.listing().original_times.clone());
         let families = ["dag/", "rollups/", "bases/", "marks/"];
         self.list_into(&mut listing, families.map(String::from).into()).await?;
         let mut prefixes = vec!["bodies/".to_owned()];

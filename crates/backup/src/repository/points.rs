@@ -138,17 +138,27 @@ impl Repository {
         self.listing().segment(number).and_then(PointInfo::of)
     }
 
-    /// The last point at or before a time, or the latest. It fails if the right point may be one that is lost.
+    /// The last point at or before a time, or the latest. It fails if the right point may be one that is lost, or one
+    /// that a wrong clock has dated. The exact time of a point always selects it.
     pub fn resolve(&self, at: Option<Timestamp>) -> Result<PointInfo, Error> {
         let oldest = self.oldest().map(|point| point.time);
         let listing = self.listing();
-        let mut points = listing.chain(0..=u64::MAX).rev().filter_map(PointInfo::of);
-        let point = points.find(|point| at.is_none_or(|at| point.time <= at));
+        let points = |first: u64| listing.chain(first..=u64::MAX).filter_map(PointInfo::of);
+        if let Some(exact) = at.and_then(|at| points(0).rfind(|point| point.time == at)) {
+            return Ok(exact);
+        }
+        let point = points(0).rfind(|point| at.is_none_or(|at| point.time <= at));
         let point = point.ok_or(Error::NoPoint { at, oldest })?;
         let first = point.number + 1;
+        let mut later = points(first);
+        if let Some(next) = later.next()
+            && let Some(corrected) = later.find(|it| it.time < next.time)
+        {
+            return Err(Error::Misdated { earlier: point.time, later: corrected.time });
+        }
         let next = listing.chain(first..=u64::MAX).next().and_then(|name| name.kind.point());
         let last = next.map_or(listing.last_mentioned, |next| next - 1);
-        if first <= last && at != Some(point.time) {
+        if first <= last {
             let cause = Box::new(Error::Gap { first, last });
             return Err(Error::PointLost { cause, earlier: Some(point.time) });
         }

@@ -51,6 +51,11 @@ impl SegmentWriter {
         self.catalog.is_fresh = true;
     }
 
+    /// Lets the point have an earlier time than the previous one, which a wrong clock has dated.
+    pub fn correct_time(&mut self) {
+        self.earliest_ms = 0;
+    }
+
     /// Records what checks have found, for the next start of the agent and for other readers.
     pub fn set_findings(&mut self, findings: Findings) {
         self.packer.index.findings = findings;

@@ -8,15 +8,15 @@ mod forget;
 mod history;
 mod hold;
 mod init;
-mod report;
-mod status;
-mod subject;
-mod verify;
 mod lock;
 mod policy;
+mod report;
+mod status;
 mod status;
 mod subject;
+mod subject;
 mod test_lock;
+mod verify;
 
 use std::time::Duration;
 

@@ -6,9 +6,9 @@ mod load;
 mod no_server;
 mod parts;
 mod runbook;
-mod ways_out;
-mod verification;
 mod s3_faults;
+mod verification;
+mod ways_out;
 
 use std::collections::BTreeMap;
 use std::fs;

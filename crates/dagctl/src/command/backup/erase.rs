@@ -22,9 +22,9 @@ const LAST_ROLLUP: Duration = Duration::from_secs(86_400);
 pub struct EraseArgs {
     #[command(flatten)]
     subject: SubjectArgs,
-    /// Proceed even if this check fails
-    #[arg(long, value_name = "CHECK", value_parser = ["litigation-hold"])]
-    skip: Option<String>,
+    /// Proceed even if this check fails. `purged` can be skipped only in a retired repository
+    #[arg(long, value_name = "CHECK", value_parser = ["litigation-hold", "purged"])]
+    skip: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -60,9 +60,16 @@ pub async fn run(args: &EraseArgs, form: Form) -> Result {
     } else {
         let life = subject.life(&repository, mailbox, &latest).await?;
         let mut checks = checks(mailbox, &latest, &marks, now);
+        let skips = |name: &str| args.skip.iter().any(|it| it == name);
+        if let Some(purged) = checks.first_mut().filter(|_| settings.retired) {
+            (purged.skippable, purged.skipped) = (true, purged.fails() && skips("purged"));
+            purged.advice = "this repository is retired, and learns of no purge; if the mailbox \
+                             has been purged in the DAG, add --skip purged"
+                .to_owned();
+        }
         if !checks.iter().any(CheckLine::fails) {
             let check = litigation_hold(&repository, &life).await.map_err(failed)?;
-            checks.push(CheckLine { skipped: check.fails() && args.skip.is_some(), ..check });
+            checks.push(CheckLine { skipped: check.fails() && skips("litigation-hold"), ..check });
         }
         (life.points, checks)
     };

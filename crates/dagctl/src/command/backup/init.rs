@@ -3,6 +3,7 @@
 //! The repository's `config` is written last, so a repository never exists without a key and its spare copy. Every
 //! step accepts what an interrupted run has left.
 
+mod copy;
 mod files;
 mod storage;
 
@@ -69,6 +70,10 @@ pub struct InitArgs {
     /// object in the bucket then cannot be deleted by anyone for keep + cycle + 5 days
     #[arg(long, value_name = "FILE", requires = "endpoint")]
     setup_credentials: Option<PathBuf>,
+    /// Fill the repository with a copy of the one in this configuration file, whose key it gets.
+    /// Run the command again to resume, or to add what is new
+    #[arg(long, value_name = "FILE", conflicts_with = "spare_key")]
+    copy_of: Option<PathBuf>,
     #[command(flatten)]
     file: SettingsArgs,
 }
@@ -97,7 +102,10 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
         admin => admin.as_ref().ok(),
     };
     let path = absolute(args.file.path())?;
-    let wanted = args.settings(&path)?;
+    let original = args.copy_of.as_deref().map(absolute).transpose()?;
+    let original = original.as_deref().map(Settings::read).transpose();
+    let original = original.map_err(cannot_use("open the original"))?;
+    let wanted = args.settings(&path, original.as_ref())?;
     let written = path.try_exists()?.then(|| args.written_settings(&path, &wanted)).transpose()?;
     let mut settings = written.clone().unwrap_or(wanted);
     let location = settings.repository.location.to_string();
@@ -105,6 +113,11 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
     let target = settings.repository.open().map_err(cannot_use(format!("use {location}")))?;
     let spare = args.spare_key.as_deref().map(absolute).transpose()?;
     files::check_places(&settings, &path, spare.as_deref())?;
+
+    let original = match original {
+        Some(original) => Some(copy::open_original(original, &settings).await?),
+        None => None,
+    };
 
     let mut warnings = Vec::new();
     let setup = args.setup_credentials.as_deref();
@@ -123,9 +136,21 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
         Err(error) if storage::can_create(&settings, setup.is_some(), &error) => false,
         Err(error) => return Err(storage::explain(&settings, error)),
     };
-    let (repository, lock) = if exists {
+    if let Some(original) = original.as_ref().filter(|_| !exists) {
+        storage::check_empty(&settings, &*target).await?;
+        let lock = storage::prepare(&settings, setup, form).await?;
+        warnings.extend(lock.warnings(&settings));
+        if args.file.is_installed() {
+            warnings.extend(files::give_to_agent(&settings));
+        }
+        original.start_copy(target.clone(), lock.lock_seconds).await.map_err(failed())?;
+    }
+    let (repository, lock) = if exists || original.is_some() {
         let repository = attach(&settings).await?;
         let lock = Lock::recorded(&repository).await;
+        if let Some(original) = &original {
+            warnings.extend(copy::fill(original, &settings, form).await?);
+        }
         // After a disaster, the nodes that `dagctl` knows may be empty or gone.
         if written.is_none() {
             warnings.extend(connect(&mut settings, admin, tls).await.map_or_else(
@@ -171,6 +196,7 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
 
     let file = quoted(&path.display().to_string());
     let next = match (exists, args.file.is_installed()) {
+        _ if original.is_some() => format!("dagctl backup verify --backup-settings {file}"),
         (true, true) => "dagctl backup status".to_owned(),
         (true, false) => format!("dagctl backup status --backup-settings {file}"),
         (false, true) => "holdfast-backup --check && systemctl enable --now holdfast-backup".into(),
@@ -192,7 +218,7 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
 
 impl InitArgs {
     /// The settings that the options describe, with absolute paths.
-    fn settings(&self, path: &Path) -> Result<Settings> {
+    fn settings(&self, path: &Path, original: Option<&Settings>) -> Result<Settings> {
         let usage = |why| Failure::new(Exit::Usage, "Cannot create the repository.").why(why);
         // The location is parsed here, because the parser of the command line would quote a password in it.
         let location = match self.location.parse().map_err(usage)? {
@@ -210,6 +236,10 @@ impl InitArgs {
             virtual_host: self.virtual_host,
         };
         let mut settings = Settings::new(repository, absolute(&self.key_out)?);
+        if let Some(original) = original {
+            let Settings { key, mirror, repository, .. } = settings;
+            settings = Settings { key, mirror, repository, ..original.clone() };
+        }
         settings.keep = self.keep.map_or(settings.keep, |span| span.0);
         settings.cycle = self.cycle.map_or(settings.cycle, |span| span.0);
         match self.file.is_installed() {

@@ -218,9 +218,19 @@ impl Status {
         let limit =
             Duration::from_millis(backup_age_limit_ms(settings.interval.as_millis() as u64));
         // With --trust-until, an old point is what was asked for.
-        if repository.trust_until().is_none() && age.is_some_and(|age| age > limit) {
+        let is_current = repository.trust_until().is_none() && !settings.retired;
+        if is_current && point.time().checked_sub(limit).is_ok_and(|time| time > now) {
+            self.problems.push(format!(
+                "The latest restore point is dated {:.0}, in the future, so the backup's age is \
+                 unknown. Check the clocks of this machine and the agent's, and that it is running.",
+                point.time()
+            ));
+        }
+        if is_current && age.is_some_and(|age| age > limit) {
             let behind = units::show::span_in_hours(self.age_ms.unwrap_or_default());
-            self.problems.push(format!("The backup is {behind} behind. Check holdfast-backup."));
+            self.problems.push(format!(
+                "The backup is {behind} behind. Check holdfast-backup, and this machine's clock."
+            ));
         }
         for database in &point.header.databases {
             match database.complete_until {

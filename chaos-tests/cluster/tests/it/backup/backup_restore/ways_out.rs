@@ -1,4 +1,4 @@
-//! Restores from a repository that is partly unreadable or read-only, abandoned restores, and second repositories.
+//! Restores from a repository that is partly unreadable or read-only, abandoned restores, and other repositories.
 
 use cluster::damage::{files_below, flip_bit};
 
@@ -101,4 +101,61 @@ async fn an_abandoned_restore_frees_the_repository_and_a_second_one_continues() 
     let mail = client(&last, CALM)?;
     ensure!(deliver(&mail, "new", BOB).await? > saved_uid);
     bob.expect(&mail, &["saved", "new"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_keeps_the_times_of_the_original_and_is_continued() -> anyhow::Result<()> {
+    let (dag, mail) = filled_dag().await?;
+    let backup = Backup::init(&dag)?;
+    backup.once()?;
+    // A file system's clock is coarser than this one.
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    let trusted = jiff::Timestamp::now();
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    deliver(&mail, "untrusted", ANN).await?;
+    backup.once()?;
+
+    let copy = Backup::prepare(&dag)?;
+    let [place, key, original] = [copy.repository(), backup.key(), backup.settings()];
+    let init = format!(
+        "backup init {} --key {} --copy-of {}",
+        place.display(),
+        key.display(),
+        original.display()
+    );
+    let status = |of: &Backup, options: &str| run(of, &dag, &format!("backup status {options}"));
+    for id in ["first run", "second run"] {
+        deliver(&mail, id, BOB).await?;
+        backup.once()?;
+        run(&copy, &dag, &init)?.expect(0, "")?;
+        for options in [String::new(), format!("--trust-until {trusted}")] {
+            let [original, copied] = [&backup, &copy].map(|it| status(it, &options)?.expect(0, ""));
+            let (original, copied) = (original?, copied?);
+            for field in ["repository_id", "latest_point", "messages", "objects"] {
+                ensure!(original[field] == copied[field], "{original:#} {copied:#}");
+            }
+        }
+    }
+    copy.once()?;
+    run(&copy, &dag, "backup verify")?.expect(0, "").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_repository_of_a_stolen_key_is_erased_from_and_expires() -> anyhow::Result<()> {
+    let (dag, _) = filled_dag().await?;
+    let old = Backup::init(&dag)?;
+    old.once()?;
+    old.set("retired = true")?;
+    old.once()?;
+    run(&old, &dag, &format!("backup erase {CAT} --apply"))?.expect(4, "--skip purged")?;
+    run(&old, &dag, &format!("backup erase {CAT} --skip purged --apply"))?.expect(0, "")?;
+
+    old.set("keep = \"100ms\"")?;
+    let kept = old.try_once()?;
+    ensure!(kept.code == 1 && kept.words.contains("another backup"), "{kept:?}");
+    Backup::init(&dag)?.once()?;
+    old.once()?;
+    let left = files_below(&old.repository())?;
+    ensure!(left.len() == 2, "more than `config` and the erasure are left: {left:?}");
+    Ok(())
 }

@@ -52,7 +52,9 @@ pub async fn check_empty(settings: &Settings, target: &dyn Target) -> Result {
         Location::Directory(path) => {
             let entries = fs::read_dir(path).into_iter().flatten().flatten();
             let mut names = entries.map(|it| it.file_name().to_string_lossy().into_owned());
-            names.find(|name| !name.starts_with('.') && name != "lost+found")
+            // An interrupted copy leaves its list of times.
+            let is_ignored = |it: &str| it.starts_with('.') || it.starts_with(backup::TIMES_PREFIX);
+            names.find(|name| !is_ignored(name) && name != "lost+found")
         }
         Location::S3 { .. } => match target.list("segments/", None).await {
             Err(error) if error.kind == ErrorKind::NoRepository => None,

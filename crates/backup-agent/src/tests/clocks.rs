@@ -1,0 +1,171 @@
+//! Wrong clocks, and expiry without new restore points.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use backup::{Hold, Mark, timestamp};
+use backup_rules::DagTime;
+use backup_target::{ErrorKind, Fault, Operation};
+
+use super::dag::id;
+use super::world::{DAY, Started, World};
+use crate::agent;
+use crate::context::millis;
+
+const YEAR_MS: u64 = 365 * 86_400_000;
+
+impl World {
+    /// Sets the clock of the agent, which is also that of a local disk.
+    fn set_clock(&self, now_ms: u64) {
+        self.now_ms.store(now_ms, Ordering::SeqCst);
+        self.target.set_clock(timestamp(now_ms));
+    }
+
+    fn set_dag_time(&self, agreed_ms: u64, steady_ms: u64) {
+        self.dag.state().time = Some(DagTime { agreed_ms, steady_ms });
+    }
+
+    /// Lets time pass on all clocks.
+    fn live(&self, time: Duration) {
+        self.wait(time);
+        self.set_dag_time(self.now(), self.now());
+    }
+
+    /// Three points, ten days apart, with one more message each. Returns their times.
+    async fn with_history() -> Result<(Self, Vec<u64>)> {
+        let (world, mut times) = (Self::new().await?, Vec::new());
+        for day in 0..3 {
+            world.dag.deliver("bob", &format!("day {day}"));
+            world.live(10 * DAY);
+            world.once().await?;
+            times.push(world.now());
+        }
+        Ok((world, times))
+    }
+
+    async fn messages_at(&self, at_ms: u64) -> Result<usize> {
+        Ok(self.restored(id("bob").into(), Some(at_ms)).await?.len())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_clock_of_a_local_disk_neither_dates_nor_expires_anything() -> Result<()> {
+    let (world, _) = World::with_history().await?;
+    let (names, right_ms) = (world.target.names(), world.now());
+    for wrong_ms in [right_ms + YEAR_MS, right_ms - YEAR_MS] {
+        world.set_clock(wrong_ms);
+        world.fails("the DAG's clocks show").await?;
+        assert_eq!(world.target.names(), names);
+    }
+
+    // It jumps while the agent runs.
+    world.set_clock(right_ms + 1_000);
+    let agent = world.start(&world.mirror("mirror")).await?;
+    let mut rounds = agent.rounds().await?;
+    rounds.take(None).await?;
+    let names = world.target.names();
+    world.set_clock(right_ms + YEAR_MS);
+    ensure!(rounds.take(None).await.is_err());
+    crate::upkeep::Housekeeping::new(agent.context.clone()).pass().await;
+    assert_eq!(world.target.names(), names);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_jump_of_all_clocks_expires_nothing_and_its_dates_do_not_last() -> Result<()> {
+    let (world, times) = World::with_history().await?;
+    let right_ms = world.now();
+    world.set_clock(right_ms + YEAR_MS);
+    for _ in 0..2 {
+        world.set_dag_time(world.now(), right_ms);
+        world.dag.deliver("bob", &format!("in the future {}", world.now()));
+        world.once().await?;
+    }
+    let misdated_ms = world.now();
+    assert_eq!(world.target.calls(Operation::Delete), 0);
+
+    world.set_clock(right_ms);
+    world.live(DAY);
+    world.dag.deliver("bob", "corrected");
+    let health = world.once().await?;
+    assert_eq!((health.gauges().damaged, health.bases.get()), (Some(0), 2));
+    let corrected_ms = world.now();
+    world.dag.deliver("bob", "later");
+    world.live(DAY);
+    world.once().await?;
+    let expected = [(times[0] + 5_000, 2), (corrected_ms + 5_000, 7), (world.now() + 5_000, 8)];
+    for (at_ms, messages) in expected.into_iter().chain([(misdated_ms, 6)]) {
+        assert_eq!(world.messages_at(at_ms).await?, messages, "{at_ms}");
+    }
+    let unknown = world.messages_at(right_ms + 3_600_000).await;
+    ensure!(unknown.is_err_and(|error| error.to_string().contains("a wrong clock")));
+
+    for _ in 0..3 {
+        world.live(31 * DAY);
+        world.once().await?;
+    }
+    let points = world.repository().await?.points();
+    ensure!(points.iter().all(|point| point.time <= timestamp(world.now() + 1_000)), "{points:?}");
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_repository_expires_and_then_continues() -> Result<()> {
+    for is_once in [true, false] {
+        let (mut world, _) = World::with_history().await?;
+        for _ in 0..2 {
+            world.live(31 * DAY);
+            world.once().await?;
+        }
+        let (objects, deleted) =
+            (world.target.names().len(), world.target.calls(Operation::Delete));
+        world.target.inject(|operation, _| {
+            (operation == Operation::Put).then_some(Fault::Fail(ErrorKind::Full))
+        });
+        world.dag.deliver("ann", "third");
+        world.fails("Add space").await?;
+        assert_eq!(world.target.calls(Operation::Delete), deleted);
+
+        world.settings.keep = DAY;
+        world.live(2 * DAY);
+        if is_once {
+            world.fails("Add space").await?;
+        } else {
+            let Started { context, mirror, saved } = world.start(&world.mirror("mirror")).await?;
+            let serving = agent::serve(context, &mirror, saved);
+            ensure!(tokio::time::timeout(Duration::from_secs(30), serving).await.is_err());
+        }
+        ensure!(world.target.names().len() < objects, "nothing has expired");
+        world.target.heal();
+        world.once().await?;
+        world.expect("ann", &["first", "second", "third"]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retired_repository_expires_whole_apart_from_its_holds() -> Result<()> {
+    let (mut world, times) = World::with_history().await?;
+    let (time, until) = (timestamp(world.now()), timestamp(world.now() + millis(100 * DAY)));
+    let hold = Hold { time, mailbox: id("ann"), first: 1, last: 1, until };
+    world.repository().await?.write_mark(Mark::Hold(hold)).await?;
+    world.settings.retired = true;
+    let expire = async |days: u32| {
+        world.live(days * DAY);
+        agent::expire_retired(world.start(&world.mirror("mirror")).await?.context, true).await
+    };
+    expire(29).await?;
+    assert_eq!(world.messages_at(times[2] + 5_000).await?, 4);
+    ensure!(expire(2).await.is_err_and(|error| error.to_string().contains("another backup")));
+    assert_eq!(world.messages_at(times[2] + 5_000).await?, 4);
+
+    world.dag.state().overview.complete_backups.insert("the new one".into());
+    expire(0).await?;
+    assert_eq!(world.names(&format!("bases/{}", id("bob"))), [""; 0]);
+    let first = world.repository().await?.point_info(1).map(|it| backup::millis(it.time));
+    assert_eq!(world.restored(id("ann").into(), first).await?, ["first", "second"]);
+    expire(70).await?;
+    assert_eq!(world.target.names().len(), 2, "{:?}", world.target.names());
+    Ok(())
+}
