@@ -12,8 +12,6 @@ mod lock;
 mod policy;
 mod report;
 mod status;
-mod status;
-mod subject;
 mod subject;
 mod test_lock;
 mod verify;
