@@ -34,7 +34,7 @@ impl Node {
         let mut changes = Vec::new();
         for change in page.changes {
             if !control.as_ref().is_some_and(|state| is_set(&change, &state.settings)) {
-                changes.extend(show(view, change, now_ms)?);
+                changes.push(show(view, change, now_ms)?);
             }
         }
         Ok(api::ListUnmergedChangesResponse { changes, next_page_token: page.next })
@@ -54,21 +54,15 @@ fn is_set(change: &UnmergedChange, settings: &Settings) -> bool {
     value == Some(change.number)
 }
 
-/// An entry, with the present facts of the directory that decide which command repeats it. None for a
-/// forward that is in effect.
+/// An entry, with the present facts of the directory that decide which command repeats it.
 fn show(
     view: View<'_>,
     change: UnmergedChange,
     now_ms: u64,
-) -> Result<Option<api::UnmergedChange>, Problem> {
+) -> Result<api::UnmergedChange, Problem> {
     let (kind, unreadable) = (change.kind(), |fault| status::directory_fault(&fault));
-    let mut lines = change.text.lines();
-    let source = lines.next().unwrap_or_default().to_ascii_lowercase();
+    let source = change.text.lines().next().unwrap_or_default().to_ascii_lowercase();
     let forward = accounts::forward(&view, &source).map_err(unreadable)?;
-    let targets = forward.iter().flat_map(|forward| &forward.targets);
-    if kind == ChangeKind::Forward && targets.map(|target| target.address.as_str()).eq(lines) {
-        return Ok(None);
-    }
     let id = MailboxId::from_slice(&change.mailbox).filter(|id| *id != MailboxId::NIL);
     let record = placing::listed(&view, id.unwrap_or_default(), now_ms).map_err(unreadable)?;
     let owner = match (kind, Address::parse(&change.text)) {
@@ -79,7 +73,7 @@ fn show(
     };
     let other = owner.as_ref().filter(|owner| owner.mailbox != change.mailbox);
     let is_held = stamps::of(&view, &change.mailbox).map_err(unreadable)?.is_held;
-    Ok(Some(api::UnmergedChange {
+    Ok(api::UnmergedChange {
         mailbox_id: id.map(|id| id.to_string()).unwrap_or_default(),
         deleted: record.as_ref().is_some_and(|record| !record.is_live()),
         on_hold: is_held || record.as_ref().is_some_and(|it| it.deleted_until_ms == HELD_UNTIL_MS),
@@ -99,5 +93,5 @@ fn show(
             data_directory: place.data_directory,
             directory: place.directory,
         }),
-    }))
+    })
 }
