@@ -114,7 +114,9 @@ impl Merged {
     fn add(&mut self, merge: &MergeStatus, node: String) {
         self.messages += merge.messages;
         self.changes += merge.changes;
-        self.unlisted_mailboxes = self.unlisted_mailboxes.max(merge.unlisted_mailboxes);
+        if !merge.released {
+            self.unlisted_mailboxes = self.unlisted_mailboxes.max(merge.unlisted_mailboxes);
+        }
         for found in merge.conflicts.iter().filter(|_| !merge.released) {
             let name = if found.address.is_empty() { &found.mailbox_id } else { &found.address };
             let known = self.conflicts.entry(name.clone()).or_default();

@@ -123,8 +123,8 @@ impl Contents {
             finding(
                 (Code::AddressUnreachable, "mailboxes that a merge has parked"),
                 parked.iter(),
-                "`dagctl mailbox add-address` or `dagctl mailbox join`; see \
-                 docs/runbooks/merge-finished.md",
+                "`dagctl mailbox add-address` and then `remove-address` for the parked one, or \
+                 `dagctl mailbox join`; see docs/runbooks/merge-finished.md",
             ),
             finding(
                 (Code::AddressUnreachable, "addresses that Postfix folds into others"),
