@@ -28,8 +28,8 @@ pub struct Overview {
     pub is_restoring: bool,
     /// The mailbox databases, with their names.
     pub databases: BTreeMap<DatabaseId, (String, Kind)>,
-    /// The IDs of the repositories that are up to date and protect every mailbox.
-    pub complete_backups: BTreeSet<String>,
+    /// The IDs and locations of the repositories that are up to date and protect every mailbox.
+    pub complete_backups: BTreeSet<(String, String)>,
 }
 
 /// The calls of `BackupService` that need no view.

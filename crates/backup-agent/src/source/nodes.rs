@@ -231,15 +231,14 @@ impl Source for Nodes {
                 (id >= DatabaseId::FIRST_MAILBOX_DATABASE)
                     .then(|| (id, (database.name.clone(), kind)))
             });
-            let complete = status.backups.iter().filter(|backup| {
-                let (Some(progress), Some(age_ms)) = (&backup.progress, backup.age_ms) else {
-                    return false;
-                };
-                progress.unprotected_mailboxes == 0
-                    && age_ms <= CURRENT_MS.saturating_add(progress.interval_ms)
+            let complete = status.backups.iter().filter_map(|backup| {
+                let (progress, age_ms) = (backup.progress.as_ref()?, backup.age_ms?);
+                let is_current = age_ms <= CURRENT_MS.saturating_add(progress.interval_ms);
+                (is_current && progress.unprotected_mailboxes == 0)
+                    .then(|| (backup.repository_id.clone(), progress.location.clone()))
             });
             Ok(Overview {
-                complete_backups: complete.map(|backup| backup.repository_id.clone()).collect(),
+                complete_backups: complete.collect(),
                 dag: DagId::from_slice(&status.dag_id).context("the status has no DAG id")?,
                 version: status.dag_version,
                 is_restoring: status.restoring,

@@ -160,7 +160,8 @@ async fn a_retired_repository_expires_whole_apart_from_its_holds() -> Result<()>
     ensure!(expire(2).await.is_err_and(|error| error.to_string().contains("another backup")));
     assert_eq!(world.messages_at(times[2] + 5_000).await?, 4);
 
-    world.dag.state().overview.complete_backups.insert("the new one".into());
+    let copy = (world.repository().await?.config().id.clone(), "/mnt/copy".to_owned());
+    world.dag.state().overview.complete_backups.insert(copy);
     expire(0).await?;
     assert_eq!(world.names(&format!("bases/{}", id("bob"))), [""; 0]);
     let first = world.repository().await?.point_info(1).map(|it| backup::millis(it.time));

@@ -94,8 +94,10 @@ async fn has_ended(context: &Context, now_ms: u64) -> anyhow::Result<bool> {
         return Ok(false);
     }
     let backups = context.source.overview().await?.complete_backups;
+    // A copy has the same ID.
+    let own = (repository.config().id.clone(), repository.location().to_owned());
     ensure!(
-        backups.iter().any(|id| *id != repository.config().id),
+        backups.iter().any(|backup| *backup != own),
         "the last restore point has expired, but is kept until `dagctl status` shows another backup \
          that is up to date and protects every mailbox"
     );
@@ -118,6 +120,7 @@ async fn needs_of_points(
     };
     // No pass has looked for damage yet, and with a damaged base the points need older objects.
     if context.latest().is_none() {
+        repository.recall_findings().await?;
         let latest = repository.point_at(None).await?;
         let entries = latest.mailboxes.values().filter(|it| !repository.is_erased(it.mailbox.id));
         repository.survey(latest.number, &Vec::from_iter(entries.copied()), None).await?;

@@ -44,6 +44,16 @@ impl Repository {
         }
     }
 
+    /// Prepares [`Self::sum_up_findings`] in a handle that does not survey anyway. If there are too many objects to name,
+    /// the sum would otherwise distrust the newest bases too, and each verification would cause a full backup.
+    pub async fn trace_findings(&self) -> Result<(), Error> {
+        let is_long = self.listing().damage.len() > NAMED;
+        match self.latest().filter(|_| is_long) {
+            Some(latest) => self.survey(latest.number, &[], None).await,
+            None => Ok(()),
+        }
+    }
+
     /// Adds what another check has found. Objects that are not listed are passed over.
     pub fn adopt_findings(&self, findings: &Findings) {
         let mut listing = self.listing_mut();

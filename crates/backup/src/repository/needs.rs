@@ -9,7 +9,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use super::Repository;
 use super::listing::{Listing, Overlap};
 use super::walk::tolerate;
-use crate::{Error, Kind, MailboxEntry, MailboxRef, ObjectName};
+use crate::{Damage, Error, Kind, MailboxEntry, MailboxRef, ObjectName};
 
 /// The objects from which a range of points is read. In doubt, an object is included.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,6 +113,12 @@ impl Repository {
             if let Some(source) = tolerate(link, source, &mut skipped)? {
                 early.extend(source.index.objects.iter().filter_map(|it| it.0).filter(is_early));
             }
+        }
+        // An unreadable one may become readable again, and may refer to any of them.
+        let may_return =
+            |it: &Error| matches!(it, Error::Damaged { damage: Damage::Unreadable(_), .. });
+        if skipped.iter().any(may_return) {
+            early.extend(self.listing().names().filter(is_early));
         }
         Ok(early)
     }

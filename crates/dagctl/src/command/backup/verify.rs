@@ -84,10 +84,10 @@ pub async fn run(args: &VerifyArgs, admin: &Result<Admin>, form: Form) -> Result
     if resumed {
         form.say(format!("Resuming the verification that started at {started:.0}."));
     }
-    position.save(&path, &repository)?;
+    position.save(&path, &repository).await?;
     let objects = repository.objects(|_| true);
     let read = read_all(&objects, &mut position, &path, args.rate, &reporter, form).await;
-    position.save(&path, &repository)?;
+    position.save(&path, &repository).await?;
     read?;
 
     // The agent may have expired objects meanwhile.
@@ -153,11 +153,12 @@ async fn read_all(
             progress.say(&format!("{} of {} are read.", bytes(done), bytes(all)));
         }
         if saved.elapsed() >= INTERVAL {
-            position.save(path, repository)?;
+            position.save(path, repository).await?;
             saved = Instant::now();
         }
         // The repair need not wait for days. If this fails, the report at the end has the same findings.
         if reported.elapsed() >= REPORT_INTERVAL {
+            position.save(path, repository).await?;
             let findings = found(repository);
             if has_damage(&findings) && sent.as_ref() != Some(&findings) {
                 sent = reporter.send(None, findings.clone()).await.ok().map(|_| findings);
@@ -196,7 +197,8 @@ impl Position {
         Ok(position)
     }
 
-    fn save(&mut self, path: &Path, repository: &Repository) -> Result {
+    async fn save(&mut self, path: &Path, repository: &Repository) -> Result {
+        repository.trace_findings().await.map_err(cannot_use(TASK))?;
         self.findings = repository.sum_up_findings();
         let text = serde_json::to_vec(self).expect("a position has no map");
         files::replace(path, &text, Access::mode(0o600)).map_err(|error| unusable(path, error))

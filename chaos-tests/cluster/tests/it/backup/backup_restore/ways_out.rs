@@ -124,7 +124,7 @@ async fn a_copy_keeps_the_times_of_the_original_and_is_continued() -> anyhow::Re
         original.display()
     );
     let status = |of: &Backup, options: &str| run(of, &dag, &format!("backup status {options}"));
-    for id in ["first run", "second run"] {
+    for id in ["first", "second"] {
         deliver(&mail, id, BOB).await?;
         backup.once()?;
         run(&copy, &dag, &init)?.expect(0, "")?;
