@@ -142,7 +142,8 @@ impl Configuration {
 
     async fn open_repository(&self) -> anyhow::Result<Repository> {
         let opened = async {
-            let repository = Repository::open(self.target.clone(), self.key.clone(), None).await?;
+            let repository =
+                self.settings.open_at(self.target.clone(), self.key.clone(), None).await?;
             // A repository without `config` opens, but only for reading.
             repository.refresh().await.map(|()| repository)
         };

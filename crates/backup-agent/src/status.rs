@@ -116,6 +116,7 @@ fn adopt(context: &Context, said: &BackupFindings) {
         objects: said.objects.iter().filter_map(|name| name.parse().ok()).collect(),
         mailboxes: ids.map(|mailbox| FailedMailbox { mailbox, base_from }).collect(),
         all_bases_from: said.all_bases_from.min(limit),
+        last_mark: 0,
         verified: (said.verified_ms > 0).then(|| timestamp(said.verified_ms.min(context.now_ms()))),
     };
     for FailedMailbox { mailbox, .. } in &findings.mailboxes {

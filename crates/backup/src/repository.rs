@@ -101,6 +101,18 @@ impl Repository {
         Self::open(target, key, None).await
     }
 
+    /// Removes a `config` that is corrupt, so that [`Self::create`] can write another. Returns whether it was.
+    pub async fn remove_corrupt_config(&self) -> Result<bool, Error> {
+        let target = &self.shared.target;
+        let is_corrupt = matches!(self.current_config().await, Err(Error::NoRepository { .. }));
+        if is_corrupt {
+            for version in target.list(CONFIG, None).await?.iter().filter(|it| it.name == CONFIG) {
+                target.delete(CONFIG, &version.id).await?;
+            }
+        }
+        Ok(is_corrupt)
+    }
+
     /// Checks the key and lists the objects. With `trust_until`, objects that the target received later are ignored.
     pub async fn open(
         target: Arc<dyn Target>,

@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use backup_target::Target;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +46,9 @@ pub struct Settings {
     /// Another repository has taken over. The agent saves nothing, and only deletes what expires.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retired: bool,
+    /// The marks up to this number may be missing or unreadable, because an operator has made up for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_marks: Option<u64>,
     /// The agent's own directory.
     #[serde(default = "default_mirror")]
     pub mirror: PathBuf,
@@ -96,6 +101,7 @@ impl Settings {
             compare: seconds::<{ 7 * DAY }>(),
             dag_interval: seconds::<HOUR>(),
             retired: false,
+            lost_marks: None,
             mirror: default_mirror(),
             metrics: None,
             log_level: default_log_level(),
@@ -156,7 +162,19 @@ impl Settings {
 
     /// Reads the key and the credentials, and opens the repository. See [`Repository::open`].
     pub async fn open(&self, trust_until: Option<Timestamp>) -> Result<Repository, Error> {
-        Repository::open(self.repository.open()?, Key::read(&self.key)?, trust_until).await
+        self.open_at(self.repository.open()?, Key::read(&self.key)?, trust_until).await
+    }
+
+    /// The same with a target and a key that the caller has prepared.
+    pub async fn open_at(
+        &self,
+        target: Arc<dyn Target>,
+        key: Key,
+        trust_until: Option<Timestamp>,
+    ) -> Result<Repository, Error> {
+        let repository = Repository::open(target, key, trust_until).await?;
+        repository.write_off_marks(self.lost_marks.unwrap_or(0));
+        Ok(repository)
     }
 }
 

@@ -38,7 +38,7 @@ pub async fn open(settings: Settings, trust_until: Option<Timestamp>) -> Result<
             let report = move |wait: Wait<'_>| form.say(text::line(&describe(wait, &location)));
             target = Arc::new(Patient::new(target, limit, report));
         }
-        Repository::open(target, Key::read(&settings.key)?, trust_until).await
+        settings.open_at(target, Key::read(&settings.key)?, trust_until).await
     };
     opened.await.map_err(cannot_use("open the backup"))
 }

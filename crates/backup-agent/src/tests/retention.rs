@@ -151,3 +151,33 @@ async fn an_hour_of_segments_gets_a_rollup() -> Result<()> {
     assert_eq!(world.names("rollups/").len(), 1);
     world.expect("ann", &["first", "second", "third"]).await
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_loss_of_the_newest_mark_stops_expiry_until_an_operator_has_made_up_for_it()
+-> Result<()> {
+    for is_missing in [true, false] {
+        let mut world = World::new().await?;
+        world.once().await?;
+        let (time, until) = (timestamp(world.now()), timestamp(world.now() + millis(150 * DAY)));
+        let hold = Mark::Hold(Hold { time, mailbox: id("ann"), first: 1, last: 1, until });
+        world.repository().await?.write_mark(hold.clone()).await?;
+        world.once().await?;
+        match &world.names("marks/")[0] {
+            name if is_missing => world.target.lose(name),
+            name => world.target.corrupt(name, "nonsense"),
+        }
+        for _ in 0..3 {
+            world.wait(31 * DAY);
+            world.fails("a hold may be unknown").await?;
+        }
+        world.repository().await?.write_mark(hold).await?;
+        world.fails("a hold may be unknown").await?;
+        assert_eq!(world.target.calls(Operation::Delete), 0);
+        world.settings.lost_marks = Some(1);
+        world.once().await?;
+        ensure!(world.target.calls(Operation::Delete) > 0);
+        let held = world.restored(id("ann").into(), Some(backup::millis(time))).await?;
+        assert_eq!(held, ["first", "second"]);
+    }
+    Ok(())
+}

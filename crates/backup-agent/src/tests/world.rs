@@ -87,7 +87,7 @@ impl World {
 
     /// The repository as a new reader finds it.
     pub async fn repository(&self) -> anyhow::Result<Repository> {
-        Ok(Repository::open(Arc::new(self.target.clone()), self.key.clone(), None).await?)
+        Ok(self.settings.open_at(Arc::new(self.target.clone()), self.key.clone(), None).await?)
     }
 
     pub async fn start(&self, mirror: &Path) -> anyhow::Result<Started> {

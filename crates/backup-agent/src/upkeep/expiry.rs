@@ -143,7 +143,9 @@ async fn needs_of_marks(context: &Context, now_ms: u64) -> anyhow::Result<Vec<Ne
     let doubt =
         marks.unreadable.first().map(ToString::to_string).or(missing.map(|it| it.to_string()));
     if let Some(doubt) = doubt {
-        bail!("nothing is deleted while a hold may be unknown. {doubt}");
+        bail!(
+            "nothing is deleted while a hold may be unknown. {doubt} To resume, see `lost_marks`"
+        );
     }
     let mut needs = Vec::new();
     for hold in marks.holds.iter().filter(|hold| backup::millis(hold.until) >= now_ms) {

@@ -40,6 +40,7 @@ impl Repository {
                 .map(|(&mailbox, &base_from)| FailedMailbox { mailbox, base_from })
                 .collect(),
             all_bases_from: listing.failed.of_all,
+            last_mark: listing.last_mark,
             verified: listing.verified,
         }
     }
@@ -65,24 +66,32 @@ impl Repository {
         }
         findings.mailboxes.iter().for_each(|it| listing.failed.add([it.mailbox], it.base_from));
         listing.failed.of_all = listing.failed.of_all.max(findings.all_bases_from);
+        listing.last_mark = listing.last_mark.max(findings.last_mark);
         listing.verified = listing.verified.max(findings.verified);
     }
 
     /// Adopts the findings of the newest segment that can be read.
     pub async fn recall_findings(&self) -> Result<(), Error> {
+        let findings = self.recorded_findings().await?;
+        // The mark may have been written between the listings of the marks and of the segments.
+        if findings.last_mark > self.listing().last_mark {
+            self.list_marks().await?;
+        }
+        self.adopt_findings(&findings);
+        Ok(())
+    }
+
+    pub(super) async fn recorded_findings(&self) -> Result<Findings, Error> {
         let newest: Vec<ObjectName> =
             self.listing().chain(0..=u64::MAX).rev().take(RECALLED_SEGMENTS).collect();
         for name in newest {
             match self.linked(Link::Object(name)).await {
-                Ok(source) => {
-                    self.adopt_findings(&source.index.findings);
-                    break;
-                }
+                Ok(source) => return Ok(source.index.findings.clone()),
                 Err(error) if error.is_damage() => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+        Ok(Findings::default())
     }
 
     /// Forgets the failures of mailboxes that concern no needed object any more.

@@ -77,6 +77,7 @@ pub(super) struct Listing {
     /// The last point that an object other than a segment refers to.
     pub last_mentioned: u64,
     pub last_mark: u64,
+    pub written_off_marks: u64,
     pub erased: BTreeSet<MailboxId>,
     /// What reading has found.
     pub damage: BTreeMap<ObjectName, Damage>,
@@ -238,6 +239,8 @@ impl Listing {
     pub fn inherit(&mut self, earlier: Self) {
         let last = self.segments(0..=u64::MAX).next_back();
         self.doubtful = earlier.doubtful;
+        self.last_mark = self.last_mark.max(earlier.last_mark);
+        self.written_off_marks = earlier.written_off_marks;
         for (name, stored) in earlier.objects {
             match matches!(name.kind, Kind::Segment { .. }) && Some(name) > last {
                 true => self.objects.extend([(name, stored)]),
@@ -342,6 +345,10 @@ impl Listing {
             Kind::Rollup { first, part: HEAD, .. } => Some((first, name)),
             _ => None,
         })
+    }
+
+    pub fn is_written_off(&self, name: &ObjectName) -> bool {
+        matches!(name.kind, Kind::Mark { number, .. } if number <= self.written_off_marks)
     }
 
     pub fn marks(&self) -> impl DoubleEndedIterator<Item = ObjectName> {

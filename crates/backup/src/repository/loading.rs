@@ -107,8 +107,7 @@ impl Repository {
             let detail = "another repository has taken its place".to_owned();
             return Err(Error::NoRepository { location: self.location().to_owned(), detail });
         }
-        let marks = target.list("marks/", None).await?;
-        self.listing_mut().add(key, &marks);
+        self.list_marks().await?;
         let latest = self.latest().map_or(0, |latest| latest.number);
         self.list_from(latest.saturating_sub(RELISTED_SEGMENTS)).await
     }

@@ -12,15 +12,24 @@ use crate::{Damage, Error, Kind, Mark, Marks, ObjectName};
 impl Repository {
     /// Uploads a mark. An erasure takes effect at once for this handle.
     pub async fn write_mark(&self, mark: Mark) -> Result<Object, Error> {
-        let listed = self.shared.target.list("marks/", None).await?;
-        let number = {
-            let mut listing = self.listing_mut();
-            listing.add(&self.sealer.key, &listed);
-            LAST_NUMBER.min(listing.last_mark + 1)
-        };
+        // With the number of a missing mark, it would hide that loss.
+        let recorded = self.recorded_findings().await?.last_mark;
+        self.list_marks().await?;
+        let number = LAST_NUMBER.min(self.listing().last_mark.max(recorded).saturating_add(1));
         let kind = Kind::Mark { number, kind: mark.kind() };
         let index = Index { mark: Some(mark), ..Index::default() };
         self.put(&self.sealer.seal(kind, index, Vec::new())).await
+    }
+
+    pub(super) async fn list_marks(&self) -> Result<(), Error> {
+        let listed = self.shared.target.list("marks/", None).await?;
+        self.listing_mut().add(&self.sealer.key, &listed);
+        Ok(())
+    }
+
+    /// Stops reporting that marks up to this number are missing or unreadable. An operator has made up for them.
+    pub fn write_off_marks(&self, number: u64) {
+        self.listing_mut().written_off_marks = number;
     }
 
     /// Reads all marks.
@@ -37,6 +46,7 @@ impl Repository {
                 Ok(Mark::Hold(hold)) => marks.holds.push(hold),
                 Ok(Mark::Erasure(erasure)) => marks.erasures.push(erasure),
                 Err(error @ Error::Target(_)) => return Err(error),
+                Err(_) if self.listing().is_written_off(&name) => {}
                 Err(error) => marks.unreadable.extend(is_trusted.then_some(error)),
             }
         }

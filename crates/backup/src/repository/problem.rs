@@ -38,8 +38,9 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Config(_) => f.write_str(
-                "The object `config` is missing or was replaced. The repository can be read, but \
-                 the agent stops until `dagctl backup init LOCATION --key FILE` has written a new one.",
+                "The object `config` is missing, unreadable or corrupt. The repository can be read, \
+                 but the agent stops until `dagctl backup init LOCATION --key FILE --spare-key FILE` \
+                 has written a new one.",
             ),
             Self::Gap { first, last, after, before } => {
                 write!(f, "{}", Error::Gap { first: *first, last: *last })?;
@@ -59,7 +60,7 @@ impl fmt::Display for Problem {
             Self::MissingMarks { first, last } => write!(
                 f,
                 "Marks {first} to {last} are missing, so a hold, an erasure or a restore is no \
-                 longer recorded."
+                 longer recorded. See docs/runbooks/backup-failing.md."
             ),
             Self::Damaged { object, damage } => write!(f, "{}", damage.clone().of(*object)),
             Self::Covered { object } => write!(
@@ -107,17 +108,19 @@ impl Repository {
 
         let mut marks: Vec<_> = listing.marks().chain(listing.untrusted.iter().copied()).collect();
         marks.sort_unstable();
-        let mut first = 1;
-        for name in marks {
-            if let Kind::Mark { number, .. } = name.kind {
-                problems.extend(
-                    (first < number).then(|| Problem::MissingMarks { first, last: number - 1 }),
-                );
-                first = number + 1;
-            }
+        let numbers = marks.into_iter().filter_map(|name| match name.kind {
+            Kind::Mark { number, .. } => Some(number),
+            _ => None,
+        });
+        let mut first = listing.written_off_marks.saturating_add(1);
+        for number in numbers.chain([listing.last_mark.saturating_add(1)]) {
+            problems.extend(
+                (first < number).then(|| Problem::MissingMarks { first, last: number - 1 }),
+            );
+            first = first.max(number.saturating_add(1));
         }
 
-        for (object, damage) in &listing.damage {
+        for (object, damage) in listing.damage.iter().filter(|it| !listing.is_written_off(it.0)) {
             problems.push(Problem::Damaged { object: *object, damage: damage.clone() });
         }
         problems.extend(listing.covered.iter().map(|name| Problem::Covered { object: *name }));

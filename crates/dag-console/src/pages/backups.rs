@@ -53,7 +53,9 @@ fn backup(dag: &Dag, backup: &BackupStatus) -> Backup {
     if backup.progress.is_some() {
         let protected = progress.mailboxes.saturating_sub(progress.unprotected_mailboxes);
         let (protected, all) = (words::count(protected), words::count(progress.mailboxes));
-        facts.push(("Restorable mailboxes", format!("{protected} of {all}")));
+        let is_known = progress.unprotected_mailboxes > 0 || !backup.awaits_repair;
+        let protected = if is_known { format!("{protected} of {all}") } else { "unknown".into() };
+        facts.push(("Restorable mailboxes", protected));
         facts.push(("Locked against deletion", if progress.locked { "yes" } else { "no" }.into()));
     }
     if progress.verified_ms > 0 {

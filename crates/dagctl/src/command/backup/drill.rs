@@ -83,15 +83,17 @@ pub async fn run(args: &DrillArgs, admin: &Result<Admin>, form: Form) -> Result 
         point_ms: backup::millis(source.header.directory_complete_until),
         failure: lines(&drilled.failed).join("; "),
     };
-    let failed: Vec<MailboxId> =
+    let mut failed: Vec<MailboxId> =
         drilled.failed.iter().filter_map(|note| note.mailbox_id.parse().ok()).collect();
+    failed.sort_unstable();
+    failed.dedup();
     let reported = reporter.send(Some(result), findings(&repository, &failed, source.number)).await;
     drilled.reported = reported == Ok(true);
     form.print(&drilled, show)?;
     if drilled.passed {
         return reported.map(drop);
     }
-    let what = format!("The drill failed for {}.", words::mailboxes(drilled.failed.len() as u64));
+    let what = format!("The drill failed for {}.", words::mailboxes(failed.len() as u64));
     let failure = Failure { why: lines(&drilled.failed), ..Failure::new(Exit::Unhealthy, what) };
     Err(with_report(failure.next("dagctl backup status"), reported))
 }

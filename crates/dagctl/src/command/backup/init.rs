@@ -9,7 +9,7 @@ mod storage;
 
 use std::path::{Path, PathBuf, absolute};
 
-use backup::{Config, Repository, Settings, Tls};
+use backup::{Config, Problem, Repository, Settings, Tls};
 use backup_restore::repository::cannot_use;
 use backup_target::{CONFIG, ErrorKind, Location};
 use dag_admin::identity::who_am_i;
@@ -131,11 +131,15 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
         form.say(format!("The bucket of {location} is set up."));
         found = backup_target::find(&*target, CONFIG).await;
     }
-    let exists = match found {
+    let mut exists = match found {
         Ok(found) => found.is_some(),
         Err(error) if storage::can_create(&settings, setup.is_some(), &error) => false,
         Err(error) => return Err(storage::explain(&settings, error)),
     };
+    if exists && spare.is_some() {
+        let removed = attach(&settings).await?.remove_corrupt_config().await;
+        exists = !removed.map_err(failed())?;
+    }
     if let Some(original) = original.as_ref().filter(|_| !exists) {
         storage::check_empty(&settings, &*target).await?;
         let lock = storage::prepare(&settings, setup, form).await?;
@@ -148,6 +152,10 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
     let (repository, lock) = if exists || original.is_some() {
         let repository = attach(&settings).await?;
         let lock = Lock::recorded(&repository).await;
+        let problems = repository.problems(0).into_iter();
+        warnings.extend(
+            problems.filter(|it| matches!(it, Problem::Config(_))).map(|it| it.to_string()),
+        );
         if let Some(original) = &original {
             warnings.extend(copy::fill(original, &settings, form).await?);
         }
@@ -305,7 +313,8 @@ async fn connect(settings: &mut Settings, admin: Option<&Admin>, tls: &TlsArgs) 
     let Some(admin) = admin else {
         let warning =
             "No DAG is known; set `nodes` in the configuration file before you start the agent.";
-        return Ok(Dag { id: None, warnings: vec![warning.into()] });
+        let warnings = Vec::from_iter(settings.nodes.is_empty().then(|| warning.into()));
+        return Ok(Dag { id: None, warnings });
     };
     let status = admin.get_status().await?;
     let reported = status.nodes.iter().filter(|it| !it.witness).map(|it| it.admin_address.clone());

@@ -126,7 +126,9 @@ impl Status {
             ..Self::default()
         };
 
-        let latest = status.note(repository.point_at(None).await)?;
+        let is_emptied = settings.retired && repository.latest().is_none();
+        let latest =
+            if is_emptied { None } else { status.note(repository.point_at(None).await)? };
         let number = repository.latest().map_or(0, |point| point.number);
         let entries = latest.iter().flat_map(|point| point.mailboxes.values());
         let entries: Vec<MailboxEntry> =
@@ -142,6 +144,12 @@ impl Status {
         status.last_verified = repository.sum_up_findings().verified.map(|it| format!("{it:.0}"));
         if let Some(latest) = &latest {
             status.read_point(repository, latest, settings, now);
+            if status.note(repository.description(latest).await)? == Some(None) {
+                let loss = "No object under dag/ has the DAG's definition, settings and grants. The \
+                            agent saves them again at its start, and within `dag_interval`.";
+                status.losses.push(loss.into());
+                status.problems.push(loss.into());
+            }
         }
         status.read_lock(repository, settings).await?;
         let marks = repository.marks().await?;

@@ -25,7 +25,9 @@ pub fn show(backups: &[BackupLine]) -> String {
 
 fn row(backup: &BackupLine) -> [String; 6] {
     let unknown = || "-".to_owned();
-    let protected = backup.mailboxes.zip(backup.unprotected_mailboxes);
+    // The agent's count does not include damage that it has not heard of.
+    let unprotected = backup.unprotected_mailboxes.filter(|it| *it > 0 || !backup.awaits_repair);
+    let protected = backup.mailboxes.zip(unprotected);
     let drill = backup.last_drill.as_ref().map(|drill| {
         format!("{} {} ago", if drill.passed { "passed" } else { "FAILED" }, span(drill.age_ms))
     });

@@ -159,3 +159,25 @@ async fn the_repository_of_a_stolen_key_is_erased_from_and_expires() -> anyhow::
     ensure!(left.len() == 2, "more than `config` and the erasure are left: {left:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrupt_config_and_a_missing_description_are_reported_and_replaced() -> anyhow::Result<()>
+{
+    let (dag, _) = filled_dag().await?;
+    let backup = Backup::init(&dag)?;
+    backup.once()?;
+    fs::remove_dir_all(backup.repository().join("dag"))?;
+    let status = run(&backup, &dag, "backup status")?.expect(3, "")?;
+    ensure!(status["problems"].to_string().contains("definition"), "{status:#}");
+
+    fs::write(backup.repository().join("config"), "{")?;
+    ensure!(backup.try_once()?.code != 0);
+    let [place, key, spare] =
+        [backup.repository(), backup.key(), backup.folder().join("other.key")];
+    let init = format!("backup init {} --key {}", place.display(), key.display());
+    let attached = run(&backup, &dag, &init)?.expect(0, "")?;
+    ensure!(attached["warnings"].to_string().contains("--spare-key"), "{attached:#}");
+    run(&backup, &dag, &format!("{init} --spare-key {}", spare.display()))?.expect(0, "")?;
+    backup.once()?;
+    run(&backup, &dag, "backup status")?.expect(0, "").map(drop)
+}
