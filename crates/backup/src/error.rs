@@ -28,6 +28,9 @@ pub enum Damage {
     /// Reading it gives this error again and again, while other objects can be read. It may become readable again.
     #[error("cannot be read, although other objects can: {}", unreadable(.0))]
     Unreadable(Box<backup_target::Error>),
+    /// An earlier check has found one of these. Only the object's name was passed on.
+    #[error("failed an earlier check; `dagctl backup verify` shows why")]
+    Reported,
 }
 
 impl Damage {
@@ -131,7 +134,7 @@ impl Error {
             Self::Damaged { damage, .. } => match damage {
                 Damage::Missing => "OBJECT_MISSING",
                 Damage::Truncated => "OBJECT_TRUNCATED",
-                Damage::Corrupt(_) => "OBJECT_CORRUPT",
+                Damage::Corrupt(_) | Damage::Reported => "OBJECT_CORRUPT",
                 Damage::Forged => "OBJECT_FORGED",
                 Damage::Foreign => "OBJECT_FOREIGN",
                 Damage::Unreadable(_) => "OBJECT_UNREADABLE",

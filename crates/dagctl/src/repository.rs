@@ -43,6 +43,17 @@ pub async fn open(settings: Settings, trust_until: Option<Timestamp>) -> Result<
     opened.await.map_err(cannot_use("open the backup"))
 }
 
+/// A command to print, with the `--backup-settings` that was typed. Without it, it would read another repository.
+pub fn in_same_repository(command: &str) -> String {
+    const OPTION: &str = "--backup-settings";
+    let mut typed = std::env::args().skip_while(|word| word.split('=').next() != Some(OPTION));
+    let file = typed.next().and_then(|word| Some(word.split_once('=')?.1.to_owned()));
+    match file.or_else(|| typed.next()) {
+        Some(file) => format!("{command} {OPTION} {}", crate::suggestion::quoted(&file)),
+        None => command.to_owned(),
+    }
+}
+
 fn describe(wait: Wait<'_>, location: &str) -> String {
     let time = |time: Duration| span(time.as_millis() as u64);
     match wait {

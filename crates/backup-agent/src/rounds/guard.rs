@@ -62,7 +62,8 @@ pub async fn check_dag(context: &Context, saved: &Saved, found: DagId) -> anyhow
         accepts_dag(found, known, restored_to),
         "the nodes belong to the DAG {found}, but the repository at {} is for the DAG {}, and no \
          `dagctl dag restore` has connected the two. Nothing is saved, so that the existing backup \
-         stays. Correct `nodes`, restore the DAG, or create a new repository for this one",
+         stays. Correct `nodes`, or restore the DAG. If it was restored from another repository or \
+         with --marks, run `dagctl backup connect`. Any other DAG needs a new repository",
         repository.location(),
         known.unwrap_or_default(),
     );

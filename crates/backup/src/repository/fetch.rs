@@ -153,7 +153,11 @@ impl Repository {
 
     /// Records damage for [`Self::problems`].
     pub(super) fn found(&self, name: ObjectName, damage: Damage) -> Error {
-        self.listing_mut().damage.entry(name).or_insert_with(|| damage.clone());
+        let mut listing = self.listing_mut();
+        let known = listing.damage.entry(name).or_insert(Damage::Reported);
+        if *known == Damage::Reported {
+            *known = damage.clone();
+        }
         damage.of(name)
     }
 

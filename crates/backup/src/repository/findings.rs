@@ -60,7 +60,7 @@ impl Repository {
         let mut listing = self.listing_mut();
         for name in &findings.objects {
             if listing.object(*name).is_some() {
-                let damage = Damage::corrupt("an earlier check could not read it");
+                let damage = Damage::Reported;
                 listing.damage.entry(*name).or_insert(damage);
             }
         }

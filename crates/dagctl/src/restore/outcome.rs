@@ -10,6 +10,7 @@ use crate::checks::show_checks;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span, table};
+use crate::repository::in_same_repository;
 
 /// The mailboxes of one list that the text shows. JSON has all of them.
 const LISTED: usize = 20;
@@ -38,7 +39,9 @@ pub fn conclude(report: &Report, outcome: Result, form: Form) -> Result {
             Failure { why: lines(&report.damaged_messages), ..Failure::new(Exit::Failed, what) };
         let advice = "these messages have kept their UIDs, and can be repaired once the backup can \
                       supply them";
-        return Err(failure.why(advice).next("dagctl mail repair --from-backup --plan"));
+        return Err(failure
+            .why(advice)
+            .next(in_same_repository("dagctl mail repair --from-backup --plan")));
     }
     if report.failed.is_empty() {
         return Ok(());

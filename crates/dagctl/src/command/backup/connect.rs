@@ -10,7 +10,7 @@ use crate::change::plan_result;
 use crate::checks::{CheckLine, show_checks};
 use crate::failure::Result;
 use crate::output::Form;
-use crate::repository::SettingsArgs;
+use crate::repository::{SettingsArgs, in_same_repository};
 use crate::restore::applying_command;
 use crate::restore::outcome::lines;
 
@@ -60,7 +60,8 @@ fn page(plan: &Connection) -> String {
     if let Some(time) = &plan.point_time {
         page += &format!(
             "The repository's point of {time} may have newer mail than the DAG. Until it expires, \
-             `dagctl mail restore ADDRESS --from-backup --at {time}` adds that mail.\n"
+             `{}` adds that mail.\n",
+            in_same_repository(&format!("dagctl mail restore ADDRESS --from-backup --at {time}"))
         );
     }
     if !plan.left_behind.is_empty() {

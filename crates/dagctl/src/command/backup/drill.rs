@@ -18,7 +18,7 @@ use crate::command::{dag, local};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span};
-use crate::repository::PointArgs;
+use crate::repository::{PointArgs, in_same_repository};
 use crate::restore::outcome::lines;
 use crate::restore::progress;
 use crate::target;
@@ -95,7 +95,7 @@ pub async fn run(args: &DrillArgs, admin: &Result<Admin>, form: Form) -> Result 
     }
     let what = format!("The drill failed for {}.", words::mailboxes(failed.len() as u64));
     let failure = Failure { why: lines(&drilled.failed), ..Failure::new(Exit::Unhealthy, what) };
-    Err(with_report(failure.next("dagctl backup status"), reported))
+    Err(with_report(failure.next(in_same_repository("dagctl backup status")), reported))
 }
 
 /// The restored mail is removed however the drill ends, except by SIGKILL.

@@ -30,7 +30,7 @@ struct Outcome {
     warnings: Vec<String>,
 }
 
-/// Executes the command. Exits with code 3 if the lock is too short or can be weakened.
+/// Executes the command. Exits with code 3 if the lock has gone, is too short or can be weakened.
 pub async fn run(args: &TestLockArgs, form: Form) -> Result {
     let settings = args.file.read()?;
     let failed = |error: backup::Error| cannot_use("test the lock")(error);
@@ -63,6 +63,9 @@ pub async fn run(args: &TestLockArgs, form: Form) -> Result {
     repository.record_lock(lock.lock_seconds).await.map_err(failed)?;
 
     let mut problems = Vec::from_iter(lock.shortfall(&settings));
+    if before.locked && !lock.locked {
+        problems.push("the bucket had a lock, and has none now".to_owned());
+    }
     if !lock.writable_settings.is_empty() {
         let writable = lock.writable_settings.join(", ");
         problems.push(format!("the agent's credentials can change the bucket's {writable}"));

@@ -20,7 +20,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes};
 use crate::progress::{BYTES, Progress};
-use crate::repository::{RepositoryArgs, SettingsArgs};
+use crate::repository::{RepositoryArgs, SettingsArgs, in_same_repository};
 
 /// The objects that are read concurrently. Each needs up to 16 MiB of memory.
 const READS: usize = 8;
@@ -112,7 +112,7 @@ pub async fn run(args: &VerifyArgs, admin: &Result<Admin>, form: Form) -> Result
         return reported.map(drop);
     }
     let failure = Failure::new(Exit::Unhealthy, "Objects of the backup are missing or damaged.");
-    Err(with_report(failure.next("dagctl backup status"), reported))
+    Err(with_report(failure.next(in_same_repository("dagctl backup status")), reported))
 }
 
 async fn read_all(

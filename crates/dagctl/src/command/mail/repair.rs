@@ -110,7 +110,8 @@ fn conclude(summary: &Summary, has_backup: bool, dag_version: u32) -> Result {
             failure.why("the backup cannot supply the content").next("dagctl status")
         }
         true => failure.why("the backup cannot supply the content").next(
-            "import the same message from elsewhere, or tell its user and expunge it; see \
+            "if an object is archived or forbidden, make it readable and run this again; otherwise \
+             import the same message from elsewhere, or tell its user and expunge it; see \
              docs/runbooks/message-damaged.md",
         ),
         false => failure
