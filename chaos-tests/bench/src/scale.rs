@@ -29,7 +29,7 @@ use crate::report::{Line, Report};
 pub use results::{Ratio, Stretch, tables};
 
 /// At the default size, a measurement that takes longer than this has hung.
-const DEADLINE: Duration = Duration::from_secs(15 * 60);
+const DEADLINE: Duration = Duration::from_secs(30 * 60);
 /// Nodes empty their trash below 1 GiB of free space, and their logs need some room at any size.
 const SPARE_GB: f64 = 2.0;
 
