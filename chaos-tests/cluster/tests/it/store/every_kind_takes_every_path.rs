@@ -90,6 +90,10 @@ async fn a_time_correction() -> anyhow::Result<()> {
         run.set_clocks("+800d").await?;
         let cases = run.cases("time", "DB1", SAVED).await?;
         run.set_clocks("+0").await?;
+        // No warning precedes the correction, which a node looks for every two seconds.
+        let log = run.cluster.nodes()[0].log.clone();
+        let is_corrected = || Ok(fs::read_to_string(&log)?.contains("corrected a database's time"));
+        ask::eventually("the database's time is corrected", CALM, is_corrected)?;
         run.apply(&cases, |story| story.later).await?;
         run.check("time correction", &cases, "", cells::kept).await?;
         // A deleted mailbox keeps the date that the directory has promised.
