@@ -104,7 +104,9 @@ impl Repository {
     /// Removes a `config` that is corrupt, so that [`Self::create`] can write another. Returns whether it was.
     pub async fn remove_corrupt_config(&self) -> Result<bool, Error> {
         let target = &self.shared.target;
-        let is_corrupt = matches!(self.current_config().await, Err(Error::NoRepository { .. }));
+        // The key has opened the segments, so a `config` that names another is wrong.
+        let read = self.current_config().await;
+        let is_corrupt = matches!(read, Err(Error::NoRepository { .. } | Error::WrongKey { .. }));
         if is_corrupt {
             for version in target.list(CONFIG, None).await?.iter().filter(|it| it.name == CONFIG) {
                 target.delete(CONFIG, &version.id).await?;

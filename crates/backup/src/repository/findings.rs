@@ -72,12 +72,19 @@ impl Repository {
 
     /// Adopts the findings of the newest segment that can be read.
     pub async fn recall_findings(&self) -> Result<(), Error> {
-        let findings = self.recorded_findings().await?;
+        self.recall_last_mark().await?;
+        self.adopt_findings(&self.recorded_findings().await?);
+        Ok(())
+    }
+
+    /// Adopts only the highest number of a mark, which shows whether the newest marks are missing.
+    pub async fn recall_last_mark(&self) -> Result<(), Error> {
+        let last_mark = self.recorded_findings().await?.last_mark;
         // The mark may have been written between the listings of the marks and of the segments.
-        if findings.last_mark > self.listing().last_mark {
+        if last_mark > self.listing().last_mark {
             self.list_marks().await?;
         }
-        self.adopt_findings(&findings);
+        self.adopt_findings(&Findings { last_mark, ..Findings::default() });
         Ok(())
     }
 

@@ -102,6 +102,7 @@ pub(super) async fn losses(
     repository: &Repository,
     settings: &Settings,
 ) -> Result<Vec<String>, Error> {
+    repository.recall_last_mark().await?;
     Ok(Status::read(repository, settings).await?.losses)
 }
 
