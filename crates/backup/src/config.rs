@@ -1,4 +1,5 @@
-//! The object `config`, which identifies a repository, and the results of later lock tests. Neither is encrypted.
+//! The object `config`, which identifies a repository, the results of later lock tests, and the receipts for marks. None
+//! is encrypted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::key::Purpose;
+use crate::name::LAST_NUMBER;
 use crate::{Error, Key, text};
 
 /// The version of the format that this program writes. It reads all versions up to this one.
@@ -44,6 +46,9 @@ pub struct Config {
     /// The number of the latest test, or 0 for the one in `config`.
     #[serde(skip)]
     pub lock_test: u64,
+    /// The highest number in a receipt for a mark, or 0.
+    #[serde(skip)]
+    pub last_receipt: u64,
 }
 
 impl Config {
@@ -59,13 +64,34 @@ impl Config {
             original_times: None,
             earlier_locks_end: None,
             lock_test: 0,
+            last_receipt: 0,
         }
     }
 
     /// The name of the object that records a lock test. The name is the whole record. It starts like `config`, so the
     /// request that finds `config` lists it too.
     pub(crate) fn lock_result(&self, key: &Key, number: u64, seconds: u64) -> String {
-        let stem = format!("{CONFIG}.lock-{number:06}-{seconds}");
+        self.signed(key, &format!("{CONFIG}.lock-{number:06}-{seconds}"))
+    }
+
+    /// The name of the object that shows that a mark had this number. It is listed like the result of a lock test.
+    pub(crate) fn receipt(&self, key: &Key, number: u64) -> String {
+        self.signed(key, &format!("{CONFIG}.mark-{number:012}"))
+    }
+
+    /// The number in a name, if that is an authentic receipt.
+    pub(crate) fn number_of_receipt(&self, key: &Key, name: &str) -> Option<u64> {
+        let number = name.split('-').nth(1)?.parse().ok()?;
+        (number <= LAST_NUMBER && name == self.receipt(key, number)).then_some(number)
+    }
+
+    /// Notes the newest receipt in a listing.
+    pub(crate) fn with_receipts(self, key: &Key, listing: &[Version]) -> Self {
+        let newest = listing.iter().rev().find_map(|it| self.number_of_receipt(key, &it.name));
+        Self { last_receipt: newest.unwrap_or(0), ..self }
+    }
+
+    fn signed(&self, key: &Key, stem: &str) -> String {
         let mac = key.mac(Purpose::Config, format!("{stem} {}", self.id).as_bytes());
         format!("{stem}-{}", &mac.to_hex()[..32])
     }

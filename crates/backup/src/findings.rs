@@ -18,7 +18,7 @@ pub struct Findings {
     pub mailboxes: Vec<FailedMailbox>,
     /// Every mailbox needs a base at this point or a later one, because there was too much to name.
     pub all_bases_from: u64,
-    /// The highest number that a mark has had. Nothing else shows that the newest marks are missing.
+    /// The highest number that a mark has had. Earlier releases write no receipt that would show it.
     pub last_mark: u64,
     /// When the last verification that read all objects started.
     #[serde(with = "text::optional")]

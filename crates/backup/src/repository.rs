@@ -142,6 +142,7 @@ impl Repository {
         match config {
             Ok(config) => {
                 let repository = Self::of(shared, key, config);
+                repository.expect_marks(repository.config.last_receipt);
                 repository.reload().await.map(|()| repository)
             }
             Err(Error::Target(error)) if !is_unreadable(&error) => Err(error.into()),

@@ -167,6 +167,28 @@ async fn a_retired_repository_expires_whole_apart_from_its_holds() -> Result<()>
     let first = world.repository().await?.point_info(1).map(|it| backup::millis(it.time));
     assert_eq!(world.restored(id("ann").into(), first).await?, ["first", "second"]);
     expire(70).await?;
-    assert_eq!(world.target.names().len(), 2, "{:?}", world.target.names());
+    // `config`, the mark and its receipt.
+    assert_eq!(world.target.names().len(), 3, "{:?}", world.target.names());
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retired_repository_does_not_end_while_a_segment_shows_that_a_mark_is_missing()
+-> Result<()> {
+    let (mut world, _) = World::with_history().await?;
+    let (time, until) = (timestamp(world.now()), timestamp(world.now() + millis(100 * DAY)));
+    let hold = Hold { time, mailbox: id("ann"), first: 1, last: 1, until };
+    world.repository().await?.write_mark(Mark::Hold(hold)).await?;
+    world.once().await?;
+    for name in [world.names("marks/"), world.names("config.mark-")].concat() {
+        world.target.lose(&name);
+    }
+    world.settings.retired = true;
+    world.dag.state().overview.complete_backups.insert(("other".into(), "/mnt/other".into()));
+    world.live(31 * DAY);
+    let names = world.target.names();
+    let ended = agent::expire_retired(world.start(&world.mirror("mirror")).await?.context, true);
+    ensure!(ended.await.is_err_and(|error| error.to_string().contains("a hold may be unknown")));
+    assert_eq!(world.target.names(), names);
     Ok(())
 }

@@ -155,13 +155,17 @@ async fn an_hour_of_segments_gets_a_rollup() -> Result<()> {
 #[tokio::test(start_paused = true)]
 async fn the_loss_of_the_newest_mark_stops_expiry_until_an_operator_has_made_up_for_it()
 -> Result<()> {
-    for is_missing in [true, false] {
+    for (is_missing, has_round) in [(true, true), (true, false), (false, true)] {
         let mut world = World::new().await?;
         world.once().await?;
         let (time, until) = (timestamp(world.now()), timestamp(world.now() + millis(150 * DAY)));
         let hold = Mark::Hold(Hold { time, mailbox: id("ann"), first: 1, last: 1, until });
         world.repository().await?.write_mark(hold.clone()).await?;
-        world.once().await?;
+        // Either a segment or the receipt is enough to show the loss.
+        if has_round {
+            world.once().await?;
+            world.target.lose(&world.names("config.mark-")[0]);
+        }
         match &world.names("marks/")[0] {
             name if is_missing => world.target.lose(name),
             name => world.target.corrupt(name, "nonsense"),

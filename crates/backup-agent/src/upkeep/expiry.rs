@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, bail, ensure};
-use backup::{Kind, Needs, Object, ObjectName, Problem};
+use backup::{Kind, Needs, Object, ObjectName};
 use backup_rules::{may_delete, oldest_retained};
 use backup_target::ErrorKind;
 
@@ -31,6 +31,10 @@ impl Expiry {
         // Both are read before the listing is, so whatever starts later needs only what is retained anyway.
         let (in_use, ahead_from) =
             (context.oldest_in_use(), context.ahead_from.load(Ordering::SeqCst));
+        // No round has learned from the segments what is damaged, and which marks there were.
+        if context.latest().is_none() {
+            repository.recall_findings().await?;
+        }
         let mut needs = Vec::new();
         if !has_ended(context, now_ms).await? {
             let Some(retained) = needs_of_points(context, now_ms, in_use).await? else {
@@ -120,7 +124,6 @@ async fn needs_of_points(
     };
     // No pass has looked for damage yet, and with a damaged base the points need older objects.
     if context.latest().is_none() {
-        repository.recall_findings().await?;
         let latest = repository.point_at(None).await?;
         let entries = latest.mailboxes.values().filter(|it| !repository.is_erased(it.mailbox.id));
         repository.survey(latest.number, &Vec::from_iter(entries.copied()), None).await?;
@@ -130,19 +133,17 @@ async fn needs_of_points(
     retained.map(Some).context("the oldest retained point cannot be read")
 }
 
-fn count_marks(context: &Context) -> usize {
-    context.repository.objects(|name| matches!(name.kind, Kind::Mark { .. })).len()
+/// How many marks are listed, and how many there should be.
+fn count_marks(context: &Context) -> (usize, u64) {
+    let listed = context.repository.objects(|name| matches!(name.kind, Kind::Mark { .. }));
+    (listed.len(), context.repository.last_mark())
 }
 
 /// What the holds and the unfinished restores need. A directory has no locks, so only this keeps it.
 async fn needs_of_marks(context: &Context, now_ms: u64) -> anyhow::Result<Vec<Needs>> {
     let repository = &context.repository;
     let marks = repository.marks().await?;
-    let missing =
-        repository.problems(0).into_iter().find(|it| matches!(it, Problem::MissingMarks { .. }));
-    let doubt =
-        marks.unreadable.first().map(ToString::to_string).or(missing.map(|it| it.to_string()));
-    if let Some(doubt) = doubt {
+    if let Some(doubt) = repository.doubt_about(&marks) {
         bail!(
             "nothing is deleted while a hold may be unknown. {doubt} To resume, see `lost_marks`"
         );

@@ -95,7 +95,9 @@ impl Repository {
             return Err(Error::Exists { location: copy.location().to_owned() });
         }
         let (listed, last) = (self.objects(|_| true), self.latest().map(|point| point.number));
+        let last_mark = self.last_mark();
         let mut failed = self.copy_objects(listed, copy, &mut progress).await?;
+        copy.write_receipt(last_mark).await?;
         // A listing may have an object without the parts that were uploaded just before it.
         self.reload().await?;
         let is_part = |kind| match kind {

@@ -84,7 +84,7 @@ impl Repository {
         if last_mark > self.listing().last_mark {
             self.list_marks().await?;
         }
-        self.adopt_findings(&Findings { last_mark, ..Findings::default() });
+        self.expect_marks(last_mark);
         Ok(())
     }
 

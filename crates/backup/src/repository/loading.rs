@@ -41,7 +41,11 @@ pub(super) async fn read_config(target: &dyn Target, key: &Key) -> Result<Config
     for version in versions {
         let bytes = target.get(CONFIG, &version.id, Some(0..CONFIG_BYTES)).await?;
         match Config::decode(&bytes, key, location) {
-            Ok(config) => return Ok(config.retested(key, &listed, target.can_lock())),
+            Ok(config) => {
+                return Ok(config
+                    .retested(key, &listed, target.can_lock())
+                    .with_receipts(key, &listed));
+            }
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
@@ -103,11 +107,13 @@ impl Repository {
     /// the loss of those. It takes four requests.
     pub async fn refresh(&self) -> Result<(), Error> {
         let (target, key) = (&self.shared.target, &self.sealer.key);
-        if read_config(&**target, key).await?.id != self.config.id {
+        let config = read_config(&**target, key).await?;
+        if config.id != self.config.id {
             let detail = "another repository has taken its place".to_owned();
             return Err(Error::NoRepository { location: self.location().to_owned(), detail });
         }
         self.list_marks().await?;
+        self.expect_marks(config.last_receipt);
         let latest = self.latest().map_or(0, |latest| latest.number);
         self.list_from(latest.saturating_sub(RELISTED_SEGMENTS)).await
     }

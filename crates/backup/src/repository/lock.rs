@@ -31,12 +31,14 @@ impl Repository {
         Ok(())
     }
 
-    /// Locks what is needed forever until this time: `config`, the latest result of a lock test, and the marks.
+    /// Locks what is needed forever until this time: `config`, the latest result of a lock test, the marks and
+    /// their latest receipt.
     pub async fn lock_records(&self, until: Timestamp) -> Result<(), Error> {
         let (target, config) = (&self.shared.target, self.current_config().await?);
         let result = config.lock_result(&self.sealer.key, config.lock_test, config.lock_seconds);
+        let receipt = config.receipt(&self.sealer.key, config.last_receipt);
         for Version { name, id, .. } in backup_target::oldest(target.list(CONFIG, None).await?) {
-            if name == CONFIG || name == result {
+            if name == CONFIG || name == result || name == receipt {
                 target.retain(&name, &id, until).await?;
             }
         }

@@ -1,5 +1,7 @@
 //! Writes and reads marks.
 
+use backup_target::CONFIG;
+use bytes::Bytes;
 use dag_types::MailboxId;
 use futures::stream::{self, StreamExt as _};
 
@@ -7,18 +9,64 @@ use super::walk::MEMBERS_AHEAD;
 use super::{Object, Repository};
 use crate::index::Index;
 use crate::name::LAST_NUMBER;
-use crate::{Damage, Error, Kind, Mark, Marks, ObjectName};
+use crate::{Damage, Error, Kind, Mark, Marks, ObjectName, Problem};
 
 impl Repository {
-    /// Uploads a mark. An erasure takes effect at once for this handle.
+    /// Uploads a mark, and then its receipt. An erasure takes effect at once for this handle.
     pub async fn write_mark(&self, mark: Mark) -> Result<Object, Error> {
         // With the number of a missing mark, it would hide that loss.
         let recorded = self.recorded_findings().await?.last_mark;
+        let recorded = recorded.max(self.last_receipt().await?);
         self.list_marks().await?;
-        let number = LAST_NUMBER.min(self.listing().last_mark.max(recorded).saturating_add(1));
+        let number = LAST_NUMBER.min(self.last_mark().max(recorded).saturating_add(1));
         let kind = Kind::Mark { number, kind: mark.kind() };
         let index = Index { mark: Some(mark), ..Index::default() };
-        self.put(&self.sealer.seal(kind, index, Vec::new())).await
+        let object = self.put(&self.sealer.seal(kind, index, Vec::new())).await?;
+        self.write_receipt(number).await.map(|()| object)
+    }
+
+    /// The highest number that a mark is known to have had.
+    pub fn last_mark(&self) -> u64 {
+        self.listing().last_mark
+    }
+
+    /// Notes that the marks up to this number were written before the last listing started.
+    pub(super) fn expect_marks(&self, last: u64) {
+        let mut listing = self.listing_mut();
+        listing.last_mark = listing.last_mark.max(last);
+    }
+
+    /// It does not read `config`, because a restore must work without that.
+    async fn last_receipt(&self) -> Result<u64, Error> {
+        let listed = self.shared.target.list(CONFIG, None).await?;
+        Ok((*self.config).clone().with_receipts(&self.sealer.key, &listed).last_receipt)
+    }
+
+    /// Records outside `marks/` that a mark had this number, so that its loss is noticed even if no segment has
+    /// followed it. It is safe to repeat.
+    pub async fn write_receipt(&self, number: u64) -> Result<(), Error> {
+        let (target, key) = (&self.shared.target, &self.sealer.key);
+        let listed = target.list(CONFIG, None).await?;
+        let number_of = |name: &str| self.config.number_of_receipt(key, name);
+        if listed.iter().all(|it| number_of(&it.name) < Some(number)) && number > 0 {
+            let content = Bytes::from_static(b"The name is the receipt for a mark.\n");
+            target.put(&self.config.receipt(key, number), content).await?;
+            // Every round lists the receipts, and only the newest counts. One that stays does no harm.
+            let (now, lock) = (target.now().await?, self.config.lock_seconds as i64);
+            for old in listed.iter().filter(|it| number_of(&it.name).is_some()) {
+                if now.duration_since(old.received).as_secs() >= lock {
+                    drop(target.delete(&old.name, &old.id).await);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Why these marks may not be all, if one is missing or unreadable. It may be a hold.
+    pub fn doubt_about(&self, marks: &Marks) -> Option<String> {
+        let is_missing = |it: &Problem| matches!(it, Problem::MissingMarks { .. });
+        let missing = self.problems(0).into_iter().find(is_missing);
+        marks.unreadable.first().map(ToString::to_string).or(missing.map(|it| it.to_string()))
     }
 
     pub(super) async fn list_marks(&self) -> Result<(), Error> {

@@ -1,11 +1,13 @@
 //! Forks, intruders with the key, and marks.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use backup_target::Memory;
 use dag_types::DagId;
 
 use super::world::*;
-use crate::{Erasure, Error, Hold, MailboxEntry, Mark, Marks, Problem, Restore, Scope};
+use crate::{Erasure, Error, Hold, MailboxEntry, Mark, Marks, Problem, Repository, Restore, Scope};
 
 fn restore(jump: u32, scope: Scope, is_finished: bool) -> Restore {
     let (time, dag) = (time_of(1), DagId([7; 16]));
@@ -129,6 +131,35 @@ async fn marks_are_read_back_and_a_lost_or_damaged_one_is_reported() {
     assert_eq!(world.read(&repository, 1, BEN).await.unwrap_err(), Error::Erased(BEN));
     assert_eq!(repository.history(BEN, 0, 1).await, Err(Error::Erased(BEN)));
     world.read(&repository, 1, ANN).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_receipt_shows_the_loss_of_a_mark_that_no_segment_has_followed() {
+    let world = World::with_rounds(1).await;
+    let erase = async |mailbox| {
+        let mark = Mark::Erasure(Erasure { time: time_of(1), mailbox });
+        world.open().await.write_mark(mark).await.unwrap().name.to_string()
+    };
+    erase(CAT).await;
+    world.target.lose(&erase(BEN).await);
+    let missing = [Problem::MissingMarks { first: 2, last: 2 }];
+    world.repository.refresh().await.unwrap();
+    assert_eq!(world.repository.problems(0), missing);
+
+    let (original, elsewhere) = (world.open().await, Arc::new(Memory::new()));
+    assert_eq!(original.problems(0), missing);
+    let copy = original.start_copy(elsewhere.clone(), 0).await.unwrap();
+    assert_eq!(original.copy_to(&copy, |_, _| {}).await, Ok(Vec::new()));
+    let copy = Repository::open(elsewhere, world.key.clone(), None).await.unwrap();
+    assert_eq!(copy.problems(0), missing);
+
+    // The next mark does not hide the loss, and only a holder of the key can write a receipt.
+    erase(ANN).await;
+    let mut receipts = world.target.names();
+    receipts.retain(|name| name.starts_with("config.mark-"));
+    let [receipt] = &receipts[..] else { panic!("only the newest is kept: {receipts:?}") };
+    world.plant(&receipt.replace("000000000003", "000000000009"), b"").await;
+    assert_eq!(world.open().await.problems(0), missing);
 }
 
 #[test]

@@ -49,6 +49,7 @@ pub async fn run(args: &EraseArgs, form: Form) -> Result {
     let now = repository.target().now().await.map_err(cannot_use(&what))?;
     let latest = repository.point_at(None).await.map_err(failed)?;
     let mailbox = subject.find(&repository, &latest).await?;
+    repository.recall_last_mark().await.map_err(failed)?;
     let marks = repository.marks().await.map_err(failed)?;
 
     let was_erased = repository.is_erased(mailbox);
@@ -59,7 +60,7 @@ pub async fn run(args: &EraseArgs, form: Form) -> Result {
         (0..=before.map_or(latest.number, |point| point.number), Vec::new())
     } else {
         let life = subject.life(&repository, mailbox, &latest).await?;
-        let mut checks = checks(mailbox, &latest, &marks, now);
+        let mut checks = checks(&repository, mailbox, &latest, &marks, now);
         let skips = |name: &str| args.skip.iter().any(|it| it == name);
         if let Some(purged) = checks.first_mut().filter(|_| settings.retired) {
             (purged.skippable, purged.skipped) = (true, purged.fails() && skips("purged"));
@@ -97,7 +98,10 @@ pub async fn run(args: &EraseArgs, form: Form) -> Result {
         }
         return Err(plan);
     }
-    if !was_erased {
+    if was_erased {
+        // An earlier run may have been interrupted after its mark.
+        repository.write_receipt(repository.last_mark()).await.map_err(failed)?;
+    } else {
         let mark = Mark::Erasure(Erasure { time: now, mailbox });
         repository.write_mark(mark).await.map_err(failed)?;
     }
@@ -107,7 +111,13 @@ pub async fn run(args: &EraseArgs, form: Form) -> Result {
     })
 }
 
-fn checks(mailbox: MailboxId, latest: &Point, marks: &Marks, now: Timestamp) -> Vec<CheckLine> {
+fn checks(
+    repository: &Repository,
+    mailbox: MailboxId,
+    latest: &Point,
+    marks: &Marks,
+    now: Timestamp,
+) -> Vec<CheckLine> {
     let check = |name, found: Option<String>, limit: &str, advice: &str| CheckLine {
         advice: advice.to_owned(),
         ..CheckLine::new(name, found.as_deref().unwrap_or(limit), limit, found.is_none())
@@ -125,7 +135,7 @@ fn checks(mailbox: MailboxId, latest: &Point, marks: &Marks, now: Timestamp) -> 
         ),
         check(
             "marks-readable",
-            marks.unreadable.first().map(ToString::to_string),
+            repository.doubt_about(marks),
             "readable marks",
             "one of them may be a hold",
         ),

@@ -87,7 +87,10 @@ pub async fn run(args: &HoldArgs, form: Form) -> Result {
     let covers = |it: &Hold| {
         it.mailbox == mailbox && it.first <= first && it.last >= last && it.until >= *until
     };
-    if !repository.marks().await.map_err(failed)?.holds.iter().any(covers) {
+    if repository.marks().await.map_err(failed)?.holds.iter().any(covers) {
+        // An earlier run may have been interrupted after its mark.
+        repository.write_receipt(repository.last_mark()).await.map_err(failed)?;
+    } else {
         repository.write_mark(Mark::Hold(hold)).await.map_err(failed)?;
     }
     if outcome.locked {

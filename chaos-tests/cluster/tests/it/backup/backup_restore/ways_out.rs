@@ -156,7 +156,7 @@ async fn the_repository_of_a_stolen_key_is_erased_from_and_expires() -> anyhow::
     Backup::init(&dag)?.once()?;
     old.once()?;
     let left = files_below(&old.repository())?;
-    ensure!(left.len() == 2, "more than `config` and the erasure are left: {left:?}");
+    ensure!(left.len() == 3, "more than `config`, the mark and its receipt are left: {left:?}");
     Ok(())
 }
 
