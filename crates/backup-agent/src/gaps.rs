@@ -1,13 +1,14 @@
 //! The bodies that the repository lacks because they were damaged in the DAG. Their rows are saved without them.
 //!
-//! The list only serves to report them and to try again. If its file is lost, the verification before a mailbox's next
-//! base finds them again.
+//! The list serves to report them and to try again. If its file is lost, new bases of the mailboxes that the latest
+//! segment names find them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use backup::MailboxRef;
 use backup_rules::Slot;
 use files::Access;
 use mailbox::keys::BodyDigest;
@@ -50,6 +51,11 @@ impl Gaps {
             .filter(|(slot, _)| of(**slot))
             .map(|(_, hashes)| hashes.len() as u64)
             .sum()
+    }
+
+    /// The mailboxes that have gaps.
+    pub fn mailboxes(&self, of: impl Fn(Slot) -> bool) -> BTreeSet<MailboxRef> {
+        self.bodies.keys().copied().filter(|slot| of(*slot)).map(reference).collect()
     }
 
     /// The gaps of a mailbox at a restore point.

@@ -171,7 +171,7 @@ fn register_gauges(registry: &mut Registry, gauges: &Gauges, now_ms: u64) {
         ("mailboxes", "Mailboxes in the backup", count(gauges.mailboxes)),
         (
             "unprotected_mailboxes",
-            "Mailboxes that have no base, or need an object that is missing or bad",
+            "Mailboxes that have no base, need an object that is missing or bad, or lack content",
             count(gauges.unprotected),
         ),
         ("locked", "1 if the target passed the lock test", count(gauges.is_locked.map(u64::from))),

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use backup::Sealed;
+use backup::{FailedMailbox, Findings, Sealed};
 use backup_rules::Round;
 use dag_types::{DatabaseId, MailboxId};
 use tokio::task::JoinSet;
@@ -66,7 +66,11 @@ pub struct Rounds<'a> {
 impl<'a> Rounds<'a> {
     /// The mirror must be at this point; see [`crate::resume`].
     pub fn new(context: Arc<Context>, mirror: &'a Mirror, saved: Saved) -> Self {
-        *lock(&context.gaps) = Gaps::open(mirror.directory());
+        let gaps = Gaps::open(mirror.directory());
+        if gaps.count(|_| true) == 0 {
+            find_gaps_again(&context, &saved);
+        }
+        *lock(&context.gaps) = gaps;
         let point = Point { saved, rows: mirror.snapshot(), round: None, views: BTreeMap::new() };
         Self {
             point: context.publish(point),
@@ -294,4 +298,14 @@ impl<'a> Rounds<'a> {
             self.context.publish(Point { saved, rows: self.mirror.snapshot(), round, views });
         Ok(self.mirror.outbox().clear()?)
     }
+}
+
+/// Demands a new base of each mailbox that the repository records as incomplete, because the list of gaps is lost.
+fn find_gaps_again(context: &Context, saved: &Saved) {
+    let repository = &context.repository;
+    let (protection, base_from) = (repository.protection(saved.number()), saved.number() + 1);
+    let incomplete = saved.entries.values().filter(|entry| protection.has_gaps(entry));
+    let mailboxes =
+        incomplete.map(|it| FailedMailbox { mailbox: it.mailbox.id, base_from }).collect();
+    repository.adopt_findings(&Findings { mailboxes, ..Findings::default() });
 }

@@ -22,6 +22,14 @@ pub fn assess(context: &Context, point: &Point, names: &BTreeMap<DatabaseId, Str
         let damage = lock(&context.damage);
         (damage.serial_at(saved.number()), damage.recorded.verified)
     };
+    let missing_bodies = {
+        let mut gaps = lock(&context.gaps);
+        gaps.retain(saved.number(), |slot| {
+            saved.has_rows(slot) && !repository.is_erased(slot.mailbox)
+        });
+        repository.set_incomplete(gaps.mailboxes(|_| true));
+        gaps.count(|_| true)
+    };
     let protection = repository.protection(saved.number());
     let (mut mailboxes, mut unprotected, mut needs_repair) = (0, 0, false);
     // A mailbox that is not saved yet has the time until which it had no mail. One that is unusable counts as 0.
@@ -31,9 +39,9 @@ pub fn assess(context: &Context, point: &Point, names: &BTreeMap<DatabaseId, Str
         let entry = saved.entries.get(slot).filter(|_| saved.has_rows(*slot));
         if entry.is_some() || is_awaited(directory, *slot) {
             mailboxes += 1;
-            let is_usable = entry.is_some_and(|it| protection.covers(it));
+            let is_usable = entry.is_some_and(|it| protection.has_objects(it));
             needs_repair |= !is_usable && entry.is_some_and(|it| protection.is_damaged(it));
-            unprotected += u64::from(!is_usable);
+            unprotected += u64::from(!entry.is_some_and(|it| protection.covers(it)));
             if let Some(listing) = directory.listing(*slot).filter(|it| it.is_live) {
                 let counts = is_usable || !saved.has_rows(*slot);
                 let own_ms = if counts { saved.ledger.complete_until_ms(known) } else { 0 };
@@ -48,13 +56,6 @@ pub fn assess(context: &Context, point: &Point, names: &BTreeMap<DatabaseId, Str
         Some((name.clone(), saved.ledger.databases.get(database)?.complete_until_ms))
     };
     let complete_until_ms = saved.ledger.all_complete_until_ms(directory);
-    let missing_bodies = {
-        let mut gaps = lock(&context.gaps);
-        gaps.retain(saved.number(), |slot| {
-            saved.has_rows(slot) && !repository.is_erased(slot.mailbox)
-        });
-        gaps.count(|_| true)
-    };
     let mut gauges = context.health.gauges();
     gauges.missing_bodies = Some(missing_bodies);
     gauges.complete_until_ms = Some(complete_until_ms).filter(|time| *time > 0);

@@ -243,6 +243,7 @@ mod tests {
             directory_complete_until: time,
             databases,
             missing_bodies: 0,
+            incomplete_mailboxes: Vec::new(),
         }
     }
 

@@ -124,6 +124,9 @@ pub struct PointHeader {
     /// How many messages the agent knew to be saved without their content.
     #[serde(default)]
     pub missing_bodies: u64,
+    /// The mailboxes of those messages. It is empty if they are too many to name.
+    #[serde(default, with = "text::strings", skip_serializing_if = "Vec::is_empty")]
+    pub incomplete_mailboxes: Vec<MailboxRef>,
 }
 
 /// A mailbox database at a restore point.

@@ -30,6 +30,9 @@ pub(crate) struct Index {
     /// In a segment, what checks had found when it was written.
     #[serde(skip_serializing_if = "Findings::is_empty")]
     pub findings: Findings,
+    /// In the head of a base with gaps, the first point whose header is sure to count them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gaps_counted_from: Option<u64>,
     /// The catalog replaces the previous one instead of changing it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub fresh: bool,

@@ -17,6 +17,9 @@ use crate::lock;
 use crate::mirror::{DirectoryRows, Mirror, MirrorFault, Saved, reference};
 use crate::source::Overview;
 
+/// The incomplete mailboxes that a segment names. With more, a reader of the repository counts none as protected.
+const NAMED: usize = 256;
+
 /// What a round read before its captures started.
 pub struct Reading {
     pub overview: Overview,
@@ -226,12 +229,15 @@ fn header(context: &Context, reading: &Reading, saved: &Saved, time_ms: u64) -> 
         complete_until: ledger.databases.get(id).map(|it| timestamp(it.complete_until_ms)),
     };
     let is_saved = |slot| saved.has_rows(slot) && !context.repository.is_erased(slot.mailbox);
+    let gaps = lock(&context.gaps);
+    let incomplete = Some(gaps.mailboxes(is_saved)).filter(|all| all.len() <= NAMED);
     PointHeader {
         time: timestamp(time_ms),
         dag: overview.dag,
         dag_version: overview.version,
         directory_complete_until: timestamp(ledger.directory_until_ms),
         databases: overview.databases.iter().map(database).collect(),
-        missing_bodies: lock(&context.gaps).count(is_saved),
+        missing_bodies: gaps.count(is_saved),
+        incomplete_mailboxes: incomplete.into_iter().flatten().collect(),
     }
 }

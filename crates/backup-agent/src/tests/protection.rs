@@ -284,6 +284,41 @@ async fn a_base_that_the_target_does_not_give_out_is_replaced() -> Result<()> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_mailbox_that_lacks_the_content_of_a_message_is_not_protected() -> Result<()> {
+    // One is met by the first base, which no segment has followed yet, and the other by a segment.
+    for lost in ["second", "third"] {
+        let world = World::new().await?;
+        world.dag.state().lost = Some(lost);
+        let agent = world.start(&world.mirror("mirror")).await?;
+        let mut rounds = agent.rounds().await?;
+        for body in ["second", "third", "fourth"] {
+            if body != "second" {
+                world.dag.deliver("ann", body);
+            }
+            turn(&world, &agent, &mut rounds).await?;
+            let is_whole = (lost, body) == ("third", "second");
+            assert_eq!(protected(&world).await?, NAMES[usize::from(!is_whole)..2], "{lost} {body}");
+            let gauges = agent.context.health.gauges().clone();
+            assert_eq!(
+                (gauges.unprotected, gauges.needs_repair),
+                (Some(u64::from(!is_whole)), false)
+            );
+        }
+
+        // A new mirror has no list of the gaps.
+        let mirror = world.mirror("new");
+        for _ in 0..2 {
+            ensure!(world.once_with(&mirror).await.is_err());
+            assert_eq!(protected(&world).await?, ["bob"], "{lost}");
+        }
+        world.dag.state().lost = None;
+        assert_eq!(world.once_with(&mirror).await?.gauges().unprotected, Some(0));
+        assert_eq!(protected(&world).await?, ["ann", "bob"]);
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_idle_round_reads_only_config() -> Result<()> {
     let world = World::new().await?;
     world.once().await?;

@@ -151,10 +151,12 @@ async fn write(
         })?;
     }
     let gaps = add_damaged(context, entry, &damaged, &mut writer).await?;
-    let objects = writer.finish()?;
     let number = point.saved.number();
     // Whether or not the upload succeeds, every gap of the repository is in the list.
     lock(&context.gaps).add(number, gaps.iter().map(|hash| (slot, *hash)).collect())?;
+    // The next segment may be on its way already.
+    writer.set_gaps_counted_from(repository.latest().map_or(number, |it| it.number) + 2);
+    let objects = writer.finish()?;
     let _not_listing = context.listing.read().await;
     context.upload_all(objects).await?;
     context.health.bases.inc();

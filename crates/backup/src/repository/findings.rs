@@ -1,6 +1,9 @@
 //! Passes what one reader has found to the next.
 
+use std::sync::Arc;
+
 use super::Repository;
+use super::fetch::Source;
 use super::listing::{Link, Loss};
 use crate::{Damage, Error, FailedMailbox, Findings, Kind, Needs, ObjectName};
 
@@ -70,16 +73,22 @@ impl Repository {
         listing.verified = listing.verified.max(findings.verified);
     }
 
-    /// Adopts the findings of the newest segment that can be read.
+    /// Adopts the findings of the newest segment that can be read, and its list of incomplete mailboxes.
     pub async fn recall_findings(&self) -> Result<(), Error> {
         self.recall_last_mark().await?;
-        self.adopt_findings(&self.recorded_findings().await?);
+        let Some(segment) = self.newest_readable().await? else { return Ok(()) };
+        self.adopt_findings(&segment.index.findings);
+        if let Some(header) = &segment.index.point {
+            let named = &header.incomplete_mailboxes;
+            let has_unnamed = header.missing_bodies > 0 && named.is_empty();
+            self.listing_mut().incomplete = (named.iter().copied().collect(), has_unnamed);
+        }
         Ok(())
     }
 
     /// Adopts only the highest number of a mark, which shows whether the newest marks are missing.
     pub async fn recall_last_mark(&self) -> Result<(), Error> {
-        let last_mark = self.recorded_findings().await?.last_mark;
+        let last_mark = self.recorded_last_mark().await?;
         // The mark may have been written between the listings of the marks and of the segments.
         if last_mark > self.listing().last_mark {
             self.list_marks().await?;
@@ -88,17 +97,21 @@ impl Repository {
         Ok(())
     }
 
-    pub(super) async fn recorded_findings(&self) -> Result<Findings, Error> {
+    pub(super) async fn recorded_last_mark(&self) -> Result<u64, Error> {
+        Ok(self.newest_readable().await?.map_or(0, |segment| segment.index.findings.last_mark))
+    }
+
+    async fn newest_readable(&self) -> Result<Option<Arc<Source>>, Error> {
         let newest: Vec<ObjectName> =
             self.listing().chain(0..=u64::MAX).rev().take(RECALLED_SEGMENTS).collect();
         for name in newest {
             match self.linked(Link::Object(name)).await {
-                Ok(source) => return Ok(source.index.findings.clone()),
+                Ok(source) => return Ok(Some(source)),
                 Err(error) if error.is_damage() => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(Findings::default())
+        Ok(None)
     }
 
     /// Forgets the failures of mailboxes that concern no needed object any more.

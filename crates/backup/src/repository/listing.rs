@@ -91,6 +91,10 @@ pub(super) struct Listing {
     /// See [`crate::Findings`].
     pub failed: Losses,
     pub verified: Option<Timestamp>,
+    /// The mailboxes that lack the content of a message at the latest point, and whether any other may too.
+    pub incomplete: (BTreeSet<MailboxRef>, bool),
+    /// The surveyed bases with gaps, each with the first point that counts them.
+    pub gaps_counted_from: BTreeMap<ObjectName, u64>,
     /// Why `config` was not used.
     pub config_error: Option<Error>,
 }
@@ -249,6 +253,8 @@ impl Listing {
         }
         (self.reach, self.failed, self.verified) =
             (earlier.reach, earlier.failed, earlier.verified);
+        (self.incomplete, self.gaps_counted_from) = (earlier.incomplete, earlier.gaps_counted_from);
+        self.gaps_counted_from.retain(|head, _| self.objects.contains_key(head));
         // A missing object has returned if it is listed, and a damaged one has gone if it is not.
         let mut damage = earlier.damage;
         damage.retain(|name, damage| {

@@ -15,7 +15,7 @@ impl Repository {
     /// Uploads a mark, and then its receipt. An erasure takes effect at once for this handle.
     pub async fn write_mark(&self, mark: Mark) -> Result<Object, Error> {
         // With the number of a missing mark, it would hide that loss.
-        let recorded = self.recorded_findings().await?.last_mark;
+        let recorded = self.recorded_last_mark().await?;
         let recorded = recorded.max(self.last_receipt().await?);
         self.list_marks().await?;
         let number = LAST_NUMBER.min(self.last_mark().max(recorded).saturating_add(1));

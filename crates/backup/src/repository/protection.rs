@@ -1,10 +1,12 @@
 //! Which mailboxes are protected, by what is known so far. It reads nothing; `survey` does.
 
+use std::collections::BTreeSet;
+
 use backup_rules::{Losses, Start, Verdict};
 
 use super::Repository;
 use super::listing::{Listing, Loss};
-use crate::{Kind, MailboxEntry, ObjectName};
+use crate::{Kind, MailboxEntry, MailboxRef, ObjectName};
 
 /// The protection of the mailboxes at one point.
 #[derive(Debug)]
@@ -50,6 +52,11 @@ impl Listing {
 }
 
 impl Repository {
+    /// Notes which mailboxes lack the content of a message now. Only the agent knows more than the latest segment.
+    pub fn set_incomplete(&self, mailboxes: BTreeSet<MailboxRef>) {
+        self.listing_mut().incomplete = (mailboxes, false);
+    }
+
     /// Judges a point by the listing and by what reading has found. Only a [survey](Self::survey) shows that an object
     /// of bodies or a part of a base is missing.
     pub fn protection(&self, point: u64) -> Protection {
@@ -78,8 +85,25 @@ impl Repository {
 }
 
 impl Protection {
-    /// Whether the mailbox is protected: every object that it needs exists, and none is known to be bad.
+    /// Whether the mailbox is protected: every object that it needs exists, none is known to be bad, and no message
+    /// was saved without its content.
     pub fn covers(&self, entry: &MailboxEntry) -> bool {
+        self.has_objects(entry) && !self.has_gaps(entry)
+    }
+
+    /// Whether a message may have been saved without its content. A new base helps only when the DAG has that again.
+    pub fn has_gaps(&self, entry: &MailboxEntry) -> bool {
+        let listing = self.repository.listing();
+        let base = listing.bases(entry.mailbox, entry.entered..=self.point).next_back();
+        let counted_from = base.and_then(|head| listing.gaps_counted_from.get(&head));
+        let (named, has_unnamed) = &listing.incomplete;
+        *has_unnamed
+            || named.contains(&entry.mailbox)
+            || counted_from.is_some_and(|from| self.point < *from)
+    }
+
+    /// Whether all that was saved of the mailbox can be restored.
+    pub fn has_objects(&self, entry: &MailboxEntry) -> bool {
         let start = self.repository.listing().start_of(self.point, entry);
         let is_spared = |by: &Losses| by.verdict(entry.mailbox.id, start) == Verdict::Protected;
         self.has_directory && !self.is_hidden && is_spared(&self.losses) && is_spared(&self.doubts)
@@ -91,9 +115,9 @@ impl Protection {
         self.losses.verdict(entry.mailbox.id, start)
     }
 
-    /// Whether the mailbox is unprotected for another reason than that it waits for a first base.
+    /// Whether the mailbox lacks objects for another reason than that it waits for a first base.
     pub fn is_damaged(&self, entry: &MailboxEntry) -> bool {
-        !self.covers(entry) && self.verdict(entry) != Verdict::Waiting
+        !self.has_objects(entry) && self.verdict(entry) != Verdict::Waiting
     }
 
     /// Whether the directory and the list of mailboxes can be read. If not, a new `dag/` object is needed.

@@ -131,6 +131,7 @@ impl Repository {
                 listing.doubtful.insert(other);
             }
         }
+        listing.gaps_counted_from.extend(source.index.gaps_counted_from.map(|from| (name, from)));
         listing.mark_surveyed(name);
         Ok(())
     }

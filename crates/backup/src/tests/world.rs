@@ -45,6 +45,7 @@ pub fn header(number: u64) -> PointHeader {
     let (name, complete_until) = ("DB1".to_owned(), Some(complete));
     PointHeader {
         missing_bodies: 0,
+        incomplete_mailboxes: Vec::new(),
         time: time_of(number),
         dag: DAG,
         dag_version: 3,

@@ -85,6 +85,11 @@ impl BaseWriter {
         self.gaps.insert(hash);
     }
 
+    /// Declares the first point whose header is sure to count the gaps. At earlier ones, the base itself shows them.
+    pub fn set_gaps_counted_from(&mut self, point: u64) {
+        self.packer.index.gaps_counted_from = (!self.gaps.is_empty()).then_some(point);
+    }
+
     /// The parts that are full. They must be uploaded before the head.
     pub fn take_ready(&mut self) -> Vec<Sealed> {
         self.packer.take_ready()

@@ -209,7 +209,7 @@ impl Status {
         if !self.unprotected_mailboxes.is_empty() {
             let names = shortened(&self.unprotected_mailboxes).join(", ");
             self.problems.push(format!(
-                "These mailboxes cannot be restored until the agent has written a base: {names}."
+                "These mailboxes cannot be restored in full until the agent has written a base: {names}."
             ));
         }
         if point.header.missing_bodies > 0 {
