@@ -24,6 +24,9 @@ pub(crate) struct Index {
     /// In the head of a base, a rollup or a `dag/` object, the segment of its point.
     #[serde(with = "text::optional", skip_serializing_if = "Option::is_none")]
     pub segment: Option<ObjectName>,
+    /// In a rollup, the stored length of each of its segments, or 0 if that is unknown.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub segment_lengths: Vec<u64>,
     /// In a segment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub point: Option<PointHeader>,

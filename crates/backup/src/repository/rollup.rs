@@ -81,11 +81,14 @@ impl Repository {
         packer.index.segment = Some(self.segment_name(last)?);
         let links = self.listing().cover(first..=last, Overlap::Forbidden);
         let (mut catalog, mut sources) = (Catalog::default(), Vec::new());
-        let mut catalogs = self.catalogs(links);
+        let (mut catalogs, mut lengths) = (self.catalogs(links), Vec::new());
         while let Some((link, earlier)) = catalogs.next().await {
             catalog.prepend(earlier?);
-            sources.push(self.linked(link).await?);
+            let source = self.linked(link).await?;
+            lengths.push(self.segment_lengths(&source).await?);
+            sources.push(source);
         }
+        packer.index.segment_lengths = lengths.into_iter().rev().flatten().collect();
         sources.reverse();
         packer.index.previous = sources.first().and_then(|source| source.index.previous);
 
@@ -104,6 +107,16 @@ impl Repository {
         let head = objects.pop().expect("a writer always returns its head");
         self.put_all(&objects).await?;
         self.put(&head).await
+    }
+
+    /// The lengths that a segment, or the segments of a rollup, had when they were written.
+    async fn segment_lengths(&self, source: &Source) -> Result<Vec<u64>, Error> {
+        let Kind::Rollup { first, last, .. } = source.name.kind else {
+            let opened = self.opened(source.name).await?;
+            return Ok(vec![opened.layout.expected_size(source.index.length)]);
+        };
+        let known = source.index.segment_lengths.iter().copied().chain(iter::repeat(0));
+        Ok(known.take((last - first + 1) as usize).collect())
     }
 
     fn blocks_in_order<'a>(&'a self, sources: &'a [Arc<Source>]) -> Blocks<'a> {

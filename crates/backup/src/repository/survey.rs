@@ -131,6 +131,14 @@ impl Repository {
                 listing.doubtful.insert(other);
             }
         }
+        // The bodies are still in the segments, and this shows without a read which of those were cut.
+        if let Kind::Rollup { first, last, .. } = name.kind {
+            for (number, length) in (first..=last).zip(&source.index.segment_lengths) {
+                let segment = listing.segment(number).and_then(|it| listing.object(it));
+                let altered = segment.filter(|it| *length != 0 && it.size != *length);
+                listing.doubtful.extend(altered.map(|it| it.name));
+            }
+        }
         listing.gaps_counted_from.extend(source.index.gaps_counted_from.map(|from| (name, from)));
         listing.mark_surveyed(name);
         Ok(())

@@ -290,3 +290,27 @@ async fn a_changed_or_newer_config_is_refused() {
         assert_eq!(result.unwrap_err().code(), code);
     }
 }
+
+#[tokio::test]
+async fn a_survey_finds_a_cut_segment_under_a_rollup() {
+    let mut world = World::with_rounds(1).await;
+    world.append(ANN, &noise(1, 200_000));
+    world.round().await;
+    world.rounds(7).await;
+    world.rollups(&[3, 9]).await;
+    world.dag().await;
+    let name = world.segment(2).to_string();
+    let content = world.target.content(&name).unwrap();
+    for (length, expected) in [(content.len(), &[ANN, BEN][..]), (content.len() / 2, &[BEN])] {
+        world.target.corrupt(&name, content.slice(..length));
+        let repository = world.open().await;
+        let entries: Vec<_> = world.truth(9).mailboxes.values().map(|(entry, _)| *entry).collect();
+        repository.survey(9, &entries, None).await.unwrap();
+        let protection = repository.protection(9);
+        for entry in &entries {
+            let (id, is_protected) = (entry.mailbox.id, protection.covers(entry));
+            assert_eq!(is_protected, expected.contains(&id), "{length} {id}");
+            assert_eq!(world.read(&world.open().await, 9, id).await.is_ok(), is_protected);
+        }
+    }
+}
