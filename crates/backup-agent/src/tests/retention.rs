@@ -174,12 +174,15 @@ async fn the_loss_of_the_newest_mark_stops_expiry_until_an_operator_has_made_up_
             world.wait(31 * DAY);
             world.fails("a hold may be unknown").await?;
         }
-        world.repository().await?.write_mark(hold).await?;
-        world.fails("a hold may be unknown").await?;
         assert_eq!(world.target.calls(Operation::Delete), 0);
+        // It deletes the earlier receipt.
+        world.repository().await?.write_mark(hold).await?;
+        let deletes = world.target.calls(Operation::Delete);
+        world.fails("a hold may be unknown").await?;
+        assert_eq!(world.target.calls(Operation::Delete), deletes);
         world.settings.lost_marks = Some(1);
         world.once().await?;
-        ensure!(world.target.calls(Operation::Delete) > 0);
+        ensure!(world.target.calls(Operation::Delete) > deletes);
         let held = world.restored(id("ann").into(), Some(backup::millis(time))).await?;
         assert_eq!(held, ["first", "second"]);
     }
