@@ -11,6 +11,7 @@ use dag_types::{DagId, DatabaseId, MailboxId, ReadableVersions};
 use crate::context::{Context, Point, millis};
 use crate::health::Job;
 use crate::lock;
+use crate::upkeep::look_again;
 
 /// Updates the gauges together, so that a time is never shown with an older count of unprotected mailboxes.
 pub fn assess(context: &Context, point: &Point, names: &BTreeMap<DatabaseId, String>) {
@@ -94,7 +95,11 @@ pub async fn report(context: &Context, dag: DagId) -> anyhow::Result<()> {
         forwarded: false,
     };
     let response = context.source.report(request).await?;
-    if let Some(findings) = response.findings {
+    let adopted = lock(&context.damage).adopted;
+    if let Some(findings) = response.findings.filter(|it| it.serial != adopted) {
+        if !findings.objects.is_empty() || !findings.mailbox_ids.is_empty() {
+            look_again(context).await?;
+        }
         adopt(context, &findings);
     }
     let status = response.backup.unwrap_or_default();
@@ -106,9 +111,6 @@ pub async fn report(context: &Context, dag: DagId) -> anyhow::Result<()> {
 /// The DAG is not trusted with numbers that would demand new bases forever, or with a time in the future.
 fn adopt(context: &Context, said: &BackupFindings) {
     let (repository, mut damage) = (&context.repository, lock(&context.damage));
-    if damage.adopted == said.serial {
-        return;
-    }
     // A drill may have read a segment whose upload is not confirmed yet.
     let limit = repository.latest().map_or(0, |latest| latest.number) + 2;
     let ids = said.mailbox_ids.iter().filter_map(|id| MailboxId::from_slice(id));

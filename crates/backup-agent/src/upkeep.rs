@@ -19,7 +19,7 @@ use backup::ROLLUP_SPANS;
 use tokio::time::Instant;
 
 pub use self::base::describe_gaps;
-pub use self::damage::Damage;
+pub use self::damage::{Damage, look_again};
 use self::expiry::Expiry;
 use self::locks::Locks;
 pub use self::schedule::Schedule;

@@ -270,6 +270,25 @@ async fn a_mailbox_that_failed_a_drill_is_unprotected_until_it_has_a_new_base() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn what_a_verification_finds_missing_is_replaced_before_the_next_pass() -> Result<()> {
+    let world = World::new().await?;
+    let agent = world.start(&world.mirror("mirror")).await?;
+    let mut rounds = agent.rounds().await?;
+    turn(&world, &agent, &mut rounds).await?;
+    for name in [world.names("dag/"), world.names(&format!("bases/{}", id("ann")))].concat() {
+        world.target.lose(&name);
+    }
+    let objects = vec!["missing".to_owned()];
+    world.dag.state().findings = Some(BackupFindings { serial: 1, objects, ..Default::default() });
+    for _ in 0..3 {
+        turn(&world, &agent, &mut rounds).await?;
+    }
+    ensure!(world.dag.state().findings.is_none() && !world.names("dag/").is_empty());
+    assert_eq!(protected(&world).await?, ["ann", "bob"]);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_base_that_the_target_does_not_give_out_is_replaced() -> Result<()> {
     let world = World::new().await?;
     world.once().await?;

@@ -81,6 +81,15 @@ pub async fn inspect(context: &Context) -> anyhow::Result<()> {
     Ok(sampled?)
 }
 
+/// Looks for missing objects at once, because another check has found damage. The next round replaces a lost `dag/`
+/// object.
+pub async fn look_again(context: &Context) -> anyhow::Result<()> {
+    inspect(context).await?;
+    review(context);
+    context.needs_description.store(true, Ordering::SeqCst);
+    Ok(())
+}
+
 async fn read_sample(context: &Context, names: &[ObjectName]) -> Result<(), backup::Error> {
     let (repository, mut bytes) = (&context.repository, 0);
     for at in sample(context.now_ms(), names.len()).take(SAMPLE_OBJECTS) {

@@ -96,7 +96,7 @@ pub async fn run(
         BackupCommand::Init(args) => init::run(&args, admin, tls, form).await,
         BackupCommand::Policy(args) => policy::run(&args, form),
         BackupCommand::TestLock(args) => test_lock::run(&args, form).await,
-        BackupCommand::Status(args) => status::run(&args, form).await,
+        BackupCommand::Status(args) => status::run(&args, admin, form).await,
         BackupCommand::Drill(args) => drill::run(&args, admin, form).await,
         BackupCommand::Verify(args) => verify::run(&args, admin, form).await,
         BackupCommand::History(args) => history::run(&args, form).await,

@@ -1,12 +1,16 @@
-//! Tells the DAG what a drill or a verification has found. The agent learns it from there.
+//! Tells the DAG what a drill or a verification has found. The agent and the status learn it from there.
 
 use std::time::Duration;
 
 use backup::{Findings, Repository};
 use dag_admin::deadline::Deadline;
-use dag_admin::member::{BackupClient, Member};
-use dag_api::admin::v1::{BackupDrill, BackupFindings, ReportDrillRequest};
+use dag_admin::member::{BackupClient, Client, Member};
+use dag_api::admin::v1::{
+    BackupDrill, BackupFindings, BackupStatus, GetStatusRequest, ReportDrillRequest,
+};
 use dag_types::MailboxId;
+use futures::future::join_all;
+use tokio::time::timeout;
 
 use crate::admin::Admin;
 use crate::exit::Exit;
@@ -17,6 +21,9 @@ use crate::way::Way;
 
 /// How long one node may take to record the result.
 const REPORT: Duration = Duration::from_secs(10);
+
+/// How long the nodes may take to return the results. The status must also work without them.
+const RECALL: Duration = Duration::from_secs(2);
 
 /// Where results go.
 pub struct Reporter<'a> {
@@ -56,14 +63,9 @@ pub fn with_report(failure: Failure, reported: Result<bool>) -> Failure {
 }
 
 impl Reporter<'_> {
-    /// Tells the cluster of the command line, or else the agent's nodes. Returns false if neither is known.
+    /// Tells the DAG. Returns false if none is known.
     pub async fn send(&self, drill: Option<BackupDrill>, findings: BackupFindings) -> Result<bool> {
-        let admin = match self.admin {
-            _ if self.is_off => None,
-            Ok(admin) => Some(admin.clone()),
-            Err(_) => self.agents_nodes()?,
-        };
-        let Some(admin) = admin else { return Ok(false) };
+        let Some(admin) = self.dag()? else { return Ok(false) };
         let what = if drill.is_some() { "drill" } else { "verification" };
         let mut failure =
             Failure::new(Exit::Failed, format!("Cannot report the {what} to the DAG."));
@@ -94,6 +96,30 @@ impl Reporter<'_> {
             }
         }
         Err(failure.why("specify the DAG with --nodes, or add --no-report"))
+    }
+
+    /// What each node has recorded about this repository. `None` if a DAG is known and no node has responded.
+    pub async fn recall(&self) -> Option<Vec<BackupStatus>> {
+        let Some(admin) = self.dag().ok()? else { return Some(Vec::new()) };
+        let members =
+            Vec::from_iter(admin.nodes().iter().map(|it| Member::at(admin.way(), &it.admin)));
+        let request = GetStatusRequest {};
+        let calls =
+            members.iter().map(|it| timeout(RECALL, it.call(RECALL, &request, Client::get_status)));
+        let responses = Vec::from_iter(join_all(calls).await.into_iter().flatten().flatten());
+        let has_response = !responses.is_empty();
+        let backups = responses.into_iter().flat_map(|status| status.backups);
+        let id = &self.repository.config().id;
+        has_response.then(|| backups.filter(|it| it.repository_id == *id).collect())
+    }
+
+    /// The cluster of the command line, or else the agent's nodes.
+    fn dag(&self) -> Result<Option<Admin>> {
+        match self.admin {
+            _ if self.is_off => Ok(None),
+            Ok(admin) => Ok(Some(admin.clone())),
+            Err(_) => self.agents_nodes(),
+        }
     }
 
     fn agents_nodes(&self) -> Result<Option<Admin>> {

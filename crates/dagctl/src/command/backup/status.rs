@@ -1,4 +1,4 @@
-//! `dagctl backup status`: what the repository itself shows, whatever the agent or the DAG report.
+//! `dagctl backup status`: what the repository itself shows. The DAG can add a problem, but cannot remove one.
 
 use std::time::Duration;
 
@@ -7,10 +7,13 @@ use backup::{
     Error, Kind, MailboxEntry, MarkKind, Point, PointInfo, Problem, Repository, Settings,
 };
 use backup_restore::repository::cannot_use;
+use dag_api::admin::v1::BackupStatus;
 use jiff::Timestamp;
 use serde::Serialize;
 
 use super::days;
+use super::report::Reporter;
+use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span};
@@ -82,13 +85,18 @@ impl From<PointInfo> for PointLine {
 }
 
 /// Shows the status. Exits with code 3 if it has a problem.
-pub async fn run(args: &StatusArgs, form: Form) -> Result {
+pub async fn run(args: &StatusArgs, admin: &Result<Admin>, form: Form) -> Result {
     let (settings, repository) = (args.repository.file.read()?, args.repository.open().await?);
     let status = async {
         repository.recall_findings().await?;
         Status::read(&repository, &settings).await
     };
-    let status = status.await.map_err(cannot_use("read the status of the backup"))?;
+    let mut status = status.await.map_err(cannot_use("read the status of the backup"))?;
+    // The reports are about the repository as it is now, and an intruder may have made them.
+    let is_off = settings.retired || repository.trust_until().is_some();
+    let reporter =
+        Reporter { admin, settings: &args.repository.file, repository: &repository, is_off };
+    status.add_reports(reporter.recall().await.as_deref());
     form.print(&status, Status::page)?;
     match status.healthy {
         true => Ok(()),
@@ -176,6 +184,24 @@ impl Status {
         }
         status.healthy = status.problems.is_empty();
         Ok(status)
+    }
+
+    /// Adds what drills and verifications have reported, which the repository has only once the agent has recorded it.
+    fn add_reports(&mut self, reports: Option<&[BackupStatus]>) {
+        let Some(reports) = reports else {
+            let warning = "The DAG cannot be asked, so the results of recent drills and \
+                           verifications may be missing.";
+            return self.warnings.push(warning.into());
+        };
+        if reports.iter().any(|it| it.awaits_repair) {
+            let problem =
+                "A drill or a verification has found damage that the agent has not repaired yet.";
+            self.problems.push(problem.into());
+        }
+        if reports.iter().filter_map(|it| it.drill.as_ref()).any(|drill| !drill.passed) {
+            self.problems.push("The last drill failed. Repeat it after the repair.".into());
+        }
+        self.healthy = self.problems.is_empty();
     }
 
     /// Turns an error in the repository's content into a problem. An error of the target ends the command.

@@ -94,7 +94,12 @@ pub async fn run(args: &VerifyArgs, admin: &Result<Admin>, form: Form) -> Result
     repository.reload().await.map_err(cannot_use(TASK))?;
     let problems = losses(&repository, &settings).await.map_err(cannot_use(TASK))?;
     repository.adopt_findings(&Findings { verified: Some(started), ..Findings::default() });
-    let reported = reporter.send(None, found(&repository)).await;
+    let mut findings = found(&repository);
+    // Findings name only objects that exist. Any name makes the DAG warn, and the agent look for missing ones.
+    if !problems.is_empty() && findings.objects.is_empty() {
+        findings.objects.push("missing".to_owned());
+    }
+    let reported = reporter.send(None, findings).await;
     if reported.is_ok() {
         std::fs::remove_file(&path).map_err(|error| unusable(&path, error))?;
     }

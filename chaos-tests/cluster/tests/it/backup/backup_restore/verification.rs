@@ -49,3 +49,30 @@ async fn a_failure_stays_until_the_agent_has_saved_the_mailbox_again() -> anyhow
     dagctl(&format!("backup drill {BOB}"), 0, "")?;
     await_shown("the drill counts", |it| it["last_drill"]["passed"] == true)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_statuses_show_a_failed_check_before_the_agent_has_heard_of_it() -> anyhow::Result<()> {
+    let (cluster, _) = filled_dag().await?;
+    let backup = Backup::init(&cluster)?;
+    let dagctl = |command: &str, code| run(&backup, &cluster, command)?.expect(code, "");
+    let await_repair = |expected: bool| {
+        ask::eventually("the DAG shows the finding", Duration::from_secs(60), || {
+            Ok(ask::status(&cluster)?["backups"][0]["awaits_repair"] == expected)
+        })
+    };
+    backup.once()?;
+    let (dag, aside) = (backup.repository().join("dag"), backup.folder().join("aside"));
+    fs::rename(&dag, &aside)?;
+    dagctl("backup verify", 3)?;
+    await_repair(true)?;
+
+    // Only the DAG knows of the failure now.
+    fs::rename(&aside, &dag)?;
+    let status = dagctl("backup status", 3)?;
+    ensure!(status["problems"].to_string().contains("has not repaired"), "{status:#}");
+    backup.once()?;
+    await_repair(false)?;
+    ask::eventually("every node shows the repair", Duration::from_secs(60), || {
+        Ok(dagctl("backup status", 0).is_ok())
+    })
+}
