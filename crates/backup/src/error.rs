@@ -84,10 +84,13 @@ pub enum Error {
     Damaged { object: ObjectName, damage: Damage },
     #[error("{}", gap(*.first, *.last))]
     Gap { first: u64, last: u64 },
+    /// A gap among the points that are older than `keep`, as after those that a hold keeps.
+    #[error("Restore points {first} to {last} have expired.")]
+    Expired { first: u64, last: u64 },
     #[error("{}", no_point(*.at, *.oldest))]
     NoPoint { at: Option<Timestamp>, oldest: Option<Timestamp> },
     /// The point that was asked for is lost. `earlier` selects the last point before the damage.
-    #[error("The restore point cannot be read. {cause}{}", use_earlier(*.earlier))]
+    #[error("The restore point cannot be read. {cause}{}", use_earlier(.cause, *.earlier))]
     PointLost { cause: Box<Error>, earlier: Option<Timestamp> },
     #[error(
         "The restore points around that time were dated by a wrong clock. Select the last one before \
@@ -139,7 +142,7 @@ impl Error {
                 Damage::Foreign => "OBJECT_FOREIGN",
                 Damage::Unreadable(_) => "OBJECT_UNREADABLE",
             },
-            Self::Gap { .. } => "SEGMENTS_MISSING",
+            Self::Gap { .. } | Self::Expired { .. } => "SEGMENTS_MISSING",
             Self::NoPoint { .. } => "NO_RESTORE_POINT",
             Self::Misdated { .. } => "POINTS_MISDATED",
             Self::PointLost { cause, .. } | Self::MailboxLost { cause, .. } => cause.code(),
@@ -158,6 +161,7 @@ impl Error {
             self,
             Self::Damaged { .. }
                 | Self::Gap { .. }
+                | Self::Expired { .. }
                 | Self::PointLost { .. }
                 | Self::MailboxLost { .. }
                 | Self::WrongDigest
@@ -213,8 +217,9 @@ fn no_point(at: Option<Timestamp>, oldest: Option<Timestamp>) -> String {
     }
 }
 
-fn use_earlier(earlier: Option<Timestamp>) -> String {
+fn use_earlier(cause: &Error, earlier: Option<Timestamp>) -> String {
+    let what = if matches!(cause, Error::Expired { .. }) { "them" } else { "the damage" };
     earlier.map_or_else(String::new, |time| {
-        format!(" The last point before the damage is selected by --at {time}.")
+        format!(" The last point before {what} is selected by --at {time}.")
     })
 }

@@ -174,6 +174,7 @@ impl Settings {
     ) -> Result<Repository, Error> {
         let repository = Repository::open(target, key, trust_until).await?;
         repository.write_off_marks(self.lost_marks.unwrap_or(0));
+        repository.set_keep(self.keep);
         Ok(repository)
     }
 }

@@ -79,6 +79,8 @@ async fn a_hold_keeps_a_mailbox_without_locks_until_it_ends() -> Result<()> {
     }
     assert_eq!(world.restored(id("ann").into(), Some(held_ms)).await?, ["first", "second"]);
     ensure!(world.restored(id("bob").into(), Some(held_ms)).await.is_err());
+    let later = world.restored(id("ann").into(), Some(held_ms + millis(40 * DAY))).await;
+    ensure!(later.is_err_and(|error| error.to_string().contains("have expired")));
 
     // A mark that cannot be read may be a hold.
     let (mark, deletes) = (world.names("marks/").remove(0), world.target.calls(Operation::Delete));

@@ -91,6 +91,7 @@ impl Repository {
         let mut found = Vec::new();
         let mut note = |_, piece: Piece| found.extend(piece.steps);
         let unreadable = self.walk(mailbox, links, &mut note).await?;
+        let unreadable = unreadable.into_iter().map(|it| self.listing().explain(it)).collect();
         found.retain(|step| after < step.number && step.number <= until);
         found.sort_by_key(|step| step.number);
         let mut follows = after;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use backup_rules::Losses;
 use backup_target::{Version, VersionId};
@@ -78,6 +79,7 @@ pub(super) struct Listing {
     pub last_mentioned: u64,
     pub last_mark: u64,
     pub written_off_marks: u64,
+    pub keep: Option<Duration>,
     pub erased: BTreeSet<MailboxId>,
     /// What reading has found.
     pub damage: BTreeMap<ObjectName, Damage>,
@@ -244,7 +246,7 @@ impl Listing {
         let last = self.segments(0..=u64::MAX).next_back();
         self.doubtful = earlier.doubtful;
         self.last_mark = self.last_mark.max(earlier.last_mark);
-        self.written_off_marks = earlier.written_off_marks;
+        (self.written_off_marks, self.keep) = (earlier.written_off_marks, earlier.keep);
         for (name, stored) in earlier.objects {
             match matches!(name.kind, Kind::Segment { .. }) && Some(name) > last {
                 true => self.objects.extend([(name, stored)]),

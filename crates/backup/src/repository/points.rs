@@ -1,6 +1,7 @@
 //! Restore points: which there are, which one a time means, and what one contains.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dag_types::MailboxId;
@@ -10,7 +11,7 @@ use jiff::Timestamp;
 use mailbox::backup::Counters;
 
 use super::Repository;
-use super::listing::{Link, Overlap};
+use super::listing::{Link, Listing, Overlap};
 use super::walk::tolerate;
 use crate::text::timestamp;
 use crate::wire::{self, Catalog};
@@ -115,7 +116,26 @@ impl Highest {
     }
 }
 
+impl Listing {
+    /// Calls a gap expired if the point after it is older than `keep`. Any other error stays as it is.
+    pub(super) fn explain(&self, error: Error) -> Error {
+        let Error::Gap { first, last } = error else { return error };
+        let times = || self.chain(last..=u64::MAX).filter_map(PointInfo::of).map(|it| it.time);
+        let end =
+            times().next().zip(self.keep).and_then(|(next, keep)| next.checked_add(keep).ok());
+        match end.is_some() && end <= times().next_back() {
+            true => Error::Expired { first, last },
+            false => error,
+        }
+    }
+}
+
 impl Repository {
+    /// Sets how long points are retained, so that errors do not call the expired ones missing.
+    pub fn set_keep(&self, keep: Duration) {
+        self.listing_mut().keep = Some(keep);
+    }
+
     /// Every point whose segment is listed, oldest first. Those older than `keep` may no longer be restorable.
     pub fn points(&self) -> Vec<PointInfo> {
         self.listing().chain(0..=u64::MAX).filter_map(PointInfo::of).collect()
@@ -159,7 +179,7 @@ impl Repository {
         let next = listing.chain(first..=u64::MAX).next().and_then(|name| name.kind.point());
         let last = next.map_or(listing.last_mentioned, |next| next - 1);
         if first <= last {
-            let cause = Box::new(Error::Gap { first, last });
+            let cause = Box::new(listing.explain(Error::Gap { first, last }));
             return Err(Error::PointLost { cause, earlier: Some(point.time) });
         }
         Ok(point)

@@ -39,6 +39,10 @@ struct Status {
     /// The target passed the lock test, and still locks new objects.
     locked: bool,
     lock_seconds: u64,
+    /// It gets no new points.
+    retired: bool,
+    /// It is retired and has no point within `keep`, so it is not expected to restore any mailbox.
+    expired: bool,
     /// The first point of the last `keep`.
     oldest_point: Option<PointLine>,
     latest_point: Option<PointLine>,
@@ -129,15 +133,16 @@ impl Status {
             oldest_point: oldest.map(PointLine::from),
             latest_point: repository.latest().map(PointLine::from),
             erased_mailboxes: repository.objects(|name| is_erasure(name.kind)).len(),
+            retired: settings.retired,
+            expired: settings.retired && repository.latest().is_none_or(|it| it.time <= kept_since),
             objects,
             size_bytes,
             untrusted_objects: repository.untrusted_objects(),
             ..Self::default()
         };
 
-        let is_emptied = settings.retired && repository.latest().is_none();
         let latest =
-            if is_emptied { None } else { status.note(repository.point_at(None).await)? };
+            if status.expired { None } else { status.note(repository.point_at(None).await)? };
         let number = repository.latest().map_or(0, |point| point.number);
         let entries = latest.iter().flat_map(|point| point.mailboxes.values());
         let entries: Vec<MailboxEntry> =
@@ -174,7 +179,8 @@ impl Status {
 
         // Expiry leaves gaps before the segments that are needed.
         needs.iter().for_each(|needs| repository.excuse_expired(needs));
-        for problem in repository.problems(first_needed.unwrap_or(0)) {
+        let from = if status.expired { u64::MAX } else { first_needed.unwrap_or(0) };
+        for problem in repository.problems(from) {
             status.losses.extend(problem.is_loss().then(|| problem.to_string()));
             match problem {
                 Problem::Covered { .. } | Problem::Unsigned { .. } => &mut status.warnings,
@@ -316,7 +322,11 @@ impl Status {
         let mut lines = vec![format!(
             "Backup {}: {}",
             self.location,
-            if self.healthy { "HEALTHY" } else { "NOT HEALTHY" }
+            match (self.healthy, self.expired) {
+                (false, _) => "NOT HEALTHY",
+                (true, true) => "RETIRED",
+                (true, false) => "HEALTHY",
+            }
         )];
         let mut row =
             |label: &str, value: String| lines.push(format!("{:<16}{value}", format!("{label}:")));
@@ -327,10 +337,20 @@ impl Status {
                 false => "not locked".to_owned(),
             },
         );
+        if self.retired {
+            let state = if self.expired {
+                "all restore points have expired"
+            } else {
+                "it gets no new restore points"
+            };
+            row("Retired", state.to_owned());
+        }
         if let (Some(time), Some(age)) = (&self.complete_until, self.age_ms) {
             row("Complete until", format!("{time} ({} ago)", span(age)));
         }
-        if let (Some(oldest), Some(latest)) = (&self.oldest_point, &self.latest_point) {
+        if let (Some(oldest), Some(latest)) = (&self.oldest_point, &self.latest_point)
+            && !self.expired
+        {
             row("Restore points", format!("{} to {}", oldest.time, latest.time));
         }
         if let (Some(mailboxes), Some(messages)) = (self.mailboxes, self.messages) {
@@ -368,3 +388,7 @@ pub(super) fn shortened(all: &[String]) -> Vec<String> {
     let more = (all.len() > SHOWN).then(|| format!("and {} more (see -o json)", all.len() - SHOWN));
     all.iter().take(SHOWN).cloned().chain(more).collect()
 }
+
+#[cfg(test)]
+#[path = "status_test.rs"]
+mod tests;
