@@ -289,6 +289,24 @@ async fn what_a_verification_finds_missing_is_replaced_before_the_next_pass() ->
 }
 
 #[tokio::test(start_paused = true)]
+async fn expiry_without_a_round_keeps_the_predecessor_of_a_base_that_is_known_to_be_bad()
+-> Result<()> {
+    let world = World::new().await?;
+    let bases = |name| world.names(&format!("bases/{}", id(name)));
+    world.once().await?;
+    world.wait(31 * DAY);
+    world.once().await?;
+    let objects = bases("ann").split_off(1);
+    world.dag.state().findings = Some(BackupFindings { serial: 1, objects, ..Default::default() });
+    refuse_bases(&world);
+    world.fails("write a base").await?;
+    world.wait(31 * DAY);
+    Housekeeping::new(world.start(&world.mirror("mirror")).await?.context).make_room().await;
+    assert_eq!((bases("ann").len(), bases("bob").len()), (2, 1));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_base_that_the_target_does_not_give_out_is_replaced() -> Result<()> {
     let world = World::new().await?;
     world.once().await?;

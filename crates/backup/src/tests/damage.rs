@@ -314,3 +314,33 @@ async fn a_survey_finds_a_cut_segment_under_a_rollup() {
         }
     }
 }
+
+#[tokio::test]
+async fn bad_objects_that_are_too_many_to_name_do_not_discredit_later_bases() {
+    let mut world = World::with_rounds(1).await;
+    (0..260).for_each(|seed| world.append(ANN, &noise(seed, 20)));
+    world.sends_ahead = true;
+    world.round().await;
+    world.sends_ahead = false;
+    world.rounds(2).await;
+    let repository = world.open().await;
+    for object in repository.objects(|name| matches!(name.kind, Kind::Bodies { .. })) {
+        let name = object.name.to_string();
+        let content = world.target.content(&name).unwrap();
+        world.target.corrupt(&name, flipped(&content, content.len() - 1));
+        repository.recheck(object.name).await.unwrap();
+    }
+    repository.trace_findings().await.unwrap();
+    let findings = repository.sum_up_findings();
+    assert_eq!((findings.objects.len(), findings.all_bases_from), (256, 2));
+}
+
+#[tokio::test]
+async fn a_config_that_names_another_key_is_removed_as_corrupt() {
+    let world = World::with_rounds(1).await;
+    assert_eq!(world.open().await.remove_corrupt_config().await, Ok(false));
+    let text = String::from_utf8(world.target.content("config").unwrap().into()).unwrap();
+    world.target.corrupt("config", text.replace(&world.key.public(), &Key::generate().public()));
+    assert_eq!(world.open().await.remove_corrupt_config().await, Ok(true));
+    assert_eq!(world.target.content("config"), None);
+}

@@ -9,7 +9,7 @@ use fuzzing::Dice;
 use tokio::time::Instant;
 
 use super::world::*;
-use crate::{MarkDirectory, Marks, Repository, Restore, Scope};
+use crate::{Kind, MarkDirectory, Marks, Repository, Restore, Scope};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -80,6 +80,24 @@ async fn a_patient_reader_outlasts_an_outage_and_throttling() {
         world.read(&repository, 10, id).await.unwrap();
     }
     assert_eq!(repository.problems(1), []);
+}
+
+#[tokio::test]
+async fn the_early_bodies_of_an_unreadable_segment_are_still_needed() {
+    let mut world = World::with_rounds(2).await;
+    world.base(ANN).await;
+    world.base(BEN).await;
+    for sends_ahead in [true, false] {
+        world.sends_ahead = sends_ahead;
+        world.rounds(1).await;
+    }
+    world.dag().await;
+    fail_reads(&world, world.segment(3).to_string(), ErrorKind::Denied);
+    let repository = world.open().await;
+    let needs = repository.needs(4..=u64::MAX, None).await.unwrap();
+    let early =
+        repository.objects(|it| it.kind == Kind::Bodies { number: 2 } && needs.contains(it));
+    assert_eq!((needs.first_segment(), early.len()), (3, 2));
 }
 
 #[tokio::test]
