@@ -301,7 +301,7 @@ async fn a_survey_finds_a_cut_segment_under_a_rollup() {
     world.dag().await;
     let name = world.segment(2).to_string();
     let content = world.target.content(&name).unwrap();
-    for (length, expected) in [(content.len(), &[ANN, BEN][..]), (content.len() / 2, &[BEN])] {
+    for (length, expected) in [(content.len(), &[ANN, BEN][..]), (content.len() / 2, &[BEN][..])] {
         world.target.corrupt(&name, content.slice(..length));
         let repository = world.open().await;
         let entries: Vec<_> = world.truth(9).mailboxes.values().map(|(entry, _)| *entry).collect();
