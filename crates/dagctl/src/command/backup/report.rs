@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use backup::{Findings, Repository};
 use dag_admin::deadline::Deadline;
-use dag_admin::member::{BackupClient, Client, Member};
+use dag_admin::member::{BackupClient, Member};
 use dag_api::admin::v1::{
     BackupDrill, BackupFindings, BackupStatus, GetStatusRequest, ReportDrillRequest,
 };
@@ -12,7 +12,7 @@ use dag_types::MailboxId;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use crate::admin::Admin;
+use crate::admin::{Admin, Client, attempt};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::repository::SettingsArgs;
@@ -101,11 +101,10 @@ impl Reporter<'_> {
     /// What each node has recorded about this repository. `None` if a DAG is known and no node has responded.
     pub async fn recall(&self) -> Option<Vec<BackupStatus>> {
         let Some(admin) = self.dag().ok()? else { return Some(Vec::new()) };
-        let members =
-            Vec::from_iter(admin.nodes().iter().map(|it| Member::at(admin.way(), &it.admin)));
-        let request = GetStatusRequest {};
-        let calls =
-            members.iter().map(|it| timeout(RECALL, it.call(RECALL, &request, Client::get_status)));
+        let (way, request) = (admin.way(), GetStatusRequest {});
+        let calls = admin.nodes().iter().map(|node| {
+            timeout(RECALL, attempt(way, &node.admin, RECALL, &request, Client::get_status))
+        });
         let responses = Vec::from_iter(join_all(calls).await.into_iter().flatten().flatten());
         let has_response = !responses.is_empty();
         let backups = responses.into_iter().flat_map(|status| status.backups);

@@ -51,7 +51,8 @@ async fn a_failure_stays_until_the_agent_has_saved_the_mailbox_again() -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_statuses_show_a_failed_check_before_the_agent_has_heard_of_it() -> anyhow::Result<()> {
+async fn both_statuses_show_a_failed_check_before_the_agent_has_heard_of_it() -> anyhow::Result<()>
+{
     let (cluster, _) = filled_dag().await?;
     let backup = Backup::init(&cluster)?;
     let dagctl = |command: &str, code| run(&backup, &cluster, command)?.expect(code, "");
