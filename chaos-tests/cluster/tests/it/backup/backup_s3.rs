@@ -151,6 +151,8 @@ async fn seaweedfs_lists_every_version_and_init_judges_each_lock() -> anyhow::Re
     let shorter = format!("{} --keep 7d", setup(&server, User::Admin));
     let words = init(User::Agent, &shorter, 0, "for 65 days, but 42 days are enough")?;
     ensure!(words.contains("Apply the bucket policy"), "{words}");
+    let heading = "\nBucket policy; replace AGENT-ARN with the ARN of the agent's user:\n{";
+    ensure!(words.contains(heading) && words.contains(&format!("{BUCKET}/*")), "{words}");
     Ok(())
 }
 

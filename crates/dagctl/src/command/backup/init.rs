@@ -355,6 +355,7 @@ impl Outcome {
         lines.push(self.lock.line());
         lines.push(format!("Key:            {} ({})", self.key.display(), self.public_key));
         lines.push(format!("Configuration:  {}", self.settings.display()));
+        lines.extend(self.lock.policy_text());
         lines.extend(self.warnings.iter().map(|warning| format!("Warning: {warning}")));
         lines.push(format!("Next: {}", self.next));
         lines.join("\n")

@@ -122,6 +122,17 @@ impl Lock {
         warnings
     }
 
+    /// The policy with its heading, if the test has produced one.
+    pub fn policy_text(&self) -> Option<String> {
+        let policy = self.policy.as_ref()?;
+        Some(match policy.contains(PRINCIPAL) {
+            true => format!(
+                "\nBucket policy; replace {PRINCIPAL} with the ARN of the agent's user:\n{policy}"
+            ),
+            false => format!("\nPolicy to attach to the agent's user:\n{policy}"),
+        })
+    }
+
     pub fn line(&self) -> String {
         match &self.not_locked_because {
             None => format!("Lock:           locked for {}", days(self.period())),
