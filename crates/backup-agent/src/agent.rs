@@ -89,10 +89,13 @@ pub async fn expire_retired(context: Arc<Context>, is_once: bool) -> anyhow::Res
 }
 
 async fn save_once(context: Arc<Context>, mirror: &Mirror, recorded: Saved) -> anyhow::Result<()> {
-    let started_ms = context.now_ms();
+    let own_ms = context.own_ms();
     let saved = resume(&context, mirror, &recorded).await?;
     let mut rounds = Rounds::new(context.clone(), mirror, saved);
-    let is_complete = || context.health.gauges().complete_until_ms >= Some(started_ms);
+    let is_complete = || {
+        let started_ms = context.confirmation.corrected_ms(own_ms);
+        context.health.gauges().complete_until_ms >= Some(started_ms)
+    };
     let mut attempts = 1;
     while take_round(&context, &mut rounds, None).await? {
         if rounds.has_backlog() {

@@ -93,17 +93,24 @@ impl Context {
         }
     }
 
-    pub fn now_ms(&self) -> u64 {
+    /// The time of this machine's clock.
+    pub fn own_ms(&self) -> u64 {
         (self.clock)()
     }
 
-    /// The earlier of the agent's time and the target's. It fails if they differ much, because then a point would get a
+    /// The same, or the DAG's time while that contradicts it; see [`crate::calendar`].
+    pub fn now_ms(&self) -> u64 {
+        self.confirmation.corrected_ms(self.own_ms())
+    }
+
+    /// The earlier of this machine's time and the target's. It fails if they differ much, because then a point would get a
     /// wrong time or expire too early.
     pub async fn checked_now_ms(&self) -> anyhow::Result<u64> {
-        let before_ms = self.now_ms();
+        let before_ms = self.own_ms();
         let target_ms = backup::millis(self.repository.target().now().await?);
-        let offset_ms = clock_offset_ms(before_ms, target_ms, self.now_ms());
-        self.health.gauges().clock_offset_ms = Some(offset_ms);
+        let offset_ms = clock_offset_ms(before_ms, target_ms, self.own_ms());
+        self.health.gauges().clock_offset_ms =
+            Some(offset_ms.saturating_sub(self.confirmation.correction_ms()));
         ensure!(
             is_clock_right(offset_ms),
             "this machine's clock is {} s {} that of {}, and only {} s are allowed. Nothing is \

@@ -17,9 +17,18 @@ pub struct DagTime {
 }
 
 impl DagTime {
-    /// Whether the agent's time may date a restore point.
+    /// Whether the agent's clock agrees with those of the nodes.
     pub fn confirms(self, now_ms: u64) -> bool {
         self.agreed_ms.abs_diff(now_ms) <= DAG_TOLERANCE_MS
+    }
+
+    /// The date of a new restore point: the agent's time if either of the DAG's supports it, and otherwise the later
+    /// of those. A date that is too early would expire the point too soon. Nothing if the nodes agree on no time.
+    pub fn date_ms(self, now_ms: u64) -> Option<u64> {
+        if self.confirms(now_ms) || self.steady_ms.abs_diff(now_ms) <= DAG_TOLERANCE_MS {
+            return Some(now_ms);
+        }
+        (self.agreed_ms > 0).then(|| self.agreed_ms.max(self.steady_ms))
     }
 
     /// What was due before this time may be deleted. No jump of any number of clocks advances it.
@@ -54,6 +63,19 @@ mod tests {
             assert_eq!(DagTime { agreed_ms, steady_ms: NOW }.horizon_ms(now_ms), NOW);
         }
         assert_eq!(DagTime { agreed_ms: NOW, steady_ms: 0 }.horizon_ms(NOW), 0);
+    }
+
+    #[test]
+    fn neither_the_agents_clock_nor_a_jump_of_the_nodes_dates_a_point() {
+        let date = |now_ms, agreed_ms, steady_ms| DagTime { agreed_ms, steady_ms }.date_ms(now_ms);
+        for wrong_ms in [NOW + YEAR, NOW - YEAR] {
+            assert_eq!(date(wrong_ms, NOW, NOW), Some(NOW));
+            assert_eq!(date(wrong_ms, NOW, NOW - 86_400_000), Some(NOW));
+            assert_eq!(date(NOW + 1, wrong_ms, NOW), Some(NOW + 1));
+            assert_eq!(date(wrong_ms, 0, NOW), None);
+        }
+        assert_eq!(date(NOW + YEAR, NOW - YEAR, NOW), Some(NOW));
+        assert_eq!(date(NOW + 1, 0, NOW), Some(NOW + 1));
     }
 
     #[test]

@@ -51,24 +51,39 @@ impl World {
 
 #[tokio::test(start_paused = true)]
 async fn the_clock_of_a_local_disk_neither_dates_nor_expires_anything() -> Result<()> {
-    let (world, _) = World::with_history().await?;
-    let (names, right_ms) = (world.target.names(), world.now());
-    for wrong_ms in [right_ms + YEAR_MS, right_ms - YEAR_MS] {
+    let (world, times) = World::with_history().await?;
+    let mut right_ms = world.now();
+    let latest_ms = async || {
+        anyhow::Ok(world.repository().await?.latest().map(|point| backup::millis(point.time)))
+    };
+    for (messages, wrong_ms) in [(5, right_ms + YEAR_MS), (6, right_ms - YEAR_MS)] {
+        right_ms += 3_600_000;
+        world.set_dag_time(right_ms, right_ms);
         world.set_clock(wrong_ms);
-        world.fails("the DAG's clocks show").await?;
-        assert_eq!(world.target.names(), names);
+        world.dag.deliver("bob", &format!("at {wrong_ms}"));
+        let gauges = world.once().await?.gauges().clone();
+        assert_eq!(
+            (latest_ms().await?, gauges.complete_until_ms),
+            (Some(right_ms), Some(right_ms))
+        );
+        assert_eq!(gauges.clock_offset_ms, world.now().checked_signed_diff(right_ms));
+        assert_eq!(world.messages_at(right_ms).await?, messages);
     }
 
-    // It jumps while the agent runs.
-    world.set_clock(right_ms + 1_000);
+    // It jumps while the agent runs, and is corrected. The nodes' clocks then jump.
+    world.set_clock(right_ms);
     let agent = world.start(&world.mirror("mirror")).await?;
     let mut rounds = agent.rounds().await?;
-    rounds.take(None).await?;
-    let names = world.target.names();
-    world.set_clock(right_ms + YEAR_MS);
-    ensure!(rounds.take(None).await.is_err());
-    crate::upkeep::Housekeeping::new(agent.context.clone()).pass().await;
-    assert_eq!(world.target.names(), names);
+    for (own_jump_ms, dag_jump_ms) in [(0, 0), (YEAR_MS, 0), (0, 0), (0, YEAR_MS)] {
+        right_ms += 3_600_000;
+        world.set_clock(right_ms + own_jump_ms);
+        world.set_dag_time(right_ms + dag_jump_ms, right_ms);
+        rounds.take(None).await?;
+        crate::upkeep::Housekeeping::new(agent.context.clone()).pass().await;
+        assert_eq!(latest_ms().await?, Some(right_ms));
+    }
+    assert_eq!(world.target.calls(Operation::Delete), 0);
+    assert_eq!(world.messages_at(times[0] + 5_000).await?, 2);
     Ok(())
 }
 
