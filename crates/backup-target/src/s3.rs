@@ -423,9 +423,15 @@ impl S3 {
         }
     }
 
+    /// A request for the server's headers. A user who is limited to a prefix may not ask about the bucket.
+    fn probe(&self) -> Request<'static> {
+        let name = (!self.prefix.is_empty()).then_some(crate::CONFIG);
+        Request { name, ..Request::bucket(Method::Head) }
+    }
+
     async fn clock(&self) -> Result<Timestamp, Cause> {
         // A rejection has a date too, so this also works when the clocks are too far apart for a signature.
-        let response = self.exchange(&Request::bucket(Method::Head)).await?;
+        let response = self.exchange(&self.probe()).await?;
         response
             .date()
             .ok_or_else(|| Cause::new(ErrorKind::BadResponse, "the response has no date"))

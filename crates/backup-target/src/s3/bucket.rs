@@ -49,7 +49,7 @@ impl S3 {
     /// needs no escaping. `days` is the bucket's default retention.
     pub fn policy<'a>(&'a self, arn: &'a str, days: u64) -> Reply<'a, String> {
         self.call(Operation::Configure, "", async move {
-            let response = self.exchange(&Request::bucket(Method::Head)).await?;
+            let response = self.exchange(&self.probe()).await?;
             let provider = match response.header("server").unwrap_or_default() {
                 server if server.starts_with("AmazonS3") => Provider::Aws,
                 server if server.starts_with("MinIO") => Provider::Minio,
@@ -59,6 +59,8 @@ impl S3 {
             let policy = Policy {
                 provider,
                 bucket: self.bucket.name(),
+                // Other repositories in the bucket may depend on the policy that this one replaces.
+                prefix: "",
                 principal: Some(arn),
                 is_read_only: false,
                 longest_lock_days: LONGEST_LOCK_DAYS.max(days + 1),

@@ -22,7 +22,7 @@ enum Server {
 /// Whose permissions are printed.
 #[derive(Debug, clap::Args)]
 pub struct PolicyArgs {
-    /// The bucket, as s3://BUCKET. The policy covers all of it
+    /// The repository, as s3://BUCKET with an optional /PREFIX. The policy permits nothing outside it
     location: String,
     /// The kind of S3 server. For b2, the command prints the capabilities of an application key
     #[arg(long, value_name = "KIND")]
@@ -51,12 +51,18 @@ pub fn run(args: &PolicyArgs, form: Form) -> Result {
     let policy = args.policy();
     let policy =
         policy.map_err(|why| Failure::new(Exit::Usage, "Cannot print the policy.").why(why));
-    form.print(&Outcome { policy: policy? }, |it| it.policy.clone())
+    form.print(&Outcome { policy: policy? }, |it| it.policy.clone())?;
+    if let (Server::B2, Ok(Location::S3 { prefix, .. })) = (args.provider, args.location.parse())
+        && !prefix.is_empty()
+    {
+        form.say(format!("Limit the key to the repository with --name-prefix {prefix}"));
+    }
+    Ok(())
 }
 
 impl PolicyArgs {
     fn policy(&self) -> Result<String, String> {
-        let Location::S3 { bucket, .. } = self.location.parse()? else {
+        let Location::S3 { bucket, prefix } = self.location.parse()? else {
             return Err("only a location that starts with s3:// has a policy".into());
         };
         let provider = match self.provider {
@@ -84,10 +90,16 @@ impl PolicyArgs {
             }
             _ => {
                 let (is_read_only, longest_lock_days) = (self.read_only, self.longest_lock_days);
-                let bucket = &bucket;
-                return Ok(
-                    Policy { provider, bucket, principal, is_read_only, longest_lock_days }.text()
-                );
+                let (bucket, prefix) = (&bucket, &prefix);
+                return Ok(Policy {
+                    provider,
+                    bucket,
+                    prefix,
+                    principal,
+                    is_read_only,
+                    longest_lock_days,
+                }
+                .text());
             }
         };
         Err(mistake.into())
@@ -139,6 +151,29 @@ mod tests {
         let key = |read_only| policy(Server::B2, None, read_only).unwrap();
         assert!(key(false).contains("writeFileRetentions") && !key(false).contains("writeBucket"));
         assert!(!key(true).contains("write") && !key(true).contains("delete"));
+    }
+
+    #[test]
+    fn nothing_outside_the_prefix_is_permitted() {
+        let (bucket, own) = ("arn:aws:s3:::mail", "arn:aws:s3:::mail/dag/*");
+        for (provider, arn, denials) in [
+            (Server::Aws, None, 0),
+            (Server::Minio, None, 0),
+            (Server::Wasabi, None, 0),
+            (Server::Hetzner, Some(ARN), 2),
+            (Server::Seaweedfs, Some(ARN), 0),
+        ] {
+            let text = policy(provider, arn, false).unwrap();
+            let statements = serde_json::from_str::<Value>(&text).unwrap()["Statement"].take();
+            let (allowed, denied): (Vec<_>, Vec<_>) =
+                statements.as_array().unwrap().iter().partition(|it| it["Effect"] == "Allow");
+            let [objects, listing] = allowed[..] else { panic!("{text}") };
+            assert_eq!(objects["Resource"], json!([bucket, own]), "{text}");
+            assert!(!objects["Action"].to_string().contains("List"), "{text}");
+            assert_eq!(listing["Condition"], json!({"StringLike": {"s3:prefix": "dag/*"}}));
+            let outside = denied.iter().filter(|it| it.to_string().contains("dag/*"));
+            assert_eq!(outside.count(), denials, "{text}");
+        }
     }
 
     #[test]
