@@ -16,14 +16,15 @@ fn default_retention(mode: &str, days: &str) -> String {
 
 #[tokio::test]
 async fn every_way_of_reporting_no_lock_is_understood() {
+    let unlocked = "The specified object does not have a ObjectLock configuration";
     for (provider, status, code, message) in [
         ("AWS", 400, "InvalidRequest", "Bucket is missing Object Lock Configuration"),
-        ("AWS", 404, "NoSuchObjectLockConfiguration", "The object has no configuration"),
+        ("AWS", 404, "NoSuchObjectLockConfiguration", unlocked),
         ("Ceph, Hetzner", 400, "InvalidRequest", "bucket object lock not configured"),
         ("Ceph, Hetzner", 404, "ObjectLockConfigurationNotFoundError", ""),
         ("Ceph 15", 400, "InvalidRequest", ""),
         ("MinIO", 400, "InvalidRequest", "Bucket is missing ObjectLockConfiguration"),
-        ("MinIO", 400, "NoSuchObjectLockConfiguration", "The object has no configuration"),
+        ("MinIO", 400, "NoSuchObjectLockConfiguration", unlocked),
         ("R2", 501, "NotImplemented", "GetObjectRetention not implemented"),
     ] {
         let server = Server::responding([says(status, code, message)]).await;
@@ -105,10 +106,14 @@ async fn an_existing_bucket_gets_versions_only_where_that_lets_it_be_locked() {
     let absent = || rejected(404, "ObjectLockConfigurationNotFoundError");
     let state = |message| says(409, "InvalidBucketState", message);
     let never = Err(ErrorKind::Unsupported);
+    let aws = "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
+    let ceph = "Object lock cannot be enabled unless the bucket has versioning enabled";
+    let minio = "Object Lock configuration cannot be enabled on existing buckets";
     for (provider, present, first, expected, gets_versions) in [
-        ("AWS", absent(), state("Versioning must be 'Enabled' on the bucket"), Ok(()), true),
-        ("Hetzner", absent(), state("bucket object lock not enabled"), never, false),
-        ("MinIO", absent(), state("cannot be enabled on existing buckets"), never, false),
+        ("AWS", absent(), state(aws), Ok(()), true),
+        ("Ceph 19.2.6", absent(), state(ceph), Ok(()), true),
+        ("Ceph without a message", absent(), state(""), never, false),
+        ("MinIO", absent(), state(minio), never, false),
         ("Wasabi", default_retention("", ""), ok(""), Ok(()), false),
     ] {
         let server = Server::responding([present, first, ok("")]).await;
