@@ -2,7 +2,8 @@
 //! whose marks were kept in a directory.
 //!
 //! The agent accepts the DAG of the last mark of a whole restore. It then records every mailbox that this DAG lacks as
-//! removed, so the plan compares the two first.
+//! removed, so the plan compares the two first. A litigation hold that only this repository has is set in the DAG, as
+//! a restore from it would have done.
 
 use backup::{Mark, MarkDirectory, Marks, Repository, Restore, Scope};
 use dag_admin::admin::Admin;
@@ -10,7 +11,10 @@ use dag_admin::check::CheckLine;
 use dag_admin::connect::{connect, failure};
 use dag_admin::failure::Result;
 use dag_admin::words;
-use dag_types::DagId;
+use dag_api::mailbox::v1::{MailboxSettings, UpdateMailboxRequest};
+use dag_client::FieldMask;
+use dag_types::{DagId, MailboxId};
+use futures::stream::{self, StreamExt as _};
 use jiff::Timestamp;
 use mailbox::keys::table;
 use mailbox::records::FolderRecord;
@@ -21,10 +25,12 @@ use crate::report::Note;
 use crate::repository::cannot_use;
 use crate::running::RunningDag;
 use crate::saved::exact;
-use crate::source::{Saved, Source, rows_of};
+use crate::source::{READS, Saved, Source, State, is_on_hold, rows_of};
 
-/// The check that can be skipped.
-pub const NO_MAILBOX_LEFT: &str = "no-mailbox-left";
+const NO_MAILBOX_LEFT: &str = "no-mailbox-left";
+const NO_HOLD_LEFT: &str = "no-hold-left";
+/// The checks that can be skipped.
+pub const SKIPPABLE: [&str; 2] = [NO_MAILBOX_LEFT, NO_HOLD_LEFT];
 /// The mailboxes by which the jump is measured.
 const SAMPLE: usize = 8;
 
@@ -39,6 +45,10 @@ pub struct Connection {
     pub point_time: Option<String>,
     /// The live mailboxes of that point which the DAG does not have.
     pub left_behind: Vec<Note>,
+    /// The mailboxes that are on litigation hold at that point, and are put on hold in the DAG.
+    pub holds: Vec<Note>,
+    /// The mailboxes that are or may be on hold at that point, and cannot be put on hold in the DAG.
+    pub holds_left_behind: Vec<Note>,
     /// The checks that it has to pass.
     pub checks: Vec<CheckLine>,
     /// The repository has all that its agent needs.
@@ -46,6 +56,8 @@ pub struct Connection {
     /// The marks that it lacks.
     #[serde(skip)]
     marks: Vec<Restore>,
+    #[serde(skip)]
+    to_hold: Vec<MailboxId>,
 }
 
 impl Connection {
@@ -100,7 +112,8 @@ impl Connection {
             self.left_behind =
                 left.iter().map(|it| Note::new(it, "the DAG does not have it")).collect();
             mark.point = source.number;
-            if self.checks[0].passed {
+            if self.checks[..2].iter().all(|check| check.passed) {
+                self.add_holds(repository, &source, dag, admin).await?;
                 mark.jump = measure_jump(repository, common, dag, admin).await?;
             }
         }
@@ -108,8 +121,66 @@ impl Connection {
         Ok(())
     }
 
-    /// Writes the marks. The caller has looked at the checks.
-    pub async fn apply(&mut self, repository: &Repository) -> Result {
+    /// Finds the litigation holds that the DAG lacks. A false hold loses nothing, so it may have been lifted since.
+    async fn add_holds(
+        &mut self,
+        repository: &Repository,
+        source: &Source,
+        dag: &RunningDag,
+        admin: &Admin,
+    ) -> Result {
+        let client = connect(admin).await?;
+        let states = source.restorable().filter_map(|mailbox| Some((mailbox, mailbox.state?)));
+        let read = |(mailbox, state): (_, State)| async move {
+            (mailbox, is_on_hold(repository, state.point, &state.entry).await)
+        };
+        // No read is left waiting while the DAG is asked.
+        let found: Vec<(&Saved, _)> =
+            stream::iter(states).map(read).buffered(READS).collect().await;
+        for (mailbox, on_hold) in found {
+            let what = format!("read mailbox {}", mailbox.name());
+            let doubt = match on_hold {
+                Ok(false) | Err(backup::Error::Unprotected { .. }) => continue,
+                Ok(true) => None,
+                Err(error) if crate::saved::is_of_mailbox(&error) => Some(error),
+                Err(error) => return Err(cannot_use(what)(error)),
+            };
+            let is_live = dag.directory.get(&mailbox.id).is_some_and(|it| it.deleted_until_ms == 0);
+            if is_live {
+                let live = client.mailbox(mailbox.id).await;
+                let live = live.map_err(|error| failure(format!("Cannot {what}."), &error))?;
+                if live.settings.is_some_and(|it| it.litigation_hold) {
+                    continue;
+                }
+            }
+            let why = match doubt {
+                Some(error) => format!("it is unknown whether it was on hold: {error}"),
+                None if is_live => {
+                    self.holds.push(Note::new(mailbox, "only the repository has its hold"));
+                    self.to_hold.push(mailbox.id);
+                    continue;
+                }
+                None => "it is on hold, but the DAG lacks it or has deleted it".to_owned(),
+            };
+            self.holds_left_behind.push(Note::new(mailbox, why));
+        }
+        self.checks.push(no_hold_left(&self.holds_left_behind));
+        Ok(())
+    }
+
+    /// Sets the holds, and then writes the marks, after which no plan finds them. The caller has looked at the checks.
+    pub async fn apply(&mut self, repository: &Repository, admin: &Admin) -> Result {
+        let client = connect(admin).await?;
+        for id in self.to_hold.drain(..) {
+            let request = UpdateMailboxRequest {
+                settings: Some(MailboxSettings { litigation_hold: true, ..Default::default() }),
+                update_mask: Some(FieldMask { paths: vec!["litigation_hold".to_owned()] }),
+                ..UpdateMailboxRequest::default()
+            };
+            let updated = client.update_mailbox(id, request).await;
+            updated
+                .map_err(|error| failure(format!("Cannot put mailbox {id} on hold."), &error))?;
+        }
         for mark in self.marks.drain(..) {
             let written = repository.write_mark(Mark::Restore(mark)).await;
             written.map_err(cannot_use("record the restore in the repository"))?;
@@ -184,5 +255,17 @@ fn no_mailbox_left(left: &[&Saved]) -> CheckLine {
              --from-backup` and these --backup-settings, or add --skip {NO_MAILBOX_LEFT}"
         ),
         ..CheckLine::new(NO_MAILBOX_LEFT, value, "none", left.is_empty())
+    }
+}
+
+fn no_hold_left(left: &[Note]) -> CheckLine {
+    let value = format!("{} whose hold may lapse", words::mailboxes(left.len() as u64));
+    CheckLine {
+        skippable: true,
+        advice: format!(
+            "restore or undelete each one, and put it on hold with `dagctl mailbox set-quota \
+             ADDRESS --hold true`. If none needs a hold, add --skip {NO_HOLD_LEFT}"
+        ),
+        ..CheckLine::new(NO_HOLD_LEFT, value, "none", left.is_empty())
     }
 }

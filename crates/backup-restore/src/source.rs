@@ -16,9 +16,10 @@ use dag_api::admin::v1::{DescribeDagResponse, DirectoryEntry, Survive};
 use dag_types::{DagId, DagVersion, DatabaseId, MailboxId, Write};
 use futures::stream::{self, StreamExt as _};
 use jiff::Timestamp;
-use mailbox::keys::table;
+use mailbox::keys::{self, table};
 use mailbox::map_view::MapView;
 use mailbox::query;
+use mailbox::records::MailboxRecord;
 use prost::Message as _;
 
 use super::accounts::SavedAccounts;
@@ -33,8 +34,8 @@ pub const UNKNOWN_ORIGIN: &str = "this point was taken while it waited for a res
     record, and has only its held messages; give that restore's --marks, or choose an earlier point";
 const ERASED: &str = "it was erased with `dagctl backup erase`";
 const UNLISTED: &str = "the directory did not list it, so it was probably purged; `dagctl mailbox restore` restores it";
-/// The unlisted mailboxes that are read concurrently.
-const READS: usize = 16;
+/// The mailboxes whose small tables are read concurrently.
+pub(crate) const READS: usize = 16;
 
 /// A mailbox to restore.
 #[derive(Debug, Clone, Default)]
@@ -337,6 +338,17 @@ pub(crate) async fn rows_of(
     };
     repository.scan_mailbox(point, entry, collect).await?;
     Ok(view)
+}
+
+/// Whether a saved state of a mailbox is on litigation hold. A record that cannot be decoded counts as a hold.
+pub async fn is_on_hold(
+    repository: &Repository,
+    point: u64,
+    entry: &MailboxEntry,
+) -> Result<bool, backup::Error> {
+    let view = rows_of(repository, point, entry, &[table::MAILBOX]).await?;
+    let record = view.rows().get(&keys::mailbox(entry.mailbox.id)).cloned().unwrap_or_default();
+    Ok(MailboxRecord::decode(record).ok().is_none_or(|it| it.settings().litigation_hold))
 }
 
 async fn describe(

@@ -18,9 +18,8 @@ use mailbox::backup::{Damage, Preparation, body_of, empty, held_messages};
 use mailbox::keys::{self, BodyDigest};
 use mailbox::map_view::MapView;
 use mailbox::query::{self, BodyOwner};
-use mailbox::records::{MailboxRecord, MailboxSettings};
+use mailbox::records::MailboxSettings;
 use mailbox::view::Row;
-use prost::Message as _;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
@@ -29,7 +28,7 @@ use super::job::{Event, Job, Task};
 use super::outgoing::Outgoing;
 use super::service::Client;
 use super::sorter::{self, Sorter, WINDOW_BYTES};
-use super::source::{State, UNKNOWN_ORIGIN};
+use super::source::{State, UNKNOWN_ORIGIN, is_on_hold};
 use crate::repository::cannot_use;
 
 /// The bytes that all transfers together have in flight. Deliveries share the nodes' budget with them.
@@ -238,17 +237,7 @@ impl<'a> Transfer<'a> {
         let entry = latest.mailboxes.get(&MailboxRef::real(mailbox.id));
         let restored = mailbox.state.map(|state| state.entry.digest);
         let Some(entry) = entry.filter(|it| Some(it.digest) != restored) else { return Ok(false) };
-        let (key, mut is_held) = (keys::mailbox(mailbox.id), false);
-        let look = |scanned| {
-            if let Scanned::Rows(rows) = scanned
-                && let Some((_, value)) = rows.into_iter().find(|(it, _)| *it == key)
-            {
-                is_held =
-                    MailboxRecord::decode(value).is_ok_and(|it| it.settings().litigation_hold);
-            }
-        };
-        repository.scan_mailbox(latest.number, entry, look).await?;
-        Ok(is_held)
+        Ok(is_on_hold(repository, latest.number, entry).await?)
     }
 
     /// Reads the rows, which the repository verifies against their digest, and checks their structure.

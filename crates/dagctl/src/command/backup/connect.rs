@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use backup::MarkDirectory;
-use backup_restore::connection::{Connection, NO_MAILBOX_LEFT};
+use backup_restore::connection::{Connection, SKIPPABLE};
 
 use crate::admin::Admin;
 use crate::change::plan_result;
@@ -21,8 +21,8 @@ pub struct ConnectArgs {
     #[arg(long, value_name = "DIR")]
     marks: Option<PathBuf>,
     /// Proceed even if this check fails
-    #[arg(long, value_name = "CHECK", value_parser = [NO_MAILBOX_LEFT])]
-    skip: Option<String>,
+    #[arg(long, value_name = "CHECK", value_parser = SKIPPABLE)]
+    skip: Vec<String>,
     /// Connect the repository
     #[arg(long, conflicts_with = "plan")]
     apply: bool,
@@ -33,11 +33,11 @@ pub struct ConnectArgs {
     file: SettingsArgs,
 }
 
-/// Shows the plan, or writes the marks.
+/// Shows the plan, or sets the holds and writes the marks.
 pub async fn run(args: &ConnectArgs, admin: &Admin, form: Form) -> Result {
     let (repository, marks) = (args.file.open(None).await?, args.marks.clone().map(MarkDirectory));
     let mut plan = Connection::plan(&repository, marks.as_ref(), admin).await?;
-    for check in plan.checks.iter_mut().filter(|it| Some(&it.name) == args.skip.as_ref()) {
+    for check in plan.checks.iter_mut().filter(|it| args.skip.contains(&it.name)) {
         check.skipped = check.fails();
     }
     if !args.apply || plan.checks.iter().any(CheckLine::fails) {
@@ -45,7 +45,7 @@ pub async fn run(args: &ConnectArgs, admin: &Admin, form: Form) -> Result {
         let name = format!("The repository at {}", plan.repository);
         return Err(plan_result(&plan.checks, &name, "be connected", &applying_command()));
     }
-    plan.apply(&repository).await?;
+    plan.apply(&repository, admin).await?;
     form.print(&plan, page)?;
     form.say("\nNext: start holdfast-backup with the nodes of this DAG");
     Ok(())
@@ -64,8 +64,14 @@ fn page(plan: &Connection) -> String {
             in_same_repository(&format!("dagctl mail restore ADDRESS --from-backup --at {time}"))
         );
     }
-    if !plan.left_behind.is_empty() {
-        page += &format!("\nLeft behind:\n  {}\n", lines(&plan.left_behind).join("\n  "));
+    for (heading, notes) in [
+        ("Left behind", &plan.left_behind),
+        ("Litigation holds that are carried over", &plan.holds),
+        ("Litigation holds that may lapse", &plan.holds_left_behind),
+    ] {
+        if !notes.is_empty() {
+            page += &format!("\n{heading}:\n  {}\n", lines(notes).join("\n  "));
+        }
     }
     page
 }

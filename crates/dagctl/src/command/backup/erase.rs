@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use backup::{Erasure, Error, Mark, Marks, Point, Repository, Settings};
 use backup_restore::repository::cannot_use;
+use backup_restore::source::is_on_hold;
 use dag_types::MailboxId;
 use jiff::Timestamp;
-use mailbox::query::get_mailbox;
 use serde::Serialize;
 
 use super::subject::{Life, SubjectArgs};
@@ -158,10 +158,8 @@ fn checks(
 /// A mailbox on hold cannot be purged, but it can vanish with its database.
 async fn litigation_hold(repository: &Repository, life: &Life) -> Result<CheckLine, Error> {
     let on_hold = match &life.last {
-        Some((point, entry)) => match repository.mailbox_of(*point, entry).await {
-            Ok(saved) => get_mailbox(&saved.view, entry.mailbox.id)
-                .map(|found| found.is_some_and(|it| it.settings.litigation_hold))
-                .map_err(|fault| fault.to_string()),
+        Some((point, entry)) => match is_on_hold(repository, *point, entry).await {
+            Ok(on_hold) => Ok(on_hold),
             Err(error @ Error::Target(_)) => return Err(error),
             Err(error) => Err(error.to_string()),
         },

@@ -69,6 +69,9 @@ async fn an_abandoned_restore_frees_the_repository_and_a_second_one_continues() 
     cluster::mail::purge(&old, CAT)?;
     first.once()?;
     ask::json(&old, &format!("mailbox create {DAN} --db DB1"))?;
+    for address in [ANN, DAN] {
+        ask::json(&old, &format!("mailbox set-quota {address} --hold true"))?;
+    }
     second.once()?;
     drop(old);
 
@@ -87,9 +90,17 @@ async fn an_abandoned_restore_frees_the_repository_and_a_second_one_continues() 
 
     let plan = run(&second, &new, "backup connect --apply")?.expect(4, "no-mailbox-left")?;
     ensure!(listed(&plan, "left_behind") == [DAN], "{plan:#}");
+    let skipping = "backup connect --apply --skip no-mailbox-left";
+    let plan = run(&second, &new, skipping)?.expect(4, "no-hold-left")?;
+    ensure!(listed(&plan, "holds") == [ANN], "{plan:#}");
+    ensure!(listed(&plan, "holds_left_behind") == [DAN], "{plan:#}");
     restore(&second, &new, &format!("mailbox restore {DAN} --from-backup"))?;
     run(&second, &new, "backup connect")?.expect(10, "--apply")?;
     run(&second, &new, "backup connect --apply")?.expect(0, "")?;
+    for (address, is_held) in [(ANN, true), (BOB, false), (DAN, true)] {
+        let settings = client(&new, CALM)?.mailbox(address).await?.settings;
+        ensure!(settings.is_some_and(|it| it.litigation_hold == is_held), "{address}");
+    }
     let saved_uid = deliver(&client(&new, CALM)?, "saved", BOB).await?;
     second.connect(&new)?;
     second.once()?;
