@@ -21,6 +21,8 @@ use super::transfer::{Context, Fault, IN_FLIGHT_BYTES, Restored, Transfer, UNKNO
 use crate::repository::cannot_use;
 
 const PARALLEL: u16 = 16;
+/// The cache for mailboxes that are all read at once. No later one needs their blocks, which a large one has many of.
+const SMALL_CACHE_BYTES: usize = 128 << 20;
 /// The time between two questions about logins.
 const POLL: Duration = Duration::from_millis(250);
 
@@ -97,6 +99,9 @@ impl Job<'_> {
     ) -> Result {
         if tasks.is_empty() {
             return Ok(());
+        }
+        if tasks.len() <= PARALLEL.into() {
+            self.repository.set_cache_bytes(SMALL_CACHE_BYTES);
         }
         let size_bytes = tasks.iter().map(|task| task.mailbox.size_bytes()).sum();
         let highest = self.repository.highest_counters().await;

@@ -25,6 +25,8 @@ struct Restore {
     process: TestProcess,
     log: String,
     begin: Instant,
+    /// The most memory that it has had resident, as last seen.
+    peak_kib: u64,
 }
 
 impl Restore {
@@ -35,7 +37,7 @@ impl Restore {
         command.arg("--from").arg(arena.cluster.folder().join("dag.toml"));
         command.stdout(Stdio::null()).stderr(File::create(&log)?);
         let begin = Instant::now();
-        Ok(Self { process: TestProcess::start(command)?, log, begin })
+        Ok(Self { process: TestProcess::start(command)?, log, begin, peak_kib: 0 })
     }
 
     /// Waits until the command has succeeded, and returns how many seconds it took.
@@ -45,6 +47,8 @@ impl Restore {
                 ensure!(status.success(), "dag restore: {}", fs::read_to_string(&self.log)?);
                 return Ok(self.begin.elapsed().as_secs_f64());
             }
+            // A process that has just ended reports none.
+            self.peak_kib = cluster::node::peak_kib(self.process.id()).unwrap_or(self.peak_kib);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -58,6 +62,15 @@ async fn replace(run: &Run<'_>, old: Arena) -> anyhow::Result<(Arena, Agent)> {
     let empty = Arena::empty(run.folder, Layout::new("three-node", 0, 0)?, |_| Ok(())).await?;
     disk::settle(run.folder)?;
     Ok((empty, agent))
+}
+
+/// Restores what the agent has saved onto one empty node, and returns the command's peak memory in MiB.
+pub async fn peak_mib(run: &Run<'_>, agent: &Agent) -> anyhow::Result<f64> {
+    let empty = Arena::empty(run.folder, Layout::new("single-node", 0, 0)?, |_| Ok(())).await?;
+    let mut restore = Restore::start(&empty, agent)?;
+    restore.finish().await?;
+    ensure!(restore.peak_kib > 0, "the memory of the restore could not be read");
+    Ok(restore.peak_kib as f64 / 1_024.0)
 }
 
 /// From the start of the command until each of 10,000 mailboxes has accepted a new message.

@@ -172,5 +172,8 @@ pub async fn memory(run: &mut Run<'_>, mailboxes: usize) -> anyhow::Result<()> {
         agent.kill();
         std::fs::remove_dir_all(agent.path("mirror"))?;
     }
-    Ok(())
+    drop(arena);
+    let peak = super::restores::peak_mib(run, &agent).await?;
+    let name = format!("Peak memory of `dag restore`, {count} messages{place}");
+    run.ratio(within(&name, "MiB", peak, 512.0, 256.0)?)
 }
