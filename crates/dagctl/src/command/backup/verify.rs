@@ -194,10 +194,12 @@ impl Position {
             }
             text => text.map_err(|error| unusable(path, error))?,
         };
-        let position = serde_json::from_slice::<Self>(&text).ok().filter(|it| it.repository == *id);
-        let position = position.ok_or_else(|| {
-            unusable(path, "it does not record a verification of this repository")
+        let position = serde_json::from_slice::<Self>(&text).map_err(|error| {
+            unusable(path, format!("it is not a position ({error}); remove it to start again"))
         })?;
+        if position.repository != *id {
+            return Err(unusable(path, "it does not record a verification of this repository"));
+        }
         repository.adopt_findings(&position.findings);
         Ok(position)
     }

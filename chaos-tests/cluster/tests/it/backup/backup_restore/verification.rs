@@ -30,6 +30,8 @@ async fn a_failure_stays_until_the_agent_has_saved_the_mailbox_again() -> anyhow
     let id = &dagctl("backup status", 3, "")?["repository_id"];
     let position = json!({ "repository": id, "started_ms": 1_000, "last": first, "findings": {} });
     let state = backup.settings().with_extension("verification");
+    fs::write(&state, "")?;
+    dagctl("backup verify --no-report", 1, "remove it to start again")?;
     fs::write(&state, position.to_string())?;
     let resumed = dagctl("backup verify --no-report", 3, "")?;
     ensure!(resumed["started"] == "1970-01-01T00:00:01Z" && !state.exists(), "{resumed:#}");
