@@ -50,11 +50,13 @@ impl World {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_clock_of_a_local_disk_neither_dates_nor_expires_anything() -> Result<()> {
+async fn the_clock_of_a_local_disk_neither_dates_nor_expires_nor_stops_anything() -> Result<()> {
     let (world, times) = World::with_history().await?;
     let mut right_ms = world.now();
+    // A further point at the same time is dated a millisecond later.
     let latest_ms = async || {
-        anyhow::Ok(world.repository().await?.latest().map(|point| backup::millis(point.time)))
+        let latest = world.repository().await?.latest();
+        anyhow::Ok(latest.map(|point| backup::millis(point.time) / 1_000 * 1_000))
     };
     for (messages, wrong_ms) in [(5, right_ms + YEAR_MS), (6, right_ms - YEAR_MS)] {
         right_ms += 3_600_000;
@@ -67,7 +69,7 @@ async fn the_clock_of_a_local_disk_neither_dates_nor_expires_anything() -> Resul
             (Some(right_ms), Some(right_ms))
         );
         assert_eq!(gauges.clock_offset_ms, world.now().checked_signed_diff(right_ms));
-        assert_eq!(world.messages_at(right_ms).await?, messages);
+        assert_eq!(world.messages_at(right_ms + 5_000).await?, messages);
     }
 
     // It jumps while the agent runs, and is corrected. The nodes' clocks then jump.

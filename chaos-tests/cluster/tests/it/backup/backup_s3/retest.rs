@@ -22,7 +22,9 @@ fn seaweedfs_admits_a_user_without_permissions_by_the_manuals_steps() -> anyhow:
     ask::eventually("the policy is in effect", PATIENCE, || {
         Ok(server.request(User::Newcomer, "GET", "?prefix=dag%2F&versions=", &[], "")?.0 == 200)
     })?;
-    for (method, path) in [("GET", "?versions="), ("GET", "/other/config"), ("PUT", "/other/config")] {
+    for (method, path) in
+        [("GET", "?versions="), ("GET", "/other/config"), ("PUT", "/other/config")]
+    {
         ensure!(server.request(User::Newcomer, method, path, &[], "")?.0 == 403, "{method} {path}");
     }
     let created = run(&init, 0, "locked for 65 days")?;
