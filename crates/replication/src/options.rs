@@ -39,6 +39,16 @@ pub struct Rounds {
     pub wait_max: Duration,
 }
 
+impl Rounds {
+    /// Whether the waiting commands wait for more. `newest` counts the commands of the newest entry under way.
+    ///
+    /// Clients that were answered together return one by one. If the first of them did not wait for the others, the
+    /// entries would shrink until the log no longer put their bodies into a body file.
+    pub(crate) fn gathers(&self, waiting: usize, under_way: usize, newest: usize) -> bool {
+        under_way >= self.under_way || (under_way > 0 && waiting < newest)
+    }
+}
+
 /// How much log is kept behind what the state has flushed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Purge {

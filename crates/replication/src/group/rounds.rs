@@ -42,6 +42,7 @@ pub(super) async fn run<R: AsyncRuntime>(
     let rules = group.inner.options.rounds;
     let mut waiting: VecDeque<Proposal> = VecDeque::new();
     let mut under_way = FuturesUnordered::new();
+    let mut newest = 0;
     loop {
         let due = waiting.front().map(|first| first.arrived + rules.wait_max);
         tokio::select! {
@@ -55,9 +56,10 @@ pub(super) async fn run<R: AsyncRuntime>(
         while let Some(first) = waiting.front() {
             let fitting = fitting(&waiting);
             let may_grow = fitting == waiting.len() && first.arrived.elapsed() < rules.wait_max;
-            if may_grow && under_way.len() >= rules.under_way {
+            if may_grow && rules.gathers(fitting, under_way.len(), newest) {
                 break;
             }
+            newest = fitting;
             under_way.push(group.write_round(waiting.drain(..fitting).collect()));
         }
     }
