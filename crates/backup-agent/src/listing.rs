@@ -27,6 +27,7 @@ fn is_restored(table: Table) -> bool {
         | Table::Feed
         | Table::Stamps
         | Table::PurgedAddresses
+        | Table::Histories
         | Table::Report => false,
     }
 }

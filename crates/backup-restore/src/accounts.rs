@@ -56,6 +56,7 @@ impl SavedAccounts {
                 | Table::Feed
                 | Table::Stamps
                 | Table::PurgedAddresses
+                | Table::Histories
                 | Table::Report => {}
             }
         }

@@ -14,11 +14,13 @@
 //! | [`release`] | keeps the next owner of an address from inheriting anything |
 //! | [`baseline`] | what the source of a sync last said about an account |
 //! | [`feed`] | tells gateways which accounts have changed |
+//! | [`history`] | tells a merge which values this site has superseded |
 //! | [`merge`] | takes over the later changes of a site that was lost |
 
 pub mod baseline;
 mod change;
 pub mod feed;
+pub mod history;
 pub mod merge;
 mod names;
 mod order;

@@ -60,6 +60,7 @@ pub fn apply<V: StateView>(
     };
     if command.stamp.is_some() && verdict.is_ok() {
         accounts::release::apply(&mut change)?;
+        accounts::history::note(&mut change)?;
     }
     if let Some(stamp) = command.stamp.filter(|_| !matches!(order, Order::MergeMailboxes(_))) {
         stamps::note(&mut change, stamp)?;

@@ -15,6 +15,9 @@ use crate::{Forget, Order, Place, PlacedMailbox};
 
 const CAT: &str = "cat@a.example";
 const HR: &str = "hr@a.example";
+const LIST: &str = "list@a.example";
+/// It is later than every time that an action has.
+const PARTED_MS: u64 = 600_000;
 const KEPT_MS: u64 = 1 << 40;
 
 fn id(number: u8) -> MailboxId {
@@ -126,6 +129,10 @@ impl Site {
 
     /// Merges as a node does. `spared` are the mailboxes with mail that the old copy never saw.
     fn merge_all(&mut self, old: &Site, spared: &[u8]) {
+        self.merge_since(old, spared, 0);
+    }
+
+    fn merge_since(&mut self, old: &Site, spared: &[u8], parted_ms: u64) {
         for step in [Step::Release, Step::Claim] {
             let mut reader = EntryReader::new(step);
             let mut all = Vec::new();
@@ -152,7 +159,7 @@ impl Site {
                 }
             }
         }
-        self.merge(old, 0);
+        self.merge(old, parted_ms);
     }
 }
 
@@ -312,7 +319,7 @@ const NAMES: [&str; 5] = [ANN, BOB, CAT, HR, "x@a.example"];
 /// A kind of action, a mailbox among those that the site has, an address, and the site's clock.
 type Action = (u8, usize, usize, u64);
 
-/// The kinds from 9 on change forwards.
+/// The kinds from 9 on change a mailbox's own forward, and those from 12 on change a list.
 fn actions(most: usize, kinds: u8) -> impl Strategy<Value = Vec<Action>> {
     prop::collection::vec((0..kinds, 0..8_usize, 0..NAMES.len(), 0..5_000_u64), 0..most)
 }
@@ -331,6 +338,10 @@ fn perform(site: &mut Site, actions: &[Action], first: u8) -> Vec<Site> {
             (4 | 5, Some((number, primary))) => site.rename(number, primary, name),
             (6 | 7, Some((number, _))) => site.retire(number, kind == 6),
             (8, Some((number, _))) => site.purge(number),
+            (12.., Some((_, primary))) => {
+                let targets = [primary, &format!("{new}@far.example")];
+                site.forward(LIST, if kind == 12 { &[] } else { &targets });
+            }
             (_, Some((number, primary))) => {
                 let private = format!("{number}@{new}.private.example");
                 let targets = [primary, &private];
@@ -380,6 +391,25 @@ proptest! {
     }
 
     #[test]
+    fn whatever_only_the_lost_site_did_to_a_list_is_repeated(
+        before in actions(8, 15), apart in actions(16, 15),
+    ) {
+        let mut serving = common();
+        perform(&mut serving, &before, 10);
+        let mut lost = serving.clone();
+        perform(&mut lost, &apart, 100);
+        serving.merge_since(&lost, &[], PARTED_MS);
+        let list = |site: &Site| {
+            let targets = accounts::forward(&site.state, LIST).unwrap().unwrap_or_default().targets;
+            // Any address of a member reaches it.
+            let member = |it: accounts::Target| site.mailbox(&it.folded).map(|it| it.id()).ok_or(it);
+            Vec::from_iter(targets.into_iter().map(member))
+        };
+        prop_assert_eq!(list(&serving), list(&lost));
+        prop_assert!(!serving.reported().contains(&(0, ChangeKind::Forward)));
+    }
+
+    #[test]
     fn whatever_only_the_lost_site_did_to_own_forwards_is_repeated(
         before in actions(8, 12), apart in actions(16, 12),
     ) {
@@ -390,6 +420,54 @@ proptest! {
         serving.merge_all(&lost, &[]);
         prop_assert_eq!(forwards(&serving), forwards(&lost));
         prop_assert_eq!(serving.reported(), []);
+    }
+
+    /// Each site may rename Ann. The lost one changes her forward or her list, and the serving one may do so too.
+    #[test]
+    fn a_change_of_a_forward_is_applied_or_reported_whatever_the_lost_sites_clock_says(
+        (is_own, has_markers, is_set_back) in any::<(bool, bool, bool)>(),
+        renames_here in any::<bool>(),
+        steps in prop::collection::vec((any::<bool>(), 0..6_usize), 0..8),
+    ) {
+        let names = [ANN, CAT, HR];
+        let source = |site: &Site| if is_own { site.addresses(1).remove(0) } else { LIST.into() };
+        let set = |site: &mut Site, to: Option<&str>| {
+            let own = site.addresses(1).remove(0);
+            site.forward(&source(site), &to.map_or(vec![], |to| vec![&own[..], to]))
+        };
+        let outside = |site: &Site| site.resolve(&source(site)).targets.get(1).cloned();
+        let mut shared = common();
+        set(&mut shared, Some(PRIVATE));
+        for name in names[1..].iter().filter(|_| has_markers) {
+            shared.forward(name, &[BOB]);
+            shared.forward(name, &[]);
+        }
+        let (mut sites, mut has_changed) = ([shared.clone(), shared.clone()], [false; 2]);
+        for (number, (is_here, kind)) in steps.into_iter().enumerate() {
+            let site = &mut sites[usize::from(is_here)];
+            site.now.ms = if is_set_back && !is_here { 0 } else { PARTED_MS + 100 * number as u64 };
+            if kind >= names.len() {
+                let to = format!("{number}@far.example");
+                let effect = set(site, Some(&to[..]).filter(|_| kind > names.len()));
+                has_changed[usize::from(is_here)] |= effect != accounts::Effect::Unchanged;
+            } else if is_here == renames_here && site.addresses(1) != [names[kind]] {
+                site.rename(1, &site.addresses(1)[0], names[kind]);
+            }
+        }
+        let [lost, serving] = sites;
+        let mut site = serving.clone();
+        for old in [&lost, &lost, &shared] {
+            site.merge_since(old, &[], PARTED_MS);
+            let is_reported = !site.reported().is_empty();
+            match has_changed {
+                [true, true] if outside(&site) != outside(&lost) => {
+                    prop_assert_eq!((outside(&site), is_reported), (outside(&serving), true));
+                }
+                [true, true] => {}
+                [true, false] => prop_assert_eq!((outside(&site), is_reported), (outside(&lost), false)),
+                [false, _] => prop_assert_eq!((outside(&site), is_reported), (outside(&serving), false)),
+            }
+        }
     }
 
     #[test]
@@ -695,7 +773,7 @@ fn a_joined_mailbox_leaves_its_place_in_forwards_to_the_other() {
     let (mut site, parked) = with_parked_member();
     site.forward("both@a.example", &[CAT, &parked]);
     site.retire(3, true);
-    for written in [3, 0] {
+    for written in [5, 0] {
         site.order(Order::Join(Join { source: bytes(3), target: bytes(4) }));
         assert_eq!(site.written, written);
     }
@@ -729,4 +807,33 @@ fn a_forward_leaves_the_report_once_it_has_the_reported_targets() {
     assert_eq!(serving.reported(), [(0, ChangeKind::Forward)]);
     serving.forward(HR, &[ANN]);
     assert_eq!(serving.reported(), []);
+}
+
+#[test]
+fn a_rename_outranks_no_change_that_an_operator_made_under_a_clock_that_was_set_back() {
+    let mut shared = common();
+    shared.forward(LIST, &[ANN, PRIVATE]);
+    shared.forward(ANN, &[ANN, PRIVATE]);
+    shared.forward(CAT, &[BOB]);
+    shared.forward(CAT, &[]);
+    for is_renamed_here in [false, true] {
+        let (mut serving, mut lost) = (shared.clone(), shared.clone());
+        lost.now.ms = 0;
+        lost.forward(LIST, &[]);
+        lost.forward(ANN, &[ANN, NEWER]);
+        if is_renamed_here { &mut serving } else { &mut lost }.rename(1, ANN, CAT);
+        let site = merged(serving, &lost, &shared);
+        assert!(!site.resolve(LIST).is_forwarded);
+        assert_eq!(site.resolve(CAT).targets, [CAT, NEWER]);
+    }
+}
+
+#[test]
+fn a_forward_that_both_sites_created_is_reported_under_a_clock_that_was_set_back() {
+    let (mut serving, mut lost) = (common(), common());
+    lost.forward(HR, &[ANN]);
+    serving.now.ms = PARTED_MS;
+    serving.forward(HR, &[BOB]);
+    serving.merge_since(&lost, &[], PARTED_MS);
+    assert_eq!(serving.reported(), [(0, ChangeKind::Forward)]);
 }

@@ -1,5 +1,6 @@
 //! The tables of the directory, and how each takes each path. A comment gives the key after the table's byte.
 
+use crate::accounts::history::History;
 use crate::accounts::release::ReleaseRecord;
 use crate::accounts::{AccountRecord, DomainRecord, ForwardRecord};
 use crate::record::{MailboxCount, MailboxKey, MailboxRecord, MoveRecord};
@@ -115,6 +116,15 @@ dag_types::kinds! {
             merge: Merge::Derived,
             restore: Restore::AsSaved,
             export: Export::Omitted("They belong to no mailbox."),
+            audit: Audit::Internal,
+        }
+        // table and key of the account or forward
+        Histories as HISTORIES = 0x1c, "Former stamps of accounts and forwards" {
+            key: Key::Shared, record: History, since: 4,
+            expiry: Expiry::Never,
+            merge: Merge::Derived,
+            restore: Restore::Dropped("No old copy is merged into a restored DAG."),
+            export: Export::Omitted("They belong to this DAG."),
             audit: Audit::Internal,
         }
     }

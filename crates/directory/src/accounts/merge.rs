@@ -16,10 +16,11 @@ use dag_types::change::{Change, Fault};
 use dag_types::{MailboxId, StateView};
 
 use super::feed;
+use super::history::History;
 use super::order::{APP_PASSWORDS_MAX, MergeAccounts, Merged};
 use super::record::{
-    ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp,
-    key, page, row,
+    ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, Field, ForwardRecord,
+    Stamp, key, page, row,
 };
 use super::release::{Departures, owner};
 use crate::apply::Verdict;
@@ -70,7 +71,8 @@ impl Reader {
                 | Table::Moves
                 | Table::Feed
                 | Table::Report
-                | Table::Releases => {}
+                | Table::Releases
+                | Table::Histories => {}
             }
             if next.is_none() {
                 self.tables.pop();
@@ -91,7 +93,6 @@ pub(crate) fn merge<V: StateView>(
     order: &MergeAccounts,
     reports: bool,
 ) -> Verdict<V::Error> {
-    let is_reported = |at: Stamp| reports && at.ms >= order.parted_ms;
     let mut merged = Merged::default();
     let ranked = |at: Stamp| if order.ignores_eras { Stamp { era: 0, ..at } } else { at };
     for old in &order.domains {
@@ -105,16 +106,19 @@ pub(crate) fn merge<V: StateView>(
         // The lost site did not forward the mail of a mailbox that it never knew.
         let is_known = order.owners.iter().any(|it| it.address == old.source);
         let captures = reports && !is_known && owner(&*change, &old.source)?.is_some();
+        let history = History::of(&*change, FORWARDS, &old.id)?;
+        let is_here = row(&*change, FORWARDS, &old.id)?.as_ref() == Some(old);
+        let is_unknown = !is_here && !history.has(Field::Row, old.origin());
+        let is_reported = reports && is_from_lost_site(order, old.at, is_unknown);
         if let Some(adopted) = adopted.as_ref().filter(|_| !captures) {
-            // Released versions have no `set_at`, so this order is theirs too.
-            let at = |record: &ForwardRecord| (ranked(record.at), ranked(record.origin()));
-            merged.taken += u64::from(take_later(change, (FORWARDS, &adopted.id), adopted, at)?);
+            let is_moved = adopted.id != old.id;
+            merged.taken += u64::from(take_forward(change, (adopted, is_moved), &history, ranked)?);
         }
         // What this site has purged or renamed is no conflict.
         let wanted = adopted.as_ref().map(|it| if losers.is_empty() { it } else { old });
         let id = &adopted.as_ref().unwrap_or(old).id;
         let now: ForwardRecord = row(&*change, FORWARDS, id)?.unwrap_or_default();
-        if let Some(wanted) = wanted.filter(|it| is_reported(old.at) && it.targets != now.targets) {
+        if let Some(wanted) = wanted.filter(|it| is_reported && it.targets != now.targets) {
             // A marker has no source.
             let mut named = adopted.iter().chain([&now]).map(|it| &it.source);
             let source = named.find(|it| !it.is_empty()).unwrap_or(&old.source);
@@ -130,6 +134,39 @@ pub(crate) fn merge<V: StateView>(
         merge_account(change, old, (order, reports), &mut merged)?;
     }
     Ok(Ok(Outcome::Merged(merged)))
+}
+
+/// Whether a value of the old copy may have been set after the sites parted. A recent time says so, but an early one
+/// proves nothing, because the lost site's clock may have been behind. `is_unknown` tells that this site has no
+/// record of its stamp.
+fn is_from_lost_site(order: &MergeAccounts, at: Stamp, is_unknown: bool) -> bool {
+    at.ms >= order.parted_ms || (is_unknown && order.parted_ms != u64::MAX)
+}
+
+/// Returns whether the old row was taken. `history` is that of the address which it had in the old copy. Released
+/// versions have no history, no `set_at` and no `rewrites`, so only `at` decides for them.
+fn take_forward<V: StateView>(
+    change: &mut Change<'_, V>,
+    (old, is_moved): (&ForwardRecord, bool),
+    history: &History,
+    ranked: impl Fn(Stamp) -> Stamp,
+) -> Result<bool, Fault<V::Error>> {
+    let current: ForwardRecord = row(&*change, FORWARDS, &old.id)?.unwrap_or_default();
+    let (there, here) = (ranked(old.origin()), ranked(current.origin()));
+    // A move raises `at` above the row at the new address, which must not decide between two operators' changes.
+    let mut old = old.clone();
+    if old.set_at.is_some() && there < here && history.has(Field::Row, there) {
+        return Ok(false);
+    }
+    if is_moved
+        && there > here
+        && history.has(Field::Row, here)
+        && ranked(current.at) > ranked(old.at)
+    {
+        old.at = current.at;
+    }
+    let at = |it: &ForwardRecord| (ranked(it.at), ranked(it.origin()), it.rewrites);
+    take_later(change, (FORWARDS, &old.id), &old, at)
 }
 
 /// The entry belongs to the mailbox that has the source, if any, so that its purge removes it.
@@ -169,7 +206,7 @@ fn take_later<V: StateView, M: prost::Message + Default, R: Ord>(
 fn merge_account<V: StateView>(
     change: &mut Change<'_, V>,
     old: &AccountRecord,
-    (order, keeps_blocks): (&MergeAccounts, bool),
+    (order, has_version_4): (&MergeAccounts, bool),
     merged: &mut Merged,
 ) -> Result<(), Fault<V::Error>> {
     let Some(id) = MailboxId::from_slice(&old.mailbox) else { return Ok(()) };
@@ -181,10 +218,12 @@ fn merge_account<V: StateView>(
     let old = &ranked(old.clone());
     let current = row(&*change, ACCOUNTS, &old.mailbox)?.map(ranked);
     let mut new = current.as_ref().map_or_else(|| old.clone(), |current| join(current, old));
-    if let Some(current) = current.as_ref().filter(|_| keeps_blocks) {
+    if let Some(current) = current.as_ref().filter(|_| has_version_4) {
         keep_operators_block(&mut new, [current, old]);
     }
-    if has_given_way(old, &new, order.parted_ms) {
+    let history = History::of(&*change, ACCOUNTS, &old.mailbox)?;
+    let is_unknown = |field: Field<'_>, at| has_version_4 && !history.has(field, at);
+    if has_given_way(old, &new, order, is_unknown) {
         merged.conflicts.push(old.mailbox.clone());
     }
     let is_deleted_there = !new.deletions.is_multiple_of(2)
@@ -292,21 +331,31 @@ fn join_app_entries(current: &AccountRecord, old: &AccountRecord) -> Vec<AppPass
 }
 
 /// Whether `old` has a change from after the sites parted that `new` does not have.
-fn has_given_way(old: &AccountRecord, new: &AccountRecord, parted_ms: u64) -> bool {
-    let is_recent = |at: Stamp| at.ms >= parted_ms;
+fn has_given_way(
+    old: &AccountRecord,
+    new: &AccountRecord,
+    order: &MergeAccounts,
+    is_unknown: impl Fn(Field<'_>, Stamp) -> bool,
+) -> bool {
     if !old.is_present() || !new.is_present() {
-        return old.is_present() != new.is_present() && is_recent(old.changed_at());
+        let is_unknown = old.stamps().any(|(field, at)| is_unknown(field, at));
+        return old.is_present() != new.is_present()
+            && is_from_lost_site(order, old.changed_at(), is_unknown);
     }
     let is_replaced = |entry: &AppPassword| {
         let now = new.app_entries.iter().find(|known| known.name == entry.name);
         now.map_or("", |known| known.hash.as_str()) != entry.hash
     };
     let fields = [
-        (old.password_at, old.password_hash != new.password_hash),
-        (old.disabled_at, old.disabled != new.disabled),
-        (old.services_at, old.services != new.services),
-        (old.networks_at, old.networks != new.networks),
+        (Field::Password, old.password_at, old.password_hash != new.password_hash),
+        (Field::Disabled, old.disabled_at, old.disabled != new.disabled),
+        (Field::Services, old.services_at, old.services != new.services),
+        (Field::Networks, old.networks_at, old.networks != new.networks),
     ];
-    let apps = old.app_entries.iter().map(|entry| (entry.at, is_replaced(entry)));
-    fields.into_iter().chain(apps).any(|(at, differs)| differs && is_recent(at))
+    let apps =
+        old.app_entries.iter().map(|entry| (Field::App(&entry.name), entry.at, is_replaced(entry)));
+    fields
+        .into_iter()
+        .chain(apps)
+        .any(|(field, at, differs)| differs && is_from_lost_site(order, at, is_unknown(field, at)))
 }

@@ -245,6 +245,29 @@ proptest! {
     }
 
     #[test]
+    fn an_account_is_reported_for_the_same_changes_if_the_lost_sites_clock_was_set_back(
+        common in prop::collection::vec(action(), 0..8),
+        here in prop::collection::vec(action(), 0..8),
+        there in prop::collection::vec(action(), 0..4),
+    ) {
+        let after = |site: &Site, ms, actions: &[Action], name: &str| {
+            let mut site = site.clone();
+            site.now.ms = ms;
+            for (number, action) in actions.iter().enumerate() {
+                perform(&mut site, action, &format!("{name}{number}"));
+            }
+            site
+        };
+        let shared = after(&Site { has_stamps: true, ..Site::with(&[ANN]) }, HOUR_MS, &common, "common");
+        let serving = after(&shared, 4 * HOUR_MS, &here, "here");
+        let is_reported = |lost: &Site| !serving.clone().merge(lost, 2 * HOUR_MS).conflicts.is_empty();
+        prop_assert!(!is_reported(&shared));
+        let [right, wrong] = [3 * HOUR_MS, HOUR_MS + 1_000].map(|ms| after(&shared, ms, &there, "there"));
+        prop_assert_eq!(is_reported(&wrong), is_reported(&right));
+        prop_assert!(is_reported(&after(&shared, 0, &there, "there")) || !is_reported(&right));
+    }
+
+    #[test]
     fn wrong_clocks_do_not_keep_two_sites_from_agreeing(
         apart in prop::collection::vec((0..2_usize, 0..2_000_u64, action()), 0..24),
     ) {

@@ -289,7 +289,8 @@ pub struct MergeAccounts {
     /// Markers included.
     #[prost(message, repeated, tag = "3")]
     pub forwards: Vec<ForwardRecord>,
-    /// The serving copy has every change before this time. It decides only what is reported as a conflict.
+    /// The serving copy has every change before this time. It decides only what is reported as a conflict. From
+    /// DAG version 4, so does the [history](super::history), unless this is `u64::MAX` because nothing was lost.
     #[prost(uint64, tag = "4")]
     pub parted_ms: u64,
     /// Only times order the changes. After a fork, one site's era says nothing about when the other one served.

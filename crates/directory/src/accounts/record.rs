@@ -83,15 +83,20 @@ impl AccountRecord {
 
     /// The stamp of the last change.
     pub fn changed_at(&self) -> Stamp {
+        self.stamps().fold(self.existence_at, |last, (_, at)| last.max(at))
+    }
+
+    /// The stamp of its existence, and that of each value.
+    pub(super) fn stamps(&self) -> impl Iterator<Item = (Field<'_>, Stamp)> {
         let fields = [
-            self.password_at,
-            self.source_at,
-            self.disabled_at,
-            self.services_at,
-            self.networks_at,
+            (Field::Password, self.password_at),
+            (Field::Source, self.source_at),
+            (Field::Disabled, self.disabled_at),
+            (Field::Services, self.services_at),
+            (Field::Networks, self.networks_at),
         ];
-        let apps = self.app_entries.iter().map(|entry| entry.at);
-        fields.into_iter().chain(apps).fold(self.existence_at, Stamp::max)
+        let apps = self.app_entries.iter().map(|entry| (Field::App(&entry.name), entry.at));
+        fields.into_iter().chain(apps).chain([(Field::Row, self.existence_at)])
     }
 
     /// The same account with stamps that only their times order.
@@ -121,6 +126,19 @@ impl AccountRecord {
             self.app_entries.retain(|entry| entry.is_present() || entry.at > last_dropped);
         }
     }
+}
+
+/// What has a stamp of its own.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Field<'a> {
+    /// A forward, or the existence of an account.
+    Row,
+    Password,
+    Source,
+    Disabled,
+    Services,
+    Networks,
+    App(&'a str),
 }
 
 /// An app password, or the marker of a removed one.
@@ -179,13 +197,17 @@ pub struct ForwardRecord {
     /// Empty in a marker.
     #[prost(message, repeated, tag = "3")]
     pub targets: Vec<Target>,
-    /// When it was set or removed.
+    /// When it was set or removed. One that has moved is also later than the row that it replaced.
     #[prost(message, required, tag = "4")]
     pub at: Stamp,
     /// If it was moved or rewritten because an address has left its mailbox, when it was set or removed before that.
     /// From DAG version 4.
     #[prost(message, optional, tag = "5")]
     pub set_at: Option<Stamp>,
+    /// Counts the rewrites since an operator's last change. It orders two rows that have the same stamps. From DAG
+    /// version 4.
+    #[prost(uint64, tag = "6")]
+    pub rewrites: u64,
 }
 
 impl ForwardRecord {

@@ -12,10 +12,10 @@
 //! A parked mailbox keeps its own forward and its place in those that list it, because a merge parks a renamed one
 //! between two commands. It gets no mail through them.
 //!
-//! An address stands for its `+detail` forms too. A rewritten forward gets the lowest stamp above its last one, so that
-//! it overrules no change that an operator has made at a lost site. `Departures::adopt` applies the rule to such a
-//! change. The forward of a primary address, or its marker, takes its stamp to the next one, so that the changes of two
-//! sites can be compared whichever of them has renamed the mailbox.
+//! An address stands for its `+detail` forms too. A rewritten forward keeps its stamp and counts the rewrite, so that it
+//! overrules no change that an operator has made at a lost site, whatever the clock there said. `Departures::adopt`
+//! applies the rule to such a change. The forward of a primary address, or its marker, takes the stamp of its last
+//! change to the next one, so that the changes of two sites can be compared whichever of them has renamed the mailbox.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -26,6 +26,7 @@ use bytes::Bytes;
 use dag_types::change::{Change, Fault, read};
 use dag_types::{MailboxId, StateView};
 
+use super::history;
 use super::order::Merged;
 use super::record::{FORWARDS, ForwardRecord, Stamp, Target, key, name_id, page, row};
 use crate::address::{self, Address};
@@ -197,20 +198,29 @@ fn rewrite_forwards<V: StateView>(
             && let Some(own) = row(&*change, FORWARDS, id)?
         {
             let targets = departures.targets(&*change, &own)?;
-            moved.push(derived(&own, &successor.folded, targets, own.at));
+            moved.push((id, derived(&own, &successor.folded, targets, 0)));
         }
     }
     rewrite_all(change, |view, forward| match departures.of(view, &forward.source)? {
         Some(_) => Ok(Vec::new()),
         None => departures.targets(view, forward),
     })?;
-    for own in moved {
+    for (from, own) in moved {
         let known: ForwardRecord = row(&*change, FORWARDS, &own.id)?.unwrap_or_default();
         let kept = match known.is_present() {
             // It replaces the mailbox's forward, which an old copy may still have.
-            true => ForwardRecord { at: known.at.max(Stamp::default().after(own.at)), ..known },
+            true => {
+                let at = known.at.max(Stamp::default().after(own.at));
+                ForwardRecord { at, set_at: Some(known.origin()), ..known }
+            }
+            // It returns to the marker that it left.
+            false if known.origin() == own.origin() => {
+                let rewrites = known.rewrites.max(own.rewrites).saturating_add(1);
+                ForwardRecord { at: known.at, rewrites, ..own }
+            }
             false => ForwardRecord { at: own.at.after(known.at), ..own },
         };
+        history::carry(change, from, &kept.id)?;
         change.put(key(FORWARDS, &kept.id), &kept);
     }
     Ok(())
@@ -229,7 +239,7 @@ fn rewrite_all<V: StateView>(
         for old in rows.into_iter().filter(ForwardRecord::is_present) {
             let targets = targets_of(change, &old)?;
             if targets != old.targets {
-                rewritten.push(derived(&old, &old.source, targets, Stamp::default().after(old.at)));
+                rewritten.push(derived(&old, &old.source, targets, 1));
             }
         }
     }
@@ -338,14 +348,14 @@ impl Departures {
         if sources.any(|it| self.awaited.contains(&it)) && owner(view, &old.source)?.is_none() {
             return Ok(None);
         }
-        let mut at = old.at;
+        let mut rewrites = 0;
         for target in old.targets.iter().filter(|it| it.folded != *source) {
             let Some(departure) = self.of(view, &target.folded)? else { continue };
             // An earlier pass of the merge may have taken it unchanged, and a later one may still list the mailbox.
             if departure.successor.is_some()
                 || is_decided(view, &target.folded, &departure.mailbox)?
             {
-                at = Stamp::default().after(old.at);
+                rewrites = 1;
             }
             if departure.receiver().is_none() {
                 note(&target.folded, departure)?;
@@ -355,7 +365,7 @@ impl Departures {
         if renamed.is_none() && targets == old.targets {
             return Ok(Some(old.clone()));
         }
-        Ok(Some(derived(old, renamed.map_or(source, |it| &it.folded), targets, at)))
+        Ok(Some(derived(old, renamed.map_or(source, |it| &it.folded), targets, rewrites)))
     }
 
     fn add<V: StateView>(
@@ -408,9 +418,16 @@ impl Departures {
 }
 
 /// What becomes of a forward: another one, or a marker if that would send no mail elsewhere.
-fn derived(old: &ForwardRecord, source: &str, targets: Vec<Target>, at: Stamp) -> ForwardRecord {
+fn derived(
+    old: &ForwardRecord,
+    source: &str,
+    targets: Vec<Target>,
+    rewrites: u64,
+) -> ForwardRecord {
     let (id, set_at) = (name_id(source), Some(old.origin()));
-    let marker = ForwardRecord { id, at, set_at, ..ForwardRecord::default() };
+    let at = if id == old.id { old.at } else { old.origin() };
+    let rewrites = old.rewrites.saturating_add(rewrites);
+    let marker = ForwardRecord { id, at, set_at, rewrites, ..ForwardRecord::default() };
     if targets.iter().all(|target| target.folded == source) {
         return marker;
     }

@@ -98,7 +98,7 @@ fn of_directory(table: directory::table::Table) -> Source {
         Table::Forwards => Source::Owned(&[Kind::Forward]),
         Table::Addresses | Table::Stamps | Table::Releases => Source::RowsOf(Kind::Alias),
         Table::Counts => Source::RowsOf(Kind::Deletion),
-        Table::Feed => Source::RowsOf(Kind::Account),
+        Table::Feed | Table::Histories => Source::RowsOf(Kind::Account),
         Table::Moves | Table::PurgedAddresses | Table::Report => Source::Path,
     }
 }
