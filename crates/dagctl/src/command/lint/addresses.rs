@@ -92,9 +92,10 @@ impl Contents {
         let dangling = self.forwards.iter().flat_map(|Forward { source, targets }| {
             let exists =
                 |it: &str| mailboxes.has(it) || (sources.has(it) && key(it) != key(source));
-            let missing = targets.iter().filter(|it| {
-                directory::address::is_parked(it)
-                    || (hosted.contains(&domain_key(it)) && !exists(it))
+            let missing = targets.iter().filter(|it| match directory::address::is_parked(it) {
+                // A live one is reported as parked, and its own forward applies to no mail.
+                true => !mailboxes.has(it) && key(it) != key(source),
+                false => hosted.contains(&domain_key(it)) && !exists(it),
             });
             missing.map(|target| format!("{target} in {source}")).collect::<Vec<_>>()
         });
