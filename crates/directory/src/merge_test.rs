@@ -837,3 +837,16 @@ fn a_forward_that_both_sites_created_is_reported_under_a_clock_that_was_set_back
     serving.merge_since(&lost, &[], PARTED_MS);
     assert_eq!(serving.reported(), [(0, ChangeKind::Forward)]);
 }
+
+#[test]
+fn a_forward_that_was_set_just_before_the_parting_and_superseded_is_not_reported() {
+    let mut shared = common();
+    shared.now.ms = PARTED_MS + 4_000;
+    shared.forward(LIST, &[PRIVATE]);
+    for targets in [&[NEWER][..], &[]] {
+        let mut serving = shared.clone();
+        serving.forward(LIST, targets);
+        serving.merge_since(&shared, &[], PARTED_MS);
+        assert_eq!(serving.reported(), []);
+    }
+}

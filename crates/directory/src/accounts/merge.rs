@@ -109,7 +109,11 @@ pub(crate) fn merge<V: StateView>(
         let history = History::of(&*change, FORWARDS, &old.id)?;
         let is_here = row(&*change, FORWARDS, &old.id)?.as_ref() == Some(old);
         let is_unknown = !is_here && !history.has(Field::Row, old.origin());
-        let is_reported = reports && is_from_lost_site(order, old.at, is_unknown);
+        // A forward that names another person's address is reported even if an earlier pass has taken it.
+        let is_foreign = captures || !losers.is_empty();
+        let is_reported = reports
+            && (is_from_lost_site(order, old.at, Some(is_unknown))
+                || (is_foreign && is_from_lost_site(order, old.at, None)));
         if let Some(adopted) = adopted.as_ref().filter(|_| !captures) {
             let is_moved = adopted.id != old.id;
             merged.taken += u64::from(take_forward(change, (adopted, is_moved), &history, ranked)?);
@@ -122,8 +126,7 @@ pub(crate) fn merge<V: StateView>(
             // A marker has no source.
             let mut named = adopted.iter().chain([&now]).map(|it| &it.source);
             let source = named.find(|it| !it.is_empty()).unwrap_or(&old.source);
-            let is_foreign = wanted.is_present() && (captures || !losers.is_empty());
-            report_forward(change, source, wanted, is_foreign)?;
+            report_forward(change, source, wanted, wanted.is_present() && is_foreign)?;
             merged.has_reported = true;
         } else {
             losers.retain(|it| !merged.conflicts.contains(it));
@@ -136,11 +139,11 @@ pub(crate) fn merge<V: StateView>(
     Ok(Ok(Outcome::Merged(merged)))
 }
 
-/// Whether a value of the old copy may have been set after the sites parted. A recent time says so, but an early one
-/// proves nothing, because the lost site's clock may have been behind. `is_unknown` tells that this site has no
-/// record of its stamp.
-fn is_from_lost_site(order: &MergeAccounts, at: Stamp, is_unknown: bool) -> bool {
-    at.ms >= order.parted_ms || (is_unknown && order.parted_ms != u64::MAX)
+/// Whether a value of the old copy may have been set after the sites parted. `is_unknown` tells whether this site's
+/// history lacks its stamp. The time decides only where there is no history, because the lost site's clock may have
+/// been behind, and `parted_ms` is only a lower bound.
+fn is_from_lost_site(order: &MergeAccounts, at: Stamp, is_unknown: Option<bool>) -> bool {
+    is_unknown.map_or(at.ms >= order.parted_ms, |it| it && order.parted_ms != u64::MAX)
 }
 
 /// Returns whether the old row was taken. `history` is that of the address which it had in the old copy. Released
@@ -222,7 +225,7 @@ fn merge_account<V: StateView>(
         keep_operators_block(&mut new, [current, old]);
     }
     let history = History::of(&*change, ACCOUNTS, &old.mailbox)?;
-    let is_unknown = |field: Field<'_>, at| has_version_4 && !history.has(field, at);
+    let is_unknown = |field: Field<'_>, at| has_version_4.then(|| !history.has(field, at));
     if has_given_way(old, &new, order, is_unknown) {
         merged.conflicts.push(old.mailbox.clone());
     }
@@ -335,10 +338,10 @@ fn has_given_way(
     old: &AccountRecord,
     new: &AccountRecord,
     order: &MergeAccounts,
-    is_unknown: impl Fn(Field<'_>, Stamp) -> bool,
+    is_unknown: impl Fn(Field<'_>, Stamp) -> Option<bool>,
 ) -> bool {
     if !old.is_present() || !new.is_present() {
-        let is_unknown = old.stamps().any(|(field, at)| is_unknown(field, at));
+        let is_unknown = old.stamps().filter_map(|(field, at)| is_unknown(field, at)).max();
         return old.is_present() != new.is_present()
             && is_from_lost_site(order, old.changed_at(), is_unknown);
     }

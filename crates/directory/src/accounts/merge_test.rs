@@ -262,6 +262,8 @@ proptest! {
         let serving = after(&shared, 4 * HOUR_MS, &here, "here");
         let is_reported = |lost: &Site| !serving.clone().merge(lost, 2 * HOUR_MS).conflicts.is_empty();
         prop_assert!(!is_reported(&shared));
+        // The time of the parting is only a lower bound.
+        prop_assert!(serving.clone().merge(&shared, 0).conflicts.is_empty());
         let [right, wrong] = [3 * HOUR_MS, HOUR_MS + 1_000].map(|ms| after(&shared, ms, &there, "there"));
         prop_assert_eq!(is_reported(&wrong), is_reported(&right));
         prop_assert!(is_reported(&after(&shared, 0, &there, "there")) || !is_reported(&right));
