@@ -91,7 +91,8 @@ pub fn is_of_mailbox(error: &backup::Error) -> bool {
 
 /// What the reader has found wrong with the repository, including damage that it has worked around.
 pub fn warnings(repository: &Repository) -> Vec<String> {
-    repository.problems(0).iter().map(ToString::to_string).collect()
+    let problems = repository.problems(0).into_iter().filter(|it| !repository.has_expired(it));
+    problems.map(|problem| problem.to_string()).collect()
 }
 
 /// A time with all the digits that `--at` needs to select its restore point. Rounding it would promise too much, or

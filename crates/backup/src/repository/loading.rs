@@ -107,11 +107,19 @@ impl Repository {
     /// the loss of those. It takes four requests.
     pub async fn refresh(&self) -> Result<(), Error> {
         let (target, key) = (&self.shared.target, &self.sealer.key);
-        let config = read_config(&**target, key).await?;
-        if config.id != self.config.id {
-            let detail = "another repository has taken its place".to_owned();
-            return Err(Error::NoRepository { location: self.location().to_owned(), detail });
-        }
+        let config = match read_config(&**target, key).await {
+            Ok(config) if config.id == self.config.id => Ok(config),
+            Ok(_) => Err("another repository has taken its place"),
+            // The key has opened this repository, so it is not the key that is wrong.
+            Err(Error::WrongKey { .. }) => {
+                Err("its object `config` is corrupt, or another repository has taken its place")
+            }
+            Err(error) => return Err(error),
+        };
+        let config = config.map_err(|detail| Error::NoRepository {
+            location: self.location().to_owned(),
+            detail: detail.to_owned(),
+        })?;
         self.list_marks().await?;
         self.expect_marks(config.last_receipt);
         let latest = self.latest().map_or(0, |latest| latest.number);

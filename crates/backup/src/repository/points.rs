@@ -161,6 +161,9 @@ impl Repository {
     /// The last point at or before a time, or the latest. It fails if the right point may be one that is lost, or one
     /// that a wrong clock has dated. The exact time of a point always selects it.
     pub fn resolve(&self, at: Option<Timestamp>) -> Result<PointInfo, Error> {
+        // In a directory, a clock that was behind makes later objects look trusted.
+        let limit = self.trust_until().filter(|_| !self.target().can_lock());
+        let at = at.into_iter().chain(limit).min();
         let oldest = self.oldest().map(|point| point.time);
         let listing = self.listing();
         let points = |first: u64| listing.chain(first..=u64::MAX).filter_map(PointInfo::of);

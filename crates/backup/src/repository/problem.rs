@@ -78,6 +78,12 @@ impl fmt::Display for Problem {
 }
 
 impl Repository {
+    /// Whether a problem is only a gap that expiry has left.
+    pub fn has_expired(&self, problem: &Problem) -> bool {
+        let Problem::Gap { first, last, .. } = *problem else { return false };
+        matches!(self.listing().explain(Error::Gap { first, last }), Error::Expired { .. })
+    }
+
     /// Forgets that objects are missing if these points do not need them, because they have expired.
     pub fn excuse_expired(&self, needs: &Needs) {
         let damage = &mut self.listing_mut().damage;

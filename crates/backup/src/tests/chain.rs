@@ -237,3 +237,20 @@ async fn a_segment_with_a_huge_number_is_one_gap() {
     assert!(matches!(repository.problems(0)[..], [Problem::Gap { first: 3, .. }]));
     assert_eq!(repository.point_at(None).await.unwrap_err().code(), "SEGMENTS_MISSING");
 }
+
+#[tokio::test]
+async fn trust_until_selects_no_later_point_of_a_directory_whose_clock_was_behind() {
+    let (world, folder) = (World::with_rounds(3).await, tempfile::tempdir().unwrap());
+    for name in world.target.names() {
+        let path = folder.path().join(&name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(&path, world.target.content(&name).unwrap()).unwrap();
+        let file = std::fs::File::options().write(true).open(&path).unwrap();
+        file.set_modified(time_of(0).into()).unwrap();
+    }
+    let target = Arc::new(backup_target::Directory::new(folder.path()));
+    let repository = Repository::open(target, world.key.clone(), Some(time_of(2))).await.unwrap();
+    for at in [None, Some(time_of(3))] {
+        assert_eq!(repository.resolve(at).unwrap().number, 2);
+    }
+}

@@ -341,6 +341,7 @@ async fn a_config_that_names_another_key_is_removed_as_corrupt() {
     assert_eq!(world.open().await.remove_corrupt_config().await, Ok(false));
     let text = String::from_utf8(world.target.content("config").unwrap().into()).unwrap();
     world.target.corrupt("config", text.replace(&world.key.public(), &Key::generate().public()));
+    assert!(matches!(world.repository.refresh().await, Err(Error::NoRepository { .. })));
     assert_eq!(world.open().await.remove_corrupt_config().await, Ok(true));
     assert_eq!(world.target.content("config"), None);
 }

@@ -181,7 +181,8 @@ impl Status {
         needs.iter().for_each(|needs| repository.excuse_expired(needs));
         let from = if status.expired { u64::MAX } else { first_needed.unwrap_or(0) };
         for problem in repository.problems(from) {
-            status.losses.extend(problem.is_loss().then(|| problem.to_string()));
+            let is_damage = problem.is_loss() || matches!(problem, Problem::Config(_));
+            status.losses.extend(is_damage.then(|| problem.to_string()));
             match problem {
                 Problem::Covered { .. } | Problem::Unsigned { .. } => &mut status.warnings,
                 _ => &mut status.problems,
