@@ -4,7 +4,7 @@
 
 use backup::{Hold, Kind, Mark, Repository};
 use backup_restore::repository::cannot_use;
-use backup_target::{CONFIG, VersionId};
+use backup_target::VersionId;
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use serde::Serialize;
@@ -109,13 +109,11 @@ pub async fn run(args: &HoldArgs, form: Form) -> Result {
 /// Extends every lock that can be extended, so that one lost object does not leave the others unprotected.
 async fn extend_locks(
     repository: &Repository,
-    mut versions: Vec<(String, VersionId)>,
+    versions: Vec<(String, VersionId)>,
     until: Timestamp,
     form: Form,
 ) -> Result {
     let target = repository.target();
-    let config = backup_target::find(&**target, CONFIG).await;
-    versions.extend(config.map_err(cannot_use("extend the locks"))?.map(|it| (it.name, it.id)));
     let extensions = versions.iter().map(|(name, version)| target.retain(name, version, until));
     let mut results = stream::iter(extensions).buffer_unordered(CONCURRENT);
     let (total, mut done, mut failure) = (versions.len(), 0, None);
@@ -131,7 +129,8 @@ async fn extend_locks(
             form.say(format!("Extended {done} of {total} locks."));
         }
     }
-    let Some(error) = failure else { return Ok(()) };
+    let records = repository.lock_records(until).await;
+    let Some(error) = failure.map(backup::Error::Target).or(records.err()) else { return Ok(()) };
     let progress = format!("the hold is recorded, and {done} of {total} objects are locked");
     Err(cannot_use("extend all locks")(error).why(progress).next(typed_command()))
 }
