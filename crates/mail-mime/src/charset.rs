@@ -5,17 +5,25 @@ use std::borrow::Cow;
 use mail_parser::decoders::charsets::map::charset_decoder;
 use memchr::memmem;
 
+use crate::encoded_words;
 use crate::limits::LOOK_AHEAD_BYTES;
 
 /// What text is in that says nothing of it and is not UTF-8, most of the time.
 pub(crate) const LIKELIEST: &[u8] = b"windows-1252";
 /// Names that mail programs use and the WHATWG Encoding Standard lacks.
-const ALIASES: [(&str, &str); 5] = [
+const ALIASES: [(&str, &str); 12] = [
+    ("cp874", "windows-874"),
     ("cp932", "shift_jis"),
     ("cp936", "gbk"),
     ("cp949", "euc-kr"),
     ("cp950", "big5"),
+    ("eucjp", "euc-jp"),
+    ("koi8r", "koi8-r"),
     ("ks_c_5601", "euc-kr"),
+    ("ms949", "euc-kr"),
+    ("uhc", "euc-kr"),
+    ("unicode-1-1-utf-7", "utf-7"),
+    ("x-windows-949", "euc-kr"),
 ];
 
 /// Text in a named charset; none if the name is UTF-8 or unknown.
@@ -23,8 +31,21 @@ pub(crate) fn decode(name: &[u8], bytes: &[u8]) -> Option<String> {
     if name.eq_ignore_ascii_case(b"iso-2022-kr") {
         return decode(b"euc-kr", &to_euc_kr(bytes));
     }
+    if name.get(..11).is_some_and(|it| it.eq_ignore_ascii_case(b"iso-2022-jp")) {
+        return Some(from_iso_2022_jp(bytes));
+    }
     let alias = ALIASES.iter().find(|(alias, _)| alias.as_bytes().eq_ignore_ascii_case(name));
     charset_decoder(alias.map_or(name, |(_, known)| known.as_bytes())).map(|decode| decode(bytes))
+}
+
+/// The decoder for search terms in a named charset; none if that is unknown or does not contain ASCII.
+pub fn term_decoder(name: &str) -> Option<impl Fn(&[u8]) -> String + '_> {
+    let is_utf8 = ["utf-8", "us-ascii"].iter().any(|it| name.eq_ignore_ascii_case(it));
+    let is_known = is_utf8 || decode(name.as_bytes(), b"ab").is_some_and(|it| it == "ab");
+    is_known.then_some(move |bytes: &[u8]| {
+        let decoded = if is_utf8 { None } else { decode(name.as_bytes(), bytes) };
+        decoded.unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned())
+    })
 }
 
 /// Text whose charset is not known: UTF-8 where it is valid.
@@ -45,7 +66,16 @@ pub fn header_in_utf8(entity: &[u8], length: usize) -> Cow<'_, [u8]> {
     if str::from_utf8(header).err().is_none_or(|error| error.error_len().is_none()) {
         return header.into();
     }
-    lines_in_utf8(of_header(entity, length), header).into_bytes().into()
+    fields_in_utf8(of_header(entity, length), header).into_bytes().into()
+}
+
+/// Like [`lines_in_utf8`], but a raw byte in an encoded word is escaped, because the word names its charset.
+pub(crate) fn fields_in_utf8(name: &[u8], fields: &[u8]) -> String {
+    let convert = |line: &[u8]| match str::from_utf8(line) {
+        Ok(line) => line.to_owned(),
+        Err(_) => lines_in_utf8(name, &encoded_words::escape_raw_bytes(line)),
+    };
+    fields.split_inclusive(|byte| *byte == b'\n').map(convert).collect()
 }
 
 /// The charset of the header lines that are not UTF-8. The header is the first `length` bytes of the entity.
@@ -93,4 +123,52 @@ fn to_euc_kr(mut bytes: &[u8]) -> Vec<u8> {
             Some(byte) => converted.push(*byte),
         }
     }
+}
+
+/// ISO-2022-JP and its extensions switch between sets by escapes (RFC 1468, RFC 1554). With their high bits set, the
+/// bytes of each set are those of an EUC charset. The library's decoder knows only the first sets, and rejects two
+/// escapes in a row, which joined pieces have.
+fn from_iso_2022_jp(bytes: &[u8]) -> String {
+    /// An escape, the charset, and the byte that it puts before each character of that set.
+    const SETS: [(&str, &str, &[u8]); 10] = [
+        ("(B", "", &[]),
+        ("(J", "", &[]),
+        ("(I", "shift_jis", &[]),
+        ("$@", "euc-jp", &[]),
+        ("$B", "euc-jp", &[]),
+        ("$(O", "euc-jp", &[]),
+        ("$(Q", "euc-jp", &[]),
+        ("$(D", "euc-jp", &[0x8f]),
+        ("$A", "gbk", &[]),
+        ("$(C", "euc-kr", &[]),
+    ];
+    let (mut text, mut set, mut upper_half) = (String::new(), SETS[0], LIKELIEST);
+    for (position, mut run) in bytes.split(|byte| *byte == 0x1b).enumerate() {
+        match (run, SETS.iter().find(|it| run.starts_with(it.0.as_bytes()))) {
+            _ if position == 0 => {}
+            (_, Some(next)) => (set, run) = (*next, &run[next.0.len()..]),
+            ([b'.', last, rest @ ..], _) => {
+                (upper_half, run) = (if *last == b'F' { b"iso-8859-7" } else { LIKELIEST }, rest);
+            }
+            ([b'N', letter, rest @ ..], _) => {
+                text.extend(decode(upper_half, &[letter | 0x80]));
+                run = rest;
+            }
+            _ => {}
+        }
+        let (_, name, prefix) = set;
+        if name.is_empty() {
+            text.push_str(&String::from_utf8_lossy(run));
+            continue;
+        }
+        for same in run.chunk_by(|one, next| one.is_ascii_graphic() == next.is_ascii_graphic()) {
+            if !same[0].is_ascii_graphic() {
+                text.push_str(&String::from_utf8_lossy(same));
+                continue;
+            }
+            let pairs = same.chunks(2).flat_map(|pair| prefix.iter().chain(pair));
+            text.extend(decode(name.as_bytes(), &Vec::from_iter(pairs.map(|byte| byte | 0x80))));
+        }
+    }
+    text
 }

@@ -54,6 +54,26 @@ pub fn decode_text(value: &[u8]) -> String {
     text
 }
 
+/// Writes the bytes beyond ASCII that stand inside encoded words as the Q encoding demands.
+pub(crate) fn escape_raw_bytes(mut line: &[u8]) -> Vec<u8> {
+    let mut escaped = Vec::with_capacity(line.len());
+    while let Some(word) = next_word(line) {
+        escaped.extend_from_slice(word.before);
+        let written = &line[word.before.len()..line.len() - word.after.len()];
+        let is_q =
+            written.split(|byte| *byte == b'?').nth(2).is_some_and(|it| it != b"B" && it != b"b");
+        for byte in written {
+            match byte.is_ascii() || !is_q {
+                true => escaped.push(*byte),
+                false => escaped.extend(format!("={byte:02X}").bytes()),
+            }
+        }
+        line = word.after;
+    }
+    escaped.extend_from_slice(line);
+    escaped
+}
+
 /// RFC 5322 2.2.3. A tab that begins a folded line stands for a space.
 fn unfold(value: &[u8]) -> Vec<u8> {
     let mut line = Vec::with_capacity(value.len());
@@ -67,7 +87,7 @@ fn unfold(value: &[u8]) -> Vec<u8> {
     line
 }
 
-/// Each word in ISO 2022 ends with an escape, and its decoder rejects two escapes in a row.
+/// Each word in ISO 2022 starts in ASCII, whatever set the one before it ended in.
 fn continues(name: &[u8], next: &[u8]) -> bool {
     name.eq_ignore_ascii_case(next) && memmem::find(name, b"2022").is_none()
 }

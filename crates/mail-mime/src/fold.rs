@@ -37,6 +37,11 @@ fn as_typed(character: char) -> char {
         'Ł' | 'ł' => 'L',
         'Ø' | 'ø' => 'O',
         '‘' | '’' => '\'',
+        // These characters of JIS X 0208 have two mappings to Unicode.
+        '〜' => '~',
+        '‖' => '∥',
+        '−' => '-',
+        '―' => '—',
         other => other,
     }
 }

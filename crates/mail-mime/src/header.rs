@@ -1,15 +1,16 @@
 //! The fields of a header that something is made of, found in one pass. The others, such as the trail of `Received`
-//! fields, are often the longer part of a header, and only passed over. `mail-parser` decodes the MIME fields
-//! and message ids.
+//! fields, are often the longer part of a header, and only passed over. `mail-parser` decodes message ids and
+//! the MIME fields without parameters.
 
 use std::borrow::Cow;
 
 use mail_parser::HeaderValue;
 use mail_parser::parsers::MessageStream;
-use memchr::{memchr_iter, memchr2, memmem};
+use memchr::{memchr_iter, memchr2};
 
 use crate::address::enclosed;
 use crate::header_in_utf8;
+use crate::parameters::MimeValue;
 
 /// A field that is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +40,6 @@ type Decoder = for<'h> fn(&mut MessageStream<'h>) -> HeaderValue<'h>;
 
 const IDS: Decoder = |stream| stream.parse_id();
 const LIST: Decoder = |stream| stream.parse_comma_separared();
-const PARAMETERS: Decoder = |stream| stream.parse_content_type();
 const RAW: Decoder = |stream| stream.parse_raw();
 const TEXT: Decoder = |stream| stream.parse_unstructured();
 
@@ -55,8 +55,8 @@ const FIELDS: [(&str, Field, Decoder); 18] = [
     ("message-id", Field::MessageId, IDS),
     ("in-reply-to", Field::InReplyTo, IDS),
     ("references", Field::References, IDS),
-    ("content-type", Field::Type, PARAMETERS),
-    ("content-disposition", Field::Disposition, PARAMETERS),
+    ("content-type", Field::Type, RAW),
+    ("content-disposition", Field::Disposition, RAW),
     ("content-transfer-encoding", Field::Encoding, RAW),
     ("content-id", Field::ContentId, IDS),
     ("content-description", Field::Description, TEXT),
@@ -68,7 +68,6 @@ const FIELDS: [(&str, Field, Decoder); 18] = [
 #[derive(Debug, Default)]
 pub(crate) struct Header<'h> {
     fields: Vec<(Field, HeaderValue<'h>)>,
-    literal_boundary: Option<String>,
 }
 
 impl<'h> Header<'h> {
@@ -77,17 +76,10 @@ impl<'h> Header<'h> {
         match header_in_utf8(entity, length) {
             Cow::Borrowed(header) => Self::parse(header),
             Cow::Owned(header) => {
-                let Header { fields, literal_boundary } = Header::parse(&header);
-                let owned = fields.into_iter().map(|(field, value)| (field, value.into_owned()));
-                Self { fields: owned.collect(), literal_boundary }
+                let fields = Header::parse(&header).fields.into_iter();
+                Self { fields: fields.map(|(field, value)| (field, value.into_owned())).collect() }
             }
         }
-    }
-
-    /// The value of a field; of several with one name the last counts.
-    pub(crate) fn value(&self, wanted: Field) -> &HeaderValue<'h> {
-        let found = self.fields.iter().rfind(|(field, _)| *field == wanted);
-        found.map_or(&HeaderValue::Empty, |(_, value)| value)
     }
 
     /// The value of the first field with a name, which is the one that IMAP shows and sorts by.
@@ -96,11 +88,9 @@ impl<'h> Header<'h> {
         found.map_or(&HeaderValue::Empty, |(_, value)| value)
     }
 
-    /// The boundary of a multipart; empty where there is none.
-    pub(crate) fn boundary(&self) -> &str {
-        let kind = self.value(Field::Type).as_content_type();
-        let parsed = kind.and_then(|kind| kind.attribute("boundary"));
-        self.literal_boundary.as_deref().or(parsed).unwrap_or_default()
+    /// The value of a field that has parameters.
+    pub(crate) fn with_parameters(&self, field: Field) -> MimeValue {
+        MimeValue::parse(self.text(field))
     }
 
     /// The Content-Transfer-Encoding, without the comments around it (RFC 2045 1, 6.1).
@@ -116,26 +106,23 @@ impl<'h> Header<'h> {
 
     /// The text of a field; empty where there is none.
     pub(crate) fn text(&self, field: Field) -> &str {
-        self.value(field).as_text().unwrap_or_default()
+        self.first(field).as_text().unwrap_or_default()
     }
 
     fn parse(mut rest: &'h [u8]) -> Self {
-        let (mut fields, mut boundary) = (Vec::with_capacity(8), None);
+        let mut fields = Vec::with_capacity(8);
         while let Some((name, value)) = next_name(rest) {
             let length = match kept(name) {
                 Some((field, decode)) => {
                     let mut stream = MessageStream::new(value);
                     fields.push((field, decode(&mut stream)));
-                    if field == Field::Type {
-                        boundary = literal_boundary(&value[..stream.offset()]);
-                    }
                     stream.offset()
                 }
                 None => value_length(value),
             };
             rest = &value[length..];
         }
-        Self { fields, literal_boundary: boundary }
+        Self { fields }
     }
 }
 
@@ -169,15 +156,6 @@ fn kept(name: &[u8]) -> Option<(Field, Decoder)> {
 fn value_length(value: &[u8]) -> usize {
     let mut lines = memchr_iter(b'\n', value).map(|end| end + 1);
     lines.find(|line| !matches!(value.get(*line), Some(b' ' | b'\t'))).unwrap_or(value.len())
-}
-
-/// The boundary in the value of a `Content-Type`, if it looks like an encoded word. The parser of parameters
-/// decodes those for the sake of file names, but a boundary is always literal (RFC 2047 5).
-fn literal_boundary(value: &[u8]) -> Option<String> {
-    memmem::find(value, b"=?")?;
-    let masked = String::from_utf8_lossy(value).replace('?', "\u{1}") + "\n";
-    let kind = MessageStream::new(masked.as_bytes()).parse_content_type();
-    Some(kind.as_content_type()?.attribute("boundary")?.replace('\u{1}', "?"))
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ use crate::tests::{LINES, NESTED};
 static ORACLE: LazyLock<MessageParser> = LazyLock::new(|| {
     MessageParser::new()
         .with_mime_headers()
+        .header_raw(HeaderName::ContentType)
+        .header_raw(HeaderName::ContentDisposition)
         .header_raw(HeaderName::From)
         .header_raw(HeaderName::Sender)
         .header_raw(HeaderName::ReplyTo)
@@ -33,7 +35,9 @@ fn compare(bytes: &[u8]) -> u64 {
     for (name, field, _) in FIELDS {
         let expected =
             theirs.as_ref().and_then(|it| it.header(name)).unwrap_or(&HeaderValue::Empty);
-        assert_eq!(ours.value(field), expected, "{name} of {}", bytes.escape_ascii());
+        let last = ours.fields.iter().rfind(|it| it.0 == field);
+        let last = last.map_or(&HeaderValue::Empty, |it| &it.1);
+        assert_eq!(last, expected, "{name} of {}", bytes.escape_ascii());
         found += u64::from(!expected.is_empty());
     }
     found

@@ -13,6 +13,7 @@
 //! | --- | --- |
 //! | `lines.rs` | from line to line |
 //! | `header.rs` | the fields of a header that matter |
+//! | `parameters.rs` | types and dispositions with their parameters |
 //! | `fields.rs` | any field as it stands |
 //! | `search.rs` | what a search matches, with `text.rs`, `html.rs` and `fold.rs` as its steps |
 //! | `address.rs`, `date.rs` | address lists and dates, for envelopes, searches and sorting alike |
@@ -41,6 +42,7 @@ mod header;
 mod html;
 mod lines;
 pub mod order;
+mod parameters;
 mod preview;
 pub mod search;
 mod section;
@@ -55,12 +57,12 @@ mod words;
 use dag_api::mailbox::v1::{BodyPart, Envelope};
 use prost::Message as _;
 
-pub use charset::header_in_utf8;
+pub use charset::{header_in_utf8, term_decoder};
 pub use encoded_words::{decode_text, encode_text};
 pub use lines::{bare_line_feeds, to_crlf};
 pub use section::{Section, find};
 pub use seek::{Conversion, may_have_binary};
-pub use structure::structure;
+pub use structure::{confirms, structure};
 pub use transfer::{UnknownEncoding, decode, is_identity};
 pub use utf7::{from_utf7, utf7};
 pub use words::{FIELDS, tokens_of};
@@ -91,7 +93,7 @@ pub mod limits {
 
 /// Increases when the tree or the envelope of some message changes, so that stored ones can be recognised as
 /// outdated. The first releases have none.
-pub const REVISION: u32 = 1;
+pub const REVISION: u32 = 2;
 
 /// The header fields of an IMAP envelope: four texts, then six lists of addresses.
 pub const ENVELOPE_FIELDS: [&str; 10] = [

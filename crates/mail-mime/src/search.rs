@@ -224,7 +224,7 @@ impl<'m> Header<'m> {
         let converted;
         if str::from_utf8(field.0).is_err() {
             let name = self.charset.get_or_init(|| charset::of_header(self.entity, self.length));
-            converted = charset::lines_in_utf8(name, field.0);
+            converted = charset::fields_in_utf8(name, field.0);
             field = RawField(converted.as_bytes());
         }
         let mut value = fold(&field.text()) + "\n";

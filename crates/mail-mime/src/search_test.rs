@@ -65,6 +65,37 @@ fn a_search_matches_the_text_that_a_reader_sees() {
 }
 
 #[test]
+fn text_is_found_in_every_listed_charset() {
+    let cases: [(&str, &[u8], &str); 12] = [
+        ("iso-2022-jp", b"10\x1b$B;~!A\x1b(B12", "10時〜12"),
+        ("iso-2022-jp", b"\x1b$B!B!]!=\x1b(I1\x1b(B", "‖−—ア"),
+        ("iso-2022-jp-2", b"\x1b$BF|\x1b$(CGQ\x1b$AVP\x1b$(D0!\x1b(B\x1b.F\x1bNa", "日한中丂α"),
+        ("iso-2022-jp-3", b"\x1b$(OF|K\\\x1b(B", "日本"),
+        ("eucjp", b"\xc6\xfc", "日"),
+        ("koi8r", b"\xcd\xc9\xd2", "мир"),
+        ("UHC", b"\x8c\x63", "똠"),
+        ("MS949", b"\xc7\xd1", "한"),
+        ("x-windows-949", b"\xc7\xd1", "한"),
+        ("unicode-1-1-utf-7", b"+ZeVnLA-", "日本"),
+        ("cp874", b"\xa1", "ก"),
+        ("ISO-8859-1", b"Fr\xf6sche", "Frösche"),
+    ];
+    for (charset, bytes, term) in cases {
+        let header = format!("Content-Type: text/plain; charset={charset}\r\n\r\n");
+        assert!(body_has(&[header.as_bytes(), bytes].concat(), term), "{charset}");
+        assert_eq!(fold(&crate::term_decoder(charset).unwrap()(bytes)), fold(term), "{charset}");
+    }
+    assert!(["x-none", "utf-16", "iso-2022-cn"].iter().all(|it| crate::term_decoder(it).is_none()));
+}
+
+#[test]
+fn a_raw_byte_in_an_encoded_word_is_decoded_once() {
+    let message = b"Subject: =?iso-8859-1?Q?Fr\xf6sche?= K\xf6nig\r\n\r\n";
+    assert_eq!(field(message, "Subject"), [fold("Frösche König") + "\n"]);
+    assert_eq!(crate::envelope(message).subject, "Frösche König");
+}
+
+#[test]
 fn mail_as_programs_send_it_is_found_by_what_people_type() {
     let cases: [(&str, &[u8], &str); 8] = [
         ("charset=us-ascii", "Grüße".as_bytes(), "grüße"),

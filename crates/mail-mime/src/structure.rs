@@ -10,10 +10,11 @@
 use std::ops::Range;
 
 use dag_api::mailbox::v1::{BodyParameter, BodyPart, Envelope};
-use mail_parser::{ContentType, HeaderValue};
+use mail_parser::HeaderValue;
 
 use crate::boundary::pieces;
 use crate::header::{Field, Header};
+use crate::parameters::MimeValue;
 use crate::{envelope, limits, lines};
 
 /// Bytes of a part's header that are read.
@@ -40,6 +41,34 @@ pub(crate) fn read(message: &[u8]) -> (BodyPart, Envelope) {
 fn tree_of(message: &[u8], whole: Entity<'_>) -> BodyPart {
     let allowance = message.len().saturating_mul(ALLOWANCE);
     Reading { message, parts: 0, allowance }.part(whole, String::new(), 0, PLAIN)
+}
+
+/// Whether this parser gives the tree that an earlier [revision](crate::REVISION) stored. Only the headers of the
+/// parts are read, with `read`, so that a listing need not read every attachment.
+pub fn confirms<B: AsRef<[u8]>, E>(
+    tree: &BodyPart,
+    read: &mut dyn FnMut(Range<u64>) -> Result<B, E>,
+) -> Result<bool, E> {
+    let mut open = vec![(tree, PLAIN, limits::HEADER_BYTES)];
+    while let Some((part, usual, header_bytes)) = open.pop() {
+        let header_end = part.body_offset.min(part.header_offset + header_bytes as u64);
+        let end = part.end_offset.min(header_end + limits::LOOK_AHEAD_BYTES as u64);
+        let bytes = read(part.header_offset..end)?;
+        let header = Header::read(bytes.as_ref(), (header_end - part.header_offset) as usize);
+        let now = described(&header, &header.with_parameters(Field::Type), usual);
+        let said = |it: &BodyPart| {
+            let texts = [&it.r#type, &it.subtype, &it.encoding, &it.disposition, &it.description];
+            let names = (it.content_id.clone(), it.location.clone(), it.languages.clone());
+            let parameters = [it.parameters.clone(), it.disposition_parameters.clone()];
+            (texts.map(String::clone), names, parameters)
+        };
+        let has_lost_parts = part.r#type == "multipart" && part.parts.is_empty() && !part.truncated;
+        if said(&now) != said(part) || has_lost_parts {
+            return Ok(false);
+        }
+        open.extend(part.parts.iter().map(|inner| (inner, usual_in(part), PART_HEADER_BYTES)));
+    }
+    Ok(true)
 }
 
 /// The envelope alone.
@@ -92,20 +121,15 @@ impl<'m> Reading<'m> {
         usual: (&str, &str),
     ) -> BodyPart {
         self.parts += 1;
+        let kind = entity.header.with_parameters(Field::Type);
         let mut part = BodyPart {
             header_offset: entity.range.start as u64,
             body_offset: entity.body as u64,
             end_offset: entity.range.end as u64,
-            ..described(&entity.header)
+            ..described(&entity.header, &kind, usual)
         };
-        if part.r#type.is_empty() {
-            (part.r#type, part.subtype) = (usual.0.into(), usual.1.into());
-        }
-        if part.encoding.is_empty() {
-            part.encoding = "7bit".into();
-        }
         let body = entity.body..entity.range.end;
-        self.descend(&mut part, &entity.header, body, &section, depth);
+        self.descend(&mut part, kind.parameter("boundary"), body, &section, depth);
         part.section = section;
         part
     }
@@ -113,7 +137,7 @@ impl<'m> Reading<'m> {
     fn descend(
         &mut self,
         part: &mut BodyPart,
-        header: &Header<'_>,
+        boundary: &str,
         body: Range<usize>,
         section: &str,
         depth: usize,
@@ -139,9 +163,8 @@ impl<'m> Reading<'m> {
             part.parts.push(inner);
             return;
         }
-        // RFC 2046 5.1.5.
-        let usual = if part.subtype == "digest" { ("message", "rfc822") } else { PLAIN };
-        for range in pieces(self.message, body, header.boundary().as_bytes()) {
+        let usual = usual_in(part);
+        for range in pieces(self.message, body, boundary.as_bytes()) {
             if self.parts >= limits::PARTS {
                 part.truncated = true;
                 return;
@@ -181,24 +204,26 @@ pub(crate) fn header_length(entity: &[u8]) -> usize {
     at
 }
 
-fn described(header: &Header<'_>) -> BodyPart {
+/// What the parts of a part are if they do not say it (RFC 2046 5.1.5).
+fn usual_in(part: &BodyPart) -> (&'static str, &'static str) {
+    if part.subtype == "digest" { ("message", "rfc822") } else { PLAIN }
+}
+
+/// What a header says of its part. `kind` is its `Content-Type`.
+fn described(header: &Header<'_>, kind: &MimeValue, usual: (&str, &str)) -> BodyPart {
     let text = |field: Field| envelope::cut(header.text(field), TEXT_BYTES);
-    let kind = header.value(Field::Type).as_content_type();
-    let disposition = header.value(Field::Disposition).as_content_type();
-    let mut type_parameters = kind.map(parameters).unwrap_or_default();
-    if let Some(boundary) = type_parameters.iter_mut().find(|it| it.name == "boundary") {
-        boundary.value = envelope::cut(header.boundary(), TEXT_BYTES);
-    }
+    let disposition = header.with_parameters(Field::Disposition);
+    let names = if kind.kind.is_empty() { usual } else { (&*kind.kind, &*kind.subtype) };
     BodyPart {
-        r#type: kind.map(|kind| lower(&kind.c_type)).unwrap_or_default(),
-        subtype: kind.and_then(|kind| kind.subtype()).map(lower).unwrap_or_default(),
-        parameters: type_parameters,
+        r#type: lower(names.0),
+        subtype: lower(names.1),
+        parameters: parameters(kind),
         content_id: text(Field::ContentId),
         description: text(Field::Description),
-        encoding: lower(header.encoding()),
-        disposition: disposition.map(|kind| lower(&kind.c_type)).unwrap_or_default(),
-        disposition_parameters: disposition.map(parameters).unwrap_or_default(),
-        languages: languages(header.value(Field::Language)),
+        encoding: lower(Some(header.encoding()).filter(|it| !it.is_empty()).unwrap_or("7bit")),
+        disposition: lower(&disposition.kind),
+        disposition_parameters: parameters(&disposition),
+        languages: languages(header.first(Field::Language)),
         location: text(Field::Location),
         ..BodyPart::default()
     }
@@ -214,13 +239,12 @@ fn languages(value: &HeaderValue<'_>) -> Vec<String> {
     }
 }
 
-fn parameters(kind: &ContentType<'_>) -> Vec<BodyParameter> {
-    let attributes = kind.attributes().unwrap_or_default().iter().take(PARAMETERS);
-    let parameter = |attribute: &mail_parser::Attribute<'_>| BodyParameter {
-        name: lower(&attribute.name),
-        value: envelope::cut(&attribute.value, TEXT_BYTES),
+fn parameters(value: &MimeValue) -> Vec<BodyParameter> {
+    let bounded = |it: &BodyParameter| BodyParameter {
+        name: envelope::cut(&it.name, TEXT_BYTES),
+        value: envelope::cut(&it.value, TEXT_BYTES),
     };
-    attributes.map(parameter).collect()
+    value.parameters.iter().take(PARAMETERS).map(bounded).collect()
 }
 
 fn lower(text: &str) -> String {

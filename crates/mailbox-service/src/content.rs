@@ -120,6 +120,29 @@ impl<'a> Content<'a> {
         Ok(())
     }
 
+    /// Replaces a tree and a preview that an earlier release has misread. A damaged message keeps its stored ones.
+    pub fn correct_structure(&mut self) -> Result<(), ReadFault> {
+        let Some(tree) = unless_bad(self.confirmed_structure())? else { return Ok(()) };
+        if (tree.is_none() || parse::is_preview_doubtful(&self.email))
+            && let Some(stored) = unless_bad(self.all_stored())?
+        {
+            let parsed = mail_mime::parse(&stored);
+            self.email.body_structure = parsed.body.encode_to_vec().into();
+            self.email.preview = parsed.preview;
+        }
+        Ok(())
+    }
+
+    fn confirmed_structure(&mut self) -> Result<Option<BodyPart>, ReadFault> {
+        if parsed::is_current(&self.email) {
+            return Ok(parse::structure(&self.email));
+        }
+        if self.is_small() {
+            self.all_stored()?;
+        }
+        parsed::confirmed_structure(&self.email.clone(), &mut |range| self.stored(range))
+    }
+
     /// Fails unless all of the body can be read.
     pub fn check_whole(&mut self) -> Result<(), ReadFault> {
         self.all_stored().map(drop)
@@ -130,7 +153,7 @@ impl<'a> Content<'a> {
             return Ok(tree.clone());
         }
         let is_as_stored = self.size()? == self.email.size;
-        let stored = is_as_stored.then(|| parse::current_structure(&self.email)).flatten();
+        let stored = if is_as_stored { self.confirmed_structure()? } else { None };
         let tree = match stored.filter(|it| !it.truncated) {
             Some(tree) => Arc::new(tree),
             None => {

@@ -194,7 +194,8 @@ fn cut(view: View<'_>, place: Place, email: &Email, name: &str, wanted: &Wanted)
     let mut range = whole.clone();
     if !name.is_empty() {
         // The stored tree tells where a section is; where it was cut short, the message itself does.
-        let stored = parse::current_structure(email).and_then(|tree| mail_mime::find(&tree, name));
+        let stored = parse::confirmed_structure(email, &mut |range| read(range))?;
+        let stored = stored.and_then(|tree| mail_mime::find(&tree, name));
         let found = match stored.filter(|section| !section.truncated) {
             None => mail_mime::find(&mail_mime::structure(&read(whole.clone())?), name),
             found => found,

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::content::{Content, part_of};
 use super::list::{check_ranges, ranges};
 use super::meta::{api_message, readable};
-use super::{Found, MailboxServer, Place, Seen, check_damage_is_wanted, check_live};
+use super::{Found, MailboxServer, Place, Seen, check_damage_is_wanted, check_live, parse};
 use crate::cancellation::Cancellation;
 
 /// A page ends with the message that takes it beyond this; one message has no more content either.
@@ -218,6 +218,9 @@ fn fetch(
         content.correct_envelope()?;
     }
     let size = ready.size(&mut content)?;
+    if wanted == api::MessageView::Full && parse::is_preview_doubtful(&content.email) {
+        content.correct_structure()?;
+    }
     ready.messages_read += u32::from(content.was_read());
     // `body` replaces the stored tree, which therefore need not be decoded.
     let email = query::Email { body_structure: Bytes::new(), ..content.email };

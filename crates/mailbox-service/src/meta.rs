@@ -31,16 +31,17 @@ pub(super) fn describe(
     messages.into_iter().map(describe).collect()
 }
 
-/// With the envelope as this release reads it, if the view has one.
+/// With the envelope, the tree and the preview as this release reads them, if the view has those.
 pub(super) fn corrected(
     view: View<'_>,
     email: Option<Email>,
     wanted: api::MessageView,
 ) -> Result<Option<Email>, ReadFault> {
     match email {
-        Some(email) if wanted == api::MessageView::Full && parse::is_envelope_doubtful(&email) => {
+        Some(email) if wanted == api::MessageView::Full && !parse::is_current(&email) => {
             let mut content = Content::of(view, email, false);
             content.correct_envelope()?;
+            content.correct_structure()?;
             Ok(Some(content.email))
         }
         other => Ok(other),

@@ -5,8 +5,10 @@ use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
 use dag_node::request::calls::{self, Part};
 use dag_node::store::bodies::compress_content;
-use dag_node::store::parsed::{Appendix, is_current};
-pub(super) use dag_node::store::parsed::{bare_line_feeds, current_structure, structure};
+use dag_node::store::parsed::Appendix;
+pub(super) use dag_node::store::parsed::{
+    bare_line_feeds, confirmed_structure, is_current, structure,
+};
 use dag_types::MailboxId;
 use mailbox::command::{Content, Parsed};
 use mailbox::query::Email;
@@ -96,11 +98,11 @@ pub(super) fn envelope(email: &Email) -> Option<api::Envelope> {
     stored.then(|| api::Envelope::decode(email.envelope.clone()).unwrap_or_default())
 }
 
-/// Whether the stored envelope is from an earlier parser and has the traces of its faults: lost letters, or an
-/// address that is not plain.
+/// Whether the stored envelope is from an earlier parser and may have its faults: text that came from another
+/// charset, or an address that is not plain.
 pub(super) fn is_envelope_doubtful(email: &Email) -> bool {
     let Some(it) = (!is_current(email)).then(|| envelope(email)).flatten() else { return false };
-    let is_garbled = |text: &str| text.contains(char::REPLACEMENT_CHARACTER);
+    let is_garbled = |text: &str| !text.is_ascii() || text.contains(['\u{1b}', '+']);
     let is_plain = |address: &str| {
         let has_both = address.find('@').is_some_and(|at| at > 0);
         has_both && !address.contains([' ', '"', '(', ':'])
@@ -108,6 +110,14 @@ pub(super) fn is_envelope_doubtful(email: &Email) -> bool {
     let lists = [&it.from, &it.sender, &it.reply_to, &it.to, &it.cc, &it.bcc];
     is_garbled(&it.subject)
         || lists.into_iter().flatten().any(|it| is_garbled(&it.name) || !is_plain(&it.address))
+}
+
+/// Whether the stored preview is from an earlier parser that may have missed the text or its charset.
+pub(super) fn is_preview_doubtful(email: &Email) -> bool {
+    let has_lost_parts = |tree: api::BodyPart| tree.r#type == "multipart" && tree.parts.is_empty();
+    !is_current(email)
+        && (email.preview.contains([char::REPLACEMENT_CHARACTER, '\u{1b}'])
+            || email.preview.is_empty() && structure(email).is_some_and(has_lost_parts))
 }
 
 #[cfg(test)]
@@ -179,16 +189,25 @@ mod tests {
             encoding: encoding.into(),
             ..Default::default()
         };
-        for (kind, encoding, is_kept) in [
-            ("text", "base64", true),
-            ("text", "base64 (note)", false),
-            ("multipart", "7bit", false),
+        for (message, is_kept) in [
+            ("Content-Type: text/plain\r\n\r\n", true),
+            ("Content-Type: text/plain; charset=\r\n koi8-r\r\n\r\n", false),
+            ("Content-Type: text/plain\r\nContent-Transfer-Encoding: base64 (note)\r\n\r\n", false),
         ] {
-            let email = stored_earlier(tree(kind, encoding), ("", "a@b"));
-            assert_eq!(current_structure(&email).is_some(), is_kept, "{kind} {encoding}");
+            let (subtype, end) = ("plain".into(), message.len() as u64);
+            let stored = api::BodyPart {
+                subtype,
+                body_offset: end,
+                end_offset: end,
+                ..tree("text", "7bit")
+            };
+            let email = stored_earlier(stored, ("", "a@b"));
+            let found = confirmed_structure(&email, &mut |_| Ok::<_, ()>(message));
+            assert_eq!(found.unwrap().is_some(), is_kept, "{message}");
         }
+        assert!(is_preview_doubtful(&stored_earlier(tree("multipart", "7bit"), ("", "a@b"))));
         for (from, is_doubtful) in
-            [(("Ann", "a@b"), false), (("a.b", "@b"), true), (("J\u{fffd}rg", "a@b"), true)]
+            [(("Ann", "a@b"), false), (("a.b", "@b"), true), (("JÃ¶rg", "a@b"), true)]
         {
             assert_eq!(
                 is_envelope_doubtful(&stored_earlier(tree("text", "7bit"), from)),
@@ -200,7 +219,8 @@ mod tests {
             body_structure: now.body_structure,
             ..stored_earlier(tree("", ""), ("", "root"))
         };
-        assert!(current_structure(&email).is_some() && !is_envelope_doubtful(&email));
+        assert!(confirmed_structure(&email, &mut |_| Err::<&str, _>(())).unwrap().is_some());
+        assert!(!is_envelope_doubtful(&email) && !is_preview_doubtful(&email));
     }
 
     #[tokio::test]

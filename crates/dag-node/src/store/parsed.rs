@@ -1,5 +1,7 @@
 //! What the proposer of a message stored about its parts and line ends.
 
+use std::ops::Range;
+
 use dag_api::mailbox::v1::BodyPart;
 use mailbox::query::Email;
 use prost::Message as _;
@@ -33,16 +35,28 @@ pub fn added_returns(email: &Email) -> Option<u64> {
 }
 
 /// The stored tree, unless the parser of this release may find another. An earlier one can have missed a
-/// boundary, of which its tree shows nothing.
+/// boundary or a parameter, of which its tree shows nothing.
 pub fn current_structure(email: &Email) -> Option<BodyPart> {
-    let is_simple = |tree: &BodyPart| {
-        let is_token = tree.encoding.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-');
-        is_token && !matches!(&*tree.r#type, "multipart" | "message")
-    };
-    structure(email).filter(|tree| is_simple(tree) || is_current(email))
+    is_current(email).then(|| structure(email)).flatten()
+}
+
+/// The stored tree, if this release's parser has made it or [confirms](mail_mime::confirms) it with the headers that
+/// `read` takes from the message. The first parser also missed boundaries that no header shows.
+pub fn confirmed_structure<B: AsRef<[u8]>, E>(
+    email: &Email,
+    read: &mut dyn FnMut(Range<u64>) -> Result<B, E>,
+) -> Result<Option<BodyPart>, E> {
+    let Some(tree) = structure(email) else { return Ok(None) };
+    let is_right = is_current(email)
+        || ((revision(email) > 0 || tree.parts.is_empty()) && mail_mime::confirms(&tree, read)?);
+    Ok(is_right.then_some(tree))
 }
 
 /// Whether the parser of this release, or a later one, has read the message.
 pub fn is_current(email: &Email) -> bool {
-    Appendix::decode(&email.body_structure[..]).is_ok_and(|it| it.revision >= mail_mime::REVISION)
+    revision(email) >= mail_mime::REVISION
+}
+
+fn revision(email: &Email) -> u32 {
+    Appendix::decode(&email.body_structure[..]).map_or(0, |it| it.revision)
 }

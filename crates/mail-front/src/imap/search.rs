@@ -160,9 +160,9 @@ impl Session<'_> {
 }
 
 fn check_charset(search: &Search) -> Result<()> {
-    match search.charset.as_ref().map(|name| name.to_ascii_uppercase()).as_deref() {
-        None | Some("UTF-8" | "US-ASCII") => Ok(()),
-        Some(_) => Err(Failure::no(Code::BadCharset, "unsupported charset; use UTF-8")),
+    match search.charset.as_deref().is_none_or(|name| mail_mime::term_decoder(name).is_some()) {
+        true => Ok(()),
+        false => Err(Failure::no(Code::BadCharset, "unsupported charset; use UTF-8")),
     }
 }
 

@@ -36,22 +36,17 @@ pub fn search(input: &mut Scanner<'_>, by_uid: bool, verb: &str) -> Result<Searc
     }
     let charset =
         (verb != "SEARCH" || input.eat(" CHARSET")).then(|| input.space()?.text()).transpose()?;
-    Ok(Search {
-        by_uid,
-        returns,
-        order,
-        threading,
-        charset,
-        key: Key::AllOf(input.space()?.several(|input| key(input, 0))?),
-    })
+    let named = charset.as_deref().unwrap_or("UTF-8");
+    let key = Key::AllOf(input.space()?.several(|input| key(input, named, 0))?);
+    Ok(Search { by_uid, returns, order, threading, charset, key })
 }
 
-fn key(input: &mut Scanner<'_>, depth: usize) -> Result<Key> {
+fn key(input: &mut Scanner<'_>, charset: &str, depth: usize) -> Result<Key> {
     if depth > DEPTH_MAX {
         return Err("at most 32 levels");
     }
     match input.0.first() {
-        Some(b'(') => return input.list(|input| key(input, depth + 1)).map(Key::AllOf),
+        Some(b'(') => return input.list(|input| key(input, charset, depth + 1)).map(Key::AllOf),
         Some(b'0'..=b'9' | b'*' | b'$') => return input.set(false).map(Key::Set),
         _ => {}
     }
@@ -59,17 +54,18 @@ fn key(input: &mut Scanner<'_>, depth: usize) -> Result<Key> {
     Ok(match &*name {
         "ALL" | "OLD" | "SAVEDATESUPPORTED" => Key::AllOf(Vec::new()),
         "NEW" | "RECENT" => Key::AnyOf(Vec::new()),
-        "NOT" => Key::NoneOf(vec![key(input.space()?, depth + 1)?]),
-        "OR" => alternatives(input, depth)?,
+        "NOT" => Key::NoneOf(vec![key(input.space()?, charset, depth + 1)?]),
+        "OR" => alternatives(input, charset, depth)?,
         "UID" => Key::Set(input.space()?.set(true)?),
         "BCC" | "CC" | "FROM" | "SUBJECT" | "TO" => {
-            Key::Term(Condition::Field(FieldText { name, text: text(input)? }))
+            Key::Term(Condition::Field(FieldText { name, text: term(input, charset)? }))
         }
-        "HEADER" => {
-            Key::Term(Condition::Field(FieldText { name: text(input)?, text: text(input)? }))
-        }
-        "BODY" => Key::Term(Condition::Body(text(input)?)),
-        "TEXT" => Key::Term(Condition::Text(text(input)?)),
+        "HEADER" => Key::Term(Condition::Field(FieldText {
+            name: text(input)?,
+            text: term(input, charset)?,
+        })),
+        "BODY" => Key::Term(Condition::Body(term(input, charset)?)),
+        "TEXT" => Key::Term(Condition::Text(term(input, charset)?)),
         "KEYWORD" => Key::Term(Condition::Keyword(text(input)?)),
         "UNKEYWORD" => not(Condition::Keyword(text(input)?)),
         "EMAILID" => Key::Term(Condition::EmailId(text(input)?)),
@@ -102,18 +98,23 @@ fn key(input: &mut Scanner<'_>, depth: usize) -> Result<Key> {
 }
 
 /// Programs chain hundreds of ORs; they are one level here.
-fn alternatives(input: &mut Scanner<'_>, depth: usize) -> Result<Key> {
+fn alternatives(input: &mut Scanner<'_>, charset: &str, depth: usize) -> Result<Key> {
     let (mut keys, mut wanted) = (Vec::new(), 2);
     while keys.len() < wanted {
         match input.peek(" OR ") && input.eat(" OR") {
             true => wanted += 1,
-            false => keys.push(key(input.space()?, depth + 1)?),
+            false => keys.push(key(input.space()?, charset, depth + 1)?),
         }
     }
     Ok(Key::AnyOf(keys))
 }
 
-/// Another charset is refused later, by its name.
+/// An unknown charset is refused later, by its name.
+fn term(input: &mut Scanner<'_>, charset: &str) -> Result<String> {
+    let bytes = input.space()?.bytes()?;
+    Ok(mail_mime::term_decoder(charset).map(|decode| decode(&bytes)).unwrap_or_default())
+}
+
 fn text(input: &mut Scanner<'_>) -> Result<String> {
     Ok(String::from_utf8_lossy(&input.space()?.bytes()?).into_owned())
 }
