@@ -58,7 +58,8 @@ pub enum Error {
     Key { source_name: String, detail: String },
     #[error(
         "There is no backup repository at {location}: {detail}. Check the location, and that its \
-         file system is mounted. `dagctl backup init` creates a repository."
+         file system is mounted. `dagctl backup init LOCATION --key FILE --spare-key FILE` creates a \
+         repository, or gives one whose `config` is lost or corrupt a new one."
     )]
     NoRepository { location: String, detail: String },
     #[error("There is already a backup repository at {location}. Choose another location.")]

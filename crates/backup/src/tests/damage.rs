@@ -254,7 +254,8 @@ async fn a_repository_is_readable_after_config_was_deleted_or_replaced() {
         assert_eq!(repository.config().id, world.repository.config().id);
         world.read(&repository, 2, ANN).await.unwrap();
         assert!(matches!(repository.problems(0)[..], [Problem::Config(_)]));
-        assert!(world.repository.refresh().await.is_err());
+        let error = world.repository.refresh().await.unwrap_err().to_string();
+        assert!(error.contains("--key FILE --spare-key FILE"), "{error}");
     }
 }
 
