@@ -1,6 +1,6 @@
 //! `dagctl backup history`: when messages arrived in a mailbox and when they left it.
 
-use backup::{Repository, RowChange};
+use backup::{Error, Repository, RowChange};
 use backup_restore::repository::cannot_use;
 use backup_restore::saved::replay::{Visit, replay};
 use backup_restore::saved::selection::Whose;
@@ -133,8 +133,10 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
             .next()
             .map_or_else(|| whose.not_found(&start), cannot_use(what)));
     }
-    let (damage, unprotected): (Vec<_>, Vec<_>) = gaps.iter().partition(|gap| gap.is_damage());
-    let mut notes: Vec<String> = unprotected.iter().map(ToString::to_string).collect();
+    // A hold keeps old points while later ones expire, which is as the operator intended.
+    let is_damage = |gap: &&Error| gap.is_damage() && !matches!(gap, Error::Expired { .. });
+    let (damage, expected): (Vec<_>, Vec<_>) = gaps.iter().partition(is_damage);
+    let mut notes: Vec<String> = expected.iter().map(ToString::to_string).collect();
     notes.extend(then.filter(|then| *then != id).map(|then| {
         format!("Earlier, this address belonged to mailbox {then}, which has its own history.")
     }));
