@@ -27,7 +27,7 @@ mod uid_set;
 
 pub use convert::{BadMessage, Token};
 pub use method::{Method, PERSON_HEADER, REASON_HEADER};
-pub use problem::{Facts, Problem};
+pub use problem::{ERROR_TRAILER, Facts, PUSHBACK_TRAILER, Problem, RETRY_TRAILER};
 pub use reason::{DOMAIN, Reason, Retry};
 
 /// The check with which a dry run fails if a node that it needs runs an earlier release.

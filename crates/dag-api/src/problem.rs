@@ -4,11 +4,19 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use dag_types::{ActivationId, DatabaseId, Lineage, NodeId};
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use crate::mailbox::v1::Failure;
-use crate::reason::{DOMAIN, Reason};
+use crate::reason::{DOMAIN, Reason, Retry};
+
+/// The trailer with an error's reason.
+pub const ERROR_TRAILER: &str = "holdfast-error";
+/// The trailer that says how to retry after an error.
+pub const RETRY_TRAILER: &str = "holdfast-retry";
+/// The trailer that gRPC's own retries obey (gRFC A6). A negative value forbids them.
+pub const PUSHBACK_TRAILER: &str = "grpc-retry-pushback-ms";
 
 /// An error with its reason, its words for people, and the facts that a program may use.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +58,9 @@ pub struct Facts {
 impl Problem {
     /// The check of [`Reason::DigestMismatch`] for a stored message whose content cannot be read.
     pub const BODY_DAMAGED: &str = "body-damaged";
+
+    /// The check of [`Reason::TooLarge`] for a request that exceeds the size of one gRPC message.
+    pub const OVERSIZED_REQUEST: &str = "request";
 
     /// A problem without facts.
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
@@ -111,14 +122,46 @@ impl Problem {
         self.reason.is_retryable()
     }
 
+    /// The code of its reason, except where gRPC prescribes another.
+    fn code(&self) -> Code {
+        match (self.reason, self.facts.check.as_deref()) {
+            (Reason::TooLarge, Some(Self::OVERSIZED_REQUEST)) => Code::ResourceExhausted,
+            (reason, _) => reason.code(),
+        }
+    }
+
     /// The status of a call.
     pub fn to_status(&self) -> Status {
+        let (code, retry) = (self.code(), self.reason.retry());
         let mut details = ErrorDetails::new();
         details.set_error_info(self.reason.as_str(), DOMAIN, self.facts.to_metadata());
         if let Some(wait) = self.retry_after {
             details.set_retry_info(Some(wait));
         }
-        Status::with_error_details(self.reason.code(), self.message.clone(), details)
+        let mut trailers = MetadataMap::new();
+        trailers.insert(ERROR_TRAILER, MetadataValue::from_static(self.reason.as_str()));
+        trailers.insert(RETRY_TRAILER, MetadataValue::from_static(retry.as_str()));
+        let pushback = match retry {
+            Retry::Never => Some(-1),
+            _ => self.retry_after.map(|wait| i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)),
+        };
+        if let Some(millis) = pushback {
+            trailers.insert(PUSHBACK_TRAILER, MetadataValue::from(millis));
+        }
+        Status::with_error_details_and_metadata(code, self.message.clone(), details, trailers)
+    }
+
+    /// Reads the status with which tonic rejects a request that is too large to decode. `None` for any other.
+    pub fn of_oversized(status: &Status) -> Option<Self> {
+        let (_, sizes) = status.message().split_once("decoded message length too large")?;
+        let mut sizes = sizes.split(' ').filter_map(|word| word.parse::<u64>().ok());
+        let (size, limit) = (sizes.next()?, sizes.next()?);
+        let text = format!(
+            "the request is {size} bytes and the limit is {limit}; split it, or send its message \
+             in chunks with DeliverMessages or AppendMessages"
+        );
+        let problem = Self::new(Reason::TooLarge, text).check(Self::OVERSIZED_REQUEST);
+        (status.code() == Code::OutOfRange).then(|| problem.limit(size, limit))
     }
 
     /// Reads a status. `None` where it is not ours or has a reason that this release does not know.
@@ -139,11 +182,12 @@ impl Problem {
     pub fn to_failure(&self) -> Failure {
         let wait = self.retry_after.map_or(0, |wait| wait.as_millis() as u64);
         Failure {
-            code: self.reason.code() as u32,
+            code: self.code() as u32,
             reason: self.reason.as_str().to_owned(),
             message: self.message.clone(),
             metadata: self.facts.to_metadata(),
             retry_after_ms: wait,
+            retry: self.reason.retry().as_str().to_owned(),
         }
     }
 
@@ -245,6 +289,58 @@ mod tests {
                 assert_eq!(Problem::from_failure(&failure).unwrap(), problem);
             }
         }
+    }
+
+    fn trailers(status: &Status) -> [Option<&str>; 3] {
+        [ERROR_TRAILER, RETRY_TRAILER, PUSHBACK_TRAILER]
+            .map(|name| status.metadata().get(name).map(|value| value.to_str().unwrap()))
+    }
+
+    #[test]
+    fn plain_trailers_give_the_reason_and_say_whether_and_when_to_retry() {
+        for &reason in Reason::ALL {
+            let (name, retry) = (Some(reason.as_str()), Some(reason.retry().as_str()));
+            let (delayed, bare) = match reason.is_retryable() {
+                true => (Some("250"), None),
+                false => (Some("-1"), Some("-1")),
+            };
+            assert_eq!(trailers(&full(reason).to_status()), [name, retry, delayed]);
+            assert_eq!(trailers(&Problem::new(reason, "").to_status()), [name, retry, bare]);
+            assert_eq!(full(reason).to_failure().retry, reason.retry().as_str());
+        }
+    }
+
+    #[test]
+    fn an_oversized_request_has_a_reason_and_the_code_that_grpc_prescribes() {
+        let text = "Error, decoded message length too large: found 9 bytes, the limit is: 4 bytes";
+        let problem = Problem::of_oversized(&Status::out_of_range(text)).unwrap();
+        assert_eq!((problem.facts.value, problem.facts.limit), (Some(9), Some(4)));
+        assert_eq!(problem.to_status().code(), Code::ResourceExhausted);
+        assert_eq!(Problem::from_status(&problem.to_status()), Some(problem));
+        let response = Status::out_of_range(text.replace("decoded", "encoded"));
+        assert_eq!(Problem::of_oversized(&response), None);
+    }
+
+    #[test]
+    fn the_shipped_definitions_decode_the_details() {
+        use prost::Message as _;
+
+        #[allow(clippy::all)]
+        mod rpc {
+            tonic::include_proto!("google.rpc");
+        }
+        let status = full(Reason::Overloaded).to_status();
+        let status = rpc::Status::decode(status.details()).unwrap();
+        assert_eq!((status.code, &*status.message), (8, "words about OVERLOADED"));
+        let detail = |name| {
+            let url = format!("type.googleapis.com/google.rpc.{name}");
+            &status.details.iter().find(|detail| detail.type_url == url).unwrap().value[..]
+        };
+        let info = rpc::ErrorInfo::decode(detail("ErrorInfo")).unwrap();
+        assert_eq!([&*info.reason, &*info.domain], ["OVERLOADED", DOMAIN]);
+        assert_eq!(info.metadata["limit"], "1000");
+        let delay = rpc::RetryInfo::decode(detail("RetryInfo")).unwrap().retry_delay;
+        assert_eq!(delay.unwrap().nanos, 250_000_000);
     }
 
     #[test]

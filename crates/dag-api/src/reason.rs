@@ -29,6 +29,19 @@ pub enum Retry {
     SameId,
 }
 
+impl Retry {
+    /// The name on the wire.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Never => "no",
+            Self::Later => "later",
+            Self::Elsewhere => "elsewhere",
+            Self::Relocate => "locate",
+            Self::SameId => "same-id",
+        }
+    }
+}
+
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $text:literal, $code:ident, $retry:ident;)*) => {
         /// A stable reason of an error; its name on the wire is [`Reason::as_str`].
@@ -173,7 +186,7 @@ reasons! {
     UidValidityChanged = "UIDVALIDITY_CHANGED", FailedPrecondition, Never;
     /// The bytes are not those of the digest, checksum or size that came with them.
     DigestMismatch = "DIGEST_MISMATCH", InvalidArgument, Never;
-    /// The message is too large. Facts: value and limit.
+    /// The message is too large, or with a check, too large to be sent this way. Facts: value and limit.
     TooLarge = "TOO_LARGE", InvalidArgument, Never;
     /// One of the API's limits. Facts: which, value and limit.
     LimitExceeded = "LIMIT_EXCEEDED", InvalidArgument, Never;
