@@ -488,6 +488,8 @@ impl Node {
             Some(report) => (!report.is_fresh()).then(|| Millis(report.age_ms())),
             None => Some(self.running()),
         };
+        // A leader whose log still arrives is alive, even if its reports do not arrive.
+        let silence = silence.filter(|_| !self.hears_leader(database));
         self.endpoint(node, database).map(|endpoint| Hint { node, endpoint, silence })
     }
 

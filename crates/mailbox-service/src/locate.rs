@@ -13,7 +13,7 @@ use dag_node::node::Node;
 use dag_node::request::admission::Kind;
 use dag_node::request::{calls, status};
 use dag_node::store::machine::{ReadFault, View};
-use dag_types::{DatabaseId, MailboxId, parking, probe};
+use dag_types::{DatabaseId, MailboxId, NodeId, parking, probe};
 use directory::address::Address;
 use directory::{MailboxRecord, query};
 use storage::state::StateRead;
@@ -205,7 +205,10 @@ fn place_of(record: &MailboxRecord) -> Place {
 
 pub(super) fn located(node: &Node, place: Place, token: Token) -> api::LocateMailboxResponse {
     let Place { database, mailbox } = place;
-    let active = node.active_node(database);
+    let is_silent = |active: &NodeId| {
+        *active != node.id() && node.hint(database).is_none_or(|hint| hint.silence.is_some())
+    };
+    let active = node.active_node(database).filter(|active| !is_silent(active));
     let endpoint = active.and_then(|active| node.endpoint(active, database));
     let name = node.database(database).map(|record| record.name);
     api::LocateMailboxResponse {

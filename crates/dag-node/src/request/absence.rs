@@ -79,7 +79,7 @@ impl Node {
             return Absence::Unknown(None);
         };
         if group.read_barrier(deadline).await.is_err() {
-            let leader = group.leader().map(|leader| leader.node);
+            let leader = self.current_active(DatabaseId::CONTROL);
             return Absence::Unknown(leader.filter(|leader| *leader != self.id()));
         }
         match ControlState::read(&View(&*group.view())) {

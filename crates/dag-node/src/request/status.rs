@@ -40,26 +40,18 @@ pub fn gate_closed(database: DatabaseId, why: &dac::Closed) -> Problem {
 
 /// This node's copy is not the active one.
 pub fn not_active(database: DatabaseId, hint: Option<Hint>) -> Problem {
-    match hint {
-        Some(hint) => {
-            let text = match hint.silence {
-                None => format!("database {database} is active on node {}", hint.node),
-                Some(silence) => format!(
-                    "database {database} was last active on node {}, which has not responded for \
-                     {silence}",
-                    hint.node
-                ),
-            };
-            Problem::new(Reason::NotActiveCopy, text)
-                .database(database)
-                .active(hint.node, hint.endpoint)
+    let text = match &hint {
+        Some(Hint { node, silence: None, .. }) => {
+            format!("database {database} is active on node {node}")
         }
-        None => {
-            let text =
-                format!("this node knows of no active copy of database {database}; try again");
-            Problem::new(Reason::NotActiveCopy, text).database(database).retry_after(SOON)
-        }
-    }
+        Some(Hint { node, silence: Some(silence), .. }) => format!(
+            "database {database} was last active on node {node}, which has not responded for \
+             {silence}"
+        ),
+        None => format!("this node knows of no active copy of database {database}; try again"),
+    };
+    let problem = elsewhere(Problem::new(Reason::NotActiveCopy, text).database(database), hint);
+    if problem.facts.active_node.is_some() { problem } else { problem.retry_after(SOON) }
 }
 
 /// A proposal without an answer.
@@ -93,8 +85,9 @@ pub fn read(error: &ReadError, database: DatabaseId, hint: Option<Hint>) -> Prob
     }
 }
 
+/// Names the active node, unless it has stopped responding.
 fn elsewhere(problem: Problem, hint: Option<Hint>) -> Problem {
-    match hint {
+    match hint.filter(|hint| hint.silence.is_none()) {
         Some(hint) => problem.active(hint.node, hint.endpoint),
         None => problem,
     }

@@ -151,6 +151,12 @@ fn damage_is_told_from_an_engine_that_failed() {
 #[test]
 fn a_remembered_active_node_is_not_called_active() {
     let remembered = hint().map(|hint| Hint { silence: Some(Millis(15_000)), ..hint });
-    let text = not_active(DB, remembered).message;
+    let failed = propose(&ProposeError::Failed { reason: "crc".into() }, DB, remembered.clone());
+    let problem = not_active(DB, remembered);
+    for facts in [&problem.facts, &failed.facts] {
+        assert_eq!((facts.active_node, facts.active_endpoint.as_deref()), (None, None));
+    }
+    assert_eq!(problem.retry_after, Some(SOON));
+    let text = problem.message;
     assert!(text.contains("was last active on node 2") && text.contains("15000 ms"), "{text}");
 }

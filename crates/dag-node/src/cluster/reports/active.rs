@@ -1,7 +1,7 @@
 //! Which copy of a database is active now.
 //!
 //! A copy remembers its last leader until another one is elected, across restarts too, and a leader keeps its role
-//! after it has lost its majority. That is good enough to direct a request. It is not reported as a fact.
+//! after it has lost its majority. That is good enough to direct this node's own requests. It is not reported as a fact.
 
 use active_manager::control::ControlState;
 use dag_api::admin::v1 as api;
@@ -37,6 +37,13 @@ impl Node {
             (may_serve && is_confirmed).then_some(leader)
         });
         heard.or_else(|| self.reports.active(database))
+    }
+
+    /// Whether this node's copy of a database has recently heard from a leader on another node.
+    pub(crate) fn hears_leader(&self, database: DatabaseId) -> bool {
+        let group = self.member().ok().and_then(|member| member.registry.get(database));
+        let own = group.map(|group| group.status());
+        own.is_some_and(|own| own.role != Role::Leader && own.leader_silent < FOLLOWED)
     }
 
     /// Whether a database has had no active copy for some seconds.
