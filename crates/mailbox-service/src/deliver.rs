@@ -325,7 +325,8 @@ fn deliver_result(
         DeliverCode::Stored => api::DeliverCode::Stored,
         DeliverCode::Duplicate => api::DeliverCode::Duplicate,
         DeliverCode::OverQuota => api::DeliverCode::OverQuota,
-        DeliverCode::NoMailbox => api::DeliverCode::NoMailbox,
+        // Only the directory knows whether the address has a mailbox anywhere.
+        DeliverCode::NoMailbox => api::DeliverCode::MailboxMoved,
         DeliverCode::Refused if is_moving(result) => api::DeliverCode::MailboxMoved,
         DeliverCode::Refused | DeliverCode::Unspecified => api::DeliverCode::Refused,
     };
@@ -407,12 +408,12 @@ mod tests {
     }
 
     #[test]
-    fn a_recipient_that_was_not_reached_has_no_uid() {
+    fn a_recipient_that_the_database_lacks_is_to_be_located_and_has_no_uid() {
         let recipient = &header(1).recipients[0];
         let result =
             RecipientResult { code: DeliverCode::NoMailbox.into(), ..RecipientResult::default() };
         let shown = deliver_result(recipient, &result, DatabaseId(16));
-        assert_eq!(shown.code(), api::DeliverCode::NoMailbox);
+        assert_eq!(shown.code(), api::DeliverCode::MailboxMoved);
         assert_eq!((shown.uid, shown.email_id.as_str()), (0, ""));
     }
 }

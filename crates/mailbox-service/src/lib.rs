@@ -260,6 +260,7 @@ impl MailboxServer {
                 Box::pin(self.put_back(database, &content.clone().stage_any_size())).await?;
             }
         }
+        let creates = matches!(command.operation, Some(Operation::CreateMailbox(_)));
         let command = self.node.by_current_rules(command).traced();
         let answer = match self.anywhere.dry_run() {
             // Boxed, so that the future of every delivery does not grow by it.
@@ -276,6 +277,12 @@ impl MailboxServer {
             (token.log_index, token.log_part) = (response.log_index, response.log_part);
         }
         match response.outcome {
+            // The directory may have the mailbox in another database, or its address in another mailbox.
+            Some(Outcome::Rejected(rejection))
+                if rejection.reason() == mailbox::Reason::MailboxDeleted && !creates =>
+            {
+                Err(moved(Place::whole(database)))
+            }
             Some(Outcome::Rejected(rejection)) => Err(status::mailbox(&rejection, database)),
             Some(outcome) => Ok(Carried { outcome, token, replayed: response.replayed }),
             None => Err(unexpected(database)),

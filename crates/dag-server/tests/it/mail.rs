@@ -184,7 +184,7 @@ async fn bad_input_gets_a_typed_error_and_stores_nothing() {
         ..mail::Mailbox::default()
     };
     let delivered = nodes.deliver(&stranger, "d2", b"hello").await;
-    assert_eq!(delivered.results[0].code(), mail::DeliverCode::NoMailbox);
+    assert_eq!(delivered.results[0].code(), mail::DeliverCode::MailboxMoved);
     let missing = client.fetch_message(fetch(&mailbox, 77)).await;
     assert_eq!(reason(missing), Reason::MessageNotFound);
     let moved = client.fetch_message(fetch(&stranger, 1)).await;
