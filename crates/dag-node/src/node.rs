@@ -451,6 +451,18 @@ impl Node {
         }
     }
 
+    /// The same, but the error for a database that does not exist is final.
+    pub async fn group_by(
+        &self,
+        database: DatabaseId,
+        deadline: Instant,
+    ) -> Result<Group, Problem> {
+        match self.group(database) {
+            Ok(group) => Ok(group),
+            Err(problem) => Err(self.without_copy(database, problem, deadline).await),
+        }
+    }
+
     /// Fails this node's copy of a database, because its files are not as they were written. Another
     /// copy takes over, and a new one is built in its place.
     pub fn fail_copy(self: &Arc<Self>, database: DatabaseId, why: &str) {
@@ -556,10 +568,7 @@ impl Node {
         command: replication::Command,
         deadline: Instant,
     ) -> Result<Answer, Problem> {
-        let group = match self.group(database) {
-            Ok(group) => group,
-            Err(problem) => return Err(self.without_copy(database, problem, deadline).await),
-        };
+        let group = self.group_by(database, deadline).await?;
         if self.store.pressure(database) == Pressure::Slow {
             calls::spend(Part::HeldBack, tokio::time::sleep(SLOW_DOWN)).await;
         }
@@ -592,10 +601,7 @@ impl Node {
         deadline: Instant,
         work: impl FnOnce(Arc<dyn StateRead>, Token) -> F,
     ) -> Result<(Reading, F::Output), Problem> {
-        let group = match self.group(database) {
-            Ok(group) => group,
-            Err(problem) => return Err(self.without_copy(database, problem, deadline).await),
-        };
+        let group = self.group_by(database, deadline).await?;
         let refused = |error| status::read(&error, database, self.hint(database));
         let read =
             calls::spend(Part::Confirm, group.begin_read(deadline)).await.map_err(refused)?;

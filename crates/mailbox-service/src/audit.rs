@@ -35,7 +35,7 @@ pub(super) struct MailCall<'a> {
 }
 
 /// A request that names mailboxes.
-pub(super) trait AboutMail {
+pub(super) trait AboutMail: Sync {
     /// The database and the ID of each, as the caller states them.
     fn mailboxes(&self) -> impl Iterator<Item = (u64, &String)>;
 
@@ -60,6 +60,7 @@ impl MailboxServer {
     ) -> Result<MailCall<'_>, Problem> {
         let (deadline, message) = (self.deadline(request), request.get_ref());
         let _ticket = self.enter(message.turn(), message.encoded_len(), deadline).await?;
+        self.check_known(message, deadline).await?;
         let audited = person(request).map(|caller| (caller, request.get_ref().objects()));
         Ok(MailCall { deadline, node: &self.node, action, audited, _ticket })
     }
@@ -177,6 +178,7 @@ about_one_mailbox! {
     RestoreRecoverableItemsRequest SearchMessagesRequest SetFolderRightsRequest SetSubscriptionRequest
     ScanMessagesRequest SortMessagesRequest StoreFlagsRequest SyncFolderRequest ThreadMessagesRequest
     UpdateFolderRequest GetMailboxRequest GetQuotaRequest ReadManifestRequest
+    UpdateMailboxRequest PlanItemRestoreRequest PurgeRecoverableItemsRequest
 }
 
 impl AboutMail for api::DeliverHeader {

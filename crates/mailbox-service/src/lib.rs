@@ -583,6 +583,7 @@ impl MailboxService for MailboxServer {
         let (deadline, viewer) = (self.deadline(&request), audit::person(&request));
         let mailbox = request.get_ref().mailbox.clone();
         let _ticket = self.enter(request.get_ref().turn(), 0, deadline).await?;
+        self.check_known(request.get_ref(), deadline).await?;
         let found = self.mailbox(request.into_inner(), deadline).await;
         self.answer_view(viewer, mailbox.as_ref(), found).await
     }
@@ -618,8 +619,12 @@ impl MailboxService for MailboxServer {
 
     async fn deliver_message(
         &self,
-        request: Request<api::DeliverMessageRequest>,
+        mut request: Request<api::DeliverMessageRequest>,
     ) -> Result<Response<api::DeliverMessageResponse>, Status> {
+        let deadline = self.deadline(&request);
+        if let Some(header) = &mut request.get_mut().header {
+            self.route(header, deadline).await.inspect_err(calls::refused)?;
+        }
         let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.deliver_one(request.into_inner(), call.deadline).await).await
     }
@@ -703,6 +708,7 @@ impl MailboxService for MailboxServer {
         let (deadline, viewer) = (self.deadline(&request), audit::person(&request));
         let mailbox = request.get_ref().mailbox.clone();
         let _ticket = self.enter(request.get_ref().turn(), 0, deadline).await?;
+        self.check_known(request.get_ref(), deadline).await?;
         let found = self.quota(request.into_inner(), deadline).await;
         self.answer_view(viewer, mailbox.as_ref(), found).await
     }

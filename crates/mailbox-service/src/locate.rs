@@ -19,6 +19,7 @@ use directory::{MailboxRecord, query};
 use storage::state::StateRead;
 use tokio::time::Instant;
 
+use super::audit::AboutMail;
 use super::{MailboxServer, Place, restoring};
 use crate::names;
 
@@ -97,6 +98,52 @@ impl MailboxServer {
             }
         }
     }
+
+    /// Fails as `LocateMailbox` does for each mailbox that a request names without its database.
+    pub(super) async fn check_known(
+        &self,
+        request: &impl AboutMail,
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        let unplaced: Vec<&String> =
+            request.mailboxes().filter(|(database, _)| *database == 0).map(|(_, id)| id).collect();
+        for id in unplaced {
+            if known_here(&self.node, dag_api::convert::mailbox_id(id)?).is_err() {
+                self.check_exists(Subject::MailboxId(id.clone()), deadline).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a delivery without a database that of its first known recipient.
+    pub(super) async fn route(
+        &self,
+        header: &mut api::DeliverHeader,
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        if header.database_id != 0 || header.recipients.is_empty() {
+            return Ok(());
+        }
+        if let Some(database) = first_known(&self.node, &*header) {
+            header.database_id = database.0;
+            return Ok(());
+        }
+        // The error applies to all recipients, and an address can outlive a mailbox ID.
+        if let [only] = &header.recipients[..] {
+            let subject = match only.address.is_empty() {
+                true => Subject::MailboxId(only.mailbox_id.clone()),
+                false => Subject::Address(only.address.clone()),
+            };
+            self.check_exists(subject, deadline).await?;
+        }
+        Err(unlocated())
+    }
+
+    async fn check_exists(&self, subject: Subject, deadline: Instant) -> Result<(), Problem> {
+        let request = api::LocateMailboxRequest { mailbox: Some(subject), authoritative: true };
+        // Boxed, so that the future of every call does not grow by it.
+        Box::pin(self.locate(request, deadline)).await.map(drop)
+    }
 }
 
 /// The database of a mailbox, by this node's own copy of the directory.
@@ -106,9 +153,17 @@ pub(super) fn known_here(node: &Node, mailbox: MailboxId) -> Result<DatabaseId, 
     }
     let group = node.group(DIRECTORY)?;
     let known = find(&*group.view(), &Wanted::Id(mailbox))?;
-    known
-        .map(|record| record.database())
-        .ok_or_else(|| status::not_active(DIRECTORY, node.hint(DIRECTORY)))
+    known.map(|record| record.database()).ok_or_else(unlocated)
+}
+
+/// The database of the first of these mailboxes that this node's copy of the directory has.
+pub(super) fn first_known(node: &Node, request: &impl AboutMail) -> Option<DatabaseId> {
+    request.mailboxes().find_map(|(_, id)| known_here(node, id.parse().ok()?).ok())
+}
+
+/// Sends the caller to `LocateMailbox`, which has a final answer.
+fn unlocated() -> Problem {
+    Problem::new(Reason::MailboxMoved, "this node does not know the mailbox's database; locate it")
 }
 
 fn wanted(subject: Option<Subject>) -> Result<Wanted, Problem> {

@@ -51,6 +51,7 @@ impl MailboxServer {
         caller: &Caller,
         deadline: Instant,
     ) -> Result<api::PlanItemRestoreResponse, Problem> {
+        self.check_known(&request, deadline).await?;
         let api::PlanItemRestoreRequest { mailbox, item_ids, mut folder_id, new_folders } = request;
         if !new_folders.is_empty() && caller.role == Some(Role::Provisioner) {
             let text = "the target folder does not exist, and a provisioner may not create folders";

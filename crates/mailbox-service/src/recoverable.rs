@@ -85,6 +85,7 @@ impl MailboxServer {
         caller: &Caller,
         deadline: Instant,
     ) -> Result<api::PurgeRecoverableItemsResponse, Problem> {
+        self.check_known(&request, deadline).await?;
         let place = self.database_of(request.mailbox.as_ref())?;
         let (mailbox_id, items) = (id_bytes(place.mailbox), request.item_ids);
         let change = format!("{} items: recoverable -> gone", items.len());

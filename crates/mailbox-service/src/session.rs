@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::audit::{AboutMail, CHANGE};
-use super::{Frames, MailboxServer, Place};
+use super::{Frames, MailboxServer, Place, locate};
 use crate::upload::{Assembler, Frame, Header, Step, Upload};
 
 /// Messages of one session that are under way.
@@ -165,14 +165,18 @@ async fn read<S: Session>(
 
 /// Admits a message by its header. A long upload to a node that does not serve its database is refused at once.
 fn admit<S: Session>(server: &MailboxServer, header: &S::Header) -> Result<Permit, Problem> {
-    let (node, database) = (&server.node, S::database(header));
+    let node = &server.node;
+    let database = match S::database(header) {
+        DatabaseId(0) => locate::first_known(node, header).unwrap_or(DatabaseId::DIRECTORY),
+        database => database,
+    };
     if header.size() > SINGLE_FRAME_BYTES_MAX as u64
         && database >= DatabaseId::FIRST_MAILBOX_DATABASE
         && node.database(database).is_some()
         && node.active_node(database) != Some(node.id())
     {
-        for (database, mailbox) in header.mailboxes() {
-            server.check_home(Place::claimed(database, mailbox))?;
+        for (_, mailbox) in header.mailboxes() {
+            server.check_home(Place::claimed(database.0, mailbox))?;
         }
         return Err(status::not_active(database, node.hint(database)));
     }
@@ -200,11 +204,14 @@ impl Session for Deliveries {
 
     fn carry_out(
         server: MailboxServer,
-        header: Self::Header,
+        mut header: Self::Header,
         body: Upload,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Self::Done, Problem>> {
-        Box::pin(async move { server.deliver(header, body, deadline).await })
+        Box::pin(async move {
+            server.route(&mut header, deadline).await?;
+            server.deliver(header, body, deadline).await
+        })
     }
 
     fn answer(delivery_id: String, outcome: Result<Self::Done, Problem>) -> Self::Response {
@@ -238,7 +245,10 @@ impl Session for Appends {
         body: Upload,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Self::Done, Problem>> {
-        Box::pin(async move { server.append(header, body, deadline).await })
+        Box::pin(async move {
+            server.check_known(&header, deadline).await?;
+            server.append(header, body, deadline).await
+        })
     }
 
     fn answer(request_id: String, outcome: Result<Self::Done, Problem>) -> Self::Response {

@@ -18,6 +18,7 @@ impl MailboxServer {
         caller: &Caller,
         deadline: Instant,
     ) -> Result<api::UpdateMailboxResponse, Problem> {
+        self.check_known(&request, deadline).await?;
         let place = self.database_of(request.mailbox.as_ref())?;
         let settings = request.settings.ok_or_else(|| super::missing("settings"))?;
         let mask = request.update_mask.ok_or_else(|| super::missing("update_mask"))?;
