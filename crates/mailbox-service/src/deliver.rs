@@ -194,7 +194,8 @@ impl MailboxServer {
             let text =
                 "the messages in the batch exceed the total size limit; append them individually";
             let limit = limits::SINGLE_FRAME_BYTES_MAX as u64;
-            return Err(Problem::new(Reason::TooLarge, text).limit(size as u64, limit));
+            let problem = Problem::new(Reason::TooLarge, text).check("batch");
+            return Err(problem.limit(size as u64, limit));
         }
         super::append_parts::check_count(request.messages.len())?;
         let bodies = request.messages.iter().map(|message| message.content.clone()).collect();

@@ -180,12 +180,6 @@ impl<H: Header> Assembler<H> {
             let upload = Upload::checked(&header, chunk.data, Some(chunk.crc32));
             return Ok(Some((header, upload)));
         }
-        if header.blake3().len() != 32 {
-            return Err(bad(
-                "header.blake3",
-                "a message with several chunks requires a 32-byte digest",
-            ));
-        }
         let content = BytesMut::with_capacity(header.size() as usize);
         let partial = Partial { header, content, digest: blake3::Hasher::new() };
         self.partial = Some(partial);
@@ -211,9 +205,9 @@ impl<H: Header> Assembler<H> {
             return Ok(None);
         }
         let Partial { header, content, digest } = self.partial.take().expect("it was just there");
-        let content = content.freeze();
-        check_whole(&header, &content, || digest.finalize())?;
-        let upload = Upload::checked(&header, content, None);
+        let (content, digest) = (content.freeze(), digest.finalize());
+        check_whole(&header, &content, || digest)?;
+        let upload = Upload { content, crc32: None, blake3: Some(digest.into()) };
         Ok(Some((header, upload)))
     }
 }
@@ -237,7 +231,10 @@ fn check_frame(bytes: usize, limit: usize) -> Result<(), Problem> {
     if bytes <= limit {
         return Ok(());
     }
-    let text = format!("a frame has {bytes} bytes of content and the limit is {limit}; use chunks");
+    let text = format!(
+        "a frame has {bytes} bytes of content and the limit is {limit}; send the message in chunks \
+         of {CHUNK_BYTES_MAX} bytes with DeliverMessages or AppendMessages"
+    );
     Err(Problem::new(Reason::TooLarge, text).check("chunk").limit(bytes as u64, limit as u64))
 }
 

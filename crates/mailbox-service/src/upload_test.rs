@@ -58,6 +58,21 @@ fn a_large_message_is_put_together_from_its_chunks() {
 }
 
 #[test]
+fn the_digest_of_several_chunks_is_optional_and_is_verified_if_present() {
+    let send = |blake3: &[u8]| {
+        let header = DeliverHeader { blake3: blake3.to_vec().into(), ..header("a", b"hello") };
+        let mut session = Assembler::new(LIMIT);
+        assert!(matches!(session.take(frame("a", Some(header), chunk(0, b"he"))), Step::Wait));
+        session.take(frame("a", None, chunk(2, b"llo")))
+    };
+    let Step::Complete(_, upload) = send(&[]) else { panic!("a digest is required") };
+    assert_eq!(upload.blake3, Some(blake3::hash(b"hello").into()));
+    for wrong in [&[0; 32][..], &[0; 3]] {
+        assert_eq!(failure(send(wrong)).reason, Reason::DigestMismatch);
+    }
+}
+
+#[test]
 fn a_failed_message_does_not_end_the_session() {
     let mut session = Assembler::new(LIMIT);
     session.take(frame("a", Some(header("a", b"hello")), chunk(0, b"he")));
@@ -73,14 +88,12 @@ fn a_failed_message_does_not_end_the_session() {
 #[test]
 fn every_broken_rule_fails_the_message_with_its_reason() {
     let huge = DeliverHeader { size: LIMIT + 1, ..header("a", b"") };
-    let no_digest = DeliverHeader { blake3: Bytes::new(), ..header("a", b"hello") };
     let other_digest = DeliverHeader { size: 5, ..header("a", b"jello") };
     let mut damaged = chunk(0, b"hello");
     damaged.crc32 ^= 1;
     let large = vec![0; SINGLE_FRAME_BYTES_MAX + 1];
     for (what, header, chunk, reason) in [
         ("too large", Some(huge), chunk(0, b""), Reason::TooLarge),
-        ("no digest", Some(no_digest), chunk(0, b"he"), Reason::InvalidRequest),
         ("other digest", Some(other_digest), chunk(0, b"hello"), Reason::DigestMismatch),
         ("damaged", Some(header("a", b"hello")), damaged, Reason::DigestMismatch),
         ("too much", Some(header("a", b"hel")), chunk(0, b"hello"), Reason::DigestMismatch),
@@ -112,4 +125,8 @@ fn a_unary_message_is_checked_the_same_way() {
     let large = vec![0; 2048];
     let refused = check_single(&header("a", &large), &large, 1024).unwrap_err();
     assert_eq!((refused.reason, refused.facts.limit), (Reason::TooLarge, Some(1024)));
+    assert_eq!(refused.facts.check, None, "only an error without a check bounces a message");
+    let large = vec![0; SINGLE_FRAME_BYTES_MAX + 1];
+    let refused = check_single(&header("a", &large), &large, LIMIT).unwrap_err();
+    assert_eq!(refused.facts.check.as_deref(), Some("chunk"));
 }
