@@ -28,6 +28,7 @@ use storage::state::StateError;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
+use super::errors::ErrorCompletion;
 use super::locate::directory_fault;
 use super::{MailboxServer, Seen, respond};
 
@@ -39,8 +40,9 @@ type Fault = dag_types::change::Fault<StateError>;
 
 impl MailboxServer {
     /// The service for accounts, to add to a server.
-    pub fn account_service(self) -> AccountServiceServer<Self> {
-        AccountServiceServer::new(self).max_decoding_message_size(dag_api::limits::WIRE_BYTES_MAX)
+    pub fn account_service(self) -> ErrorCompletion<AccountServiceServer<Self>> {
+        let (node, limit) = (self.node.clone(), dag_api::limits::WIRE_BYTES_MAX);
+        ErrorCompletion::new(AccountServiceServer::new(self).max_decoding_message_size(limit), node)
     }
 
     /// The deadline of one step of a call that ends at `end`.

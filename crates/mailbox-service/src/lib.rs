@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `queue`, [`pools`] | when a request starts, and on which threads it works |
 //! | `upload` | messages that arrive in frames |
+//! | [`errors`] | what every error gets on its way out |
 
 mod accounts;
 mod append_parts;
@@ -18,6 +19,7 @@ mod changes;
 mod content;
 mod create;
 mod deliver;
+pub mod errors;
 mod fetch;
 mod fetch_many;
 mod flags;
@@ -86,6 +88,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use audit::{AboutMail as _, CHANGE, READ};
 use cancellation::Cancellation;
+use errors::ErrorCompletion;
 use pools::{Pool, Pools};
 use queue::{RequestQueue, Ticket};
 use slow_commits::SlowCommits;
@@ -136,12 +139,12 @@ impl MailboxServer {
     }
 
     /// The service to add to a server.
-    pub fn service(self) -> Timed<MailboxServiceServer<Self>> {
-        let calls = self.node.calls.clone();
+    pub fn service(self) -> ErrorCompletion<Timed<MailboxServiceServer<Self>>> {
+        let node = self.node.clone();
         let service = MailboxServiceServer::new(self)
             .max_decoding_message_size(dag_api::limits::WIRE_BYTES_MAX)
             .max_encoding_message_size(dag_api::limits::WIRE_BYTES_MAX);
-        Timed::new(service, calls)
+        ErrorCompletion::new(Timed::new(service, node.calls.clone()), node)
     }
 
     fn deadline<T>(&self, request: &Request<T>) -> Instant {

@@ -10,6 +10,7 @@ use dag_api::Problem;
 use dag_api::limits::SINGLE_FRAME_BYTES_MAX;
 use dag_api::mailbox::v1 as api;
 use dag_node::access::Caller;
+use dag_node::node::Node;
 use dag_node::request::admission::{Kind, Permit};
 use dag_node::request::calls;
 use dag_node::request::{deadline, status};
@@ -21,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::audit::{AboutMail, CHANGE};
-use super::{Frames, MailboxServer, Place, locate};
+use super::{Frames, MailboxServer, Place, errors, locate};
 use crate::upload::{Assembler, Frame, Header, Step, Upload};
 
 /// Messages of one session that are under way.
@@ -95,7 +96,16 @@ async fn read<S: Session>(
             // What is under way is still answered.
             () = stopping.cancelled() => break,
         };
-        let Ok(Some(request)) = request else { break };
+        let request = match request {
+            Ok(Some(request)) => request,
+            Ok(None) => break,
+            // A frame is oversized or cannot be decoded. The error ends the stream, so it follows the last answer.
+            Err(status) => {
+                let _all = room.acquire_many(UNDER_WAY as u32).await;
+                let _ = answers.send(Err(status)).await;
+                break;
+            }
+        };
         let frame = S::frame(request);
         // One that is too large is refused for that, whatever else is under way.
         let limit = server.message_limit();
@@ -108,7 +118,7 @@ async fn read<S: Session>(
                     }
                     let id = frame.id.clone();
                     frames.abandon(&id);
-                    if answers.send(Ok(S::answer(id, Err(problem)))).await.is_err() {
+                    if answers.send(Ok(answer::<S>(&node, id, Err(problem)))).await.is_err() {
                         break;
                     }
                     continue;
@@ -119,7 +129,7 @@ async fn read<S: Session>(
             Step::Wait => {}
             Step::Failed(id, problem) => {
                 admitted = None;
-                if answers.send(Ok(S::answer(id, Err(problem)))).await.is_err() {
+                if answers.send(Ok(answer::<S>(&node, id, Err(problem)))).await.is_err() {
                     break;
                 }
             }
@@ -127,10 +137,9 @@ async fn read<S: Session>(
                 let permit = admitted.take();
                 let Ok(place) = room.clone().acquire_owned().await else { break };
                 let (server, answers) = (server.clone(), answers.clone());
-                let counted = server.node.calls.clone();
-                let audited =
-                    person.clone().map(|caller| (server.node.clone(), caller, header.objects()));
+                let audited = person.clone().map(|caller| (caller, header.objects()));
                 node.spawn(async move {
+                    let node = server.node.clone();
                     let id = header.id().to_owned();
                     let attempt = server.node.settings.attempt;
                     let deadline = deadline::of_upload(header.attempt_ms(), attempt);
@@ -146,21 +155,25 @@ async fn read<S: Session>(
                     let work = async { work.await.inspect_err(calls::refused) };
                     let outcome = tokio::select! {
                         biased;
-                        outcome = counted.measure(S::METHOD, work) => outcome,
+                        outcome = node.calls.measure(S::METHOD, work) => outcome,
                         () = answers.closed(), if audited.is_none() => return,
                     };
                     drop(permit);
-                    if let Some((node, caller, objects)) = audited.filter(|_| outcome.is_ok()) {
+                    if let Some((caller, objects)) = audited.filter(|_| outcome.is_ok()) {
                         // Boxed, or every delivery's task would have room for it.
                         Box::pin(node.audit_done(&caller, CHANGE, &objects)).await;
                     }
                     // A client that has gone asks again with the same id.
-                    let _ = answers.send(Ok(S::answer(id, outcome))).await;
+                    let _ = answers.send(Ok(answer::<S>(&node, id, outcome))).await;
                     drop(place);
                 });
             }
         }
     }
+}
+
+fn answer<S: Session>(node: &Node, id: String, outcome: Result<S::Done, Problem>) -> S::Response {
+    S::answer(id, outcome.map_err(|problem| errors::with_lineage(node, problem)))
 }
 
 /// Admits a message by its header. A long upload to a node that does not serve its database is refused at once.
