@@ -151,7 +151,7 @@ pub struct Node {
     pub snapshots: Snapshots,
     /// Failovers to this node that the control log does not tell yet.
     pub failovers: Arc<Notes<Failover>>,
-    /// Mailbox databases by name, and whether they are mounted here.
+    /// The directory and the mailbox databases by name, and whether they are mounted here.
     pub served: watch::Sender<BTreeMap<String, bool>>,
     stage: watch::Sender<Stage>,
     control: watch::Sender<Option<Arc<ControlState>>>,

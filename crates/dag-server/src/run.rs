@@ -44,7 +44,7 @@ use crate::host::Machine;
 use crate::intake::Intake;
 use crate::journal::FileJournal;
 use crate::service::front_end::FrontEndServer;
-use crate::service::health;
+use crate::service::health::NodeHealth;
 use crate::service::identity::IdentityServer;
 use crate::service::snapshots::SnapshotServer;
 use crate::settings::Settings;
@@ -231,13 +231,12 @@ async fn serve(
     let guard = machine.guard.get_or_init(|| Arc::new(Guard::new(node.access.clone())));
     tokio::spawn(guard.clone().sweep(node.stopping.clone()));
     node.join().map_err(Error::Membership)?;
-    let (reporter, health_service) = tonic_health::server::health_reporter();
     let mailboxes = MailboxServer::new(node.clone(), pools.clone());
     let mail = Routes::new(mailboxes.clone().service())
         .add_service(IdentityServer::service(node.clone()))
         .add_service(mailboxes.account_service())
         .add_service(FrontEndServer::service(node.clone()))
-        .add_service(health_service)
+        .add_service(NodeHealth::service(node.clone(), &FOR_FRONT_ENDS))
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1().map_err(unreadable)?)
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1alpha().map_err(unreadable)?);
     let operators = Routes::new(AdminService::service(node.clone()))
@@ -266,7 +265,6 @@ async fn serve(
     machine.surveyor.get_or_init(surveyor);
     let signals = Signals::listen()
         .map_err(|error| Error::System(format!("cannot install signal handlers: {error}")))?;
-    tokio::spawn(health::run(node.clone(), reporter));
     let working = tasks::start(node);
     tracing::info!(
         store = %node.store_id(),

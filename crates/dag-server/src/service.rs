@@ -5,7 +5,7 @@
 //! | [`front_end`] | `holdfast.mailbox.v1`: the inventories of gateways |
 //! | [`snapshots`] | `holdfast.admin.v1`: snapshots of this node's copies |
 //! | [`identity`] | `holdfast.access.v1`: who a caller is |
-//! | [`health`] | `grpc.health.v1`: where a database is mounted |
+//! | [`health`] | `grpc.health.v1`: whether the node is ready, and where a database is active |
 //!
 //! The calls for mail and accounts are in [`mailbox_service`].
 

@@ -101,7 +101,7 @@ async fn ready(State(web): State<Arc<Web>>) -> Response {
 }
 
 /// Whether front ends are served here or sent on, and not only refused.
-fn readiness(node: &Node) -> Result<String, String> {
+pub fn readiness(node: &Node) -> Result<String, String> {
     if node.leaving.load(Ordering::Relaxed) {
         return Err("stopping".into());
     }

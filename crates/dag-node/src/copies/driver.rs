@@ -345,11 +345,11 @@ impl Driver {
         settle(&self.node, &member.registry.groups());
     }
 
-    /// Says which mailbox databases are mounted here, to whoever listens.
+    /// Says whether the directory and each mailbox database are mounted here, to whoever listens.
     fn tell_served(&self, member: &Member) {
         let Some(control) = self.node.control() else { return };
-        let mail = control.databases.iter().filter(|database| database.is_mailbox_database());
-        let served = mail.map(|database| {
+        let databases = control.databases.iter().filter(|it| it.id() != DatabaseId::CONTROL);
+        let served = databases.map(|database| {
             let group = member.registry.get(database.id());
             (database.name.clone(), group.is_some_and(|group| group.serving().is_ok()))
         });
