@@ -32,6 +32,7 @@ pub mod members;
 pub mod operations;
 pub mod overload;
 pub mod paths;
+mod plain_grpc;
 mod power_cuts;
 pub mod rebuild;
 pub mod reforming;
