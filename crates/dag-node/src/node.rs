@@ -452,7 +452,7 @@ impl Node {
     }
 
     /// The same, but the error for a database that does not exist is final.
-    pub async fn group_by(
+    pub async fn find_group(
         &self,
         database: DatabaseId,
         deadline: Instant,
@@ -568,7 +568,7 @@ impl Node {
         command: replication::Command,
         deadline: Instant,
     ) -> Result<Answer, Problem> {
-        let group = self.group_by(database, deadline).await?;
+        let group = self.find_group(database, deadline).await?;
         if self.store.pressure(database) == Pressure::Slow {
             calls::spend(Part::HeldBack, tokio::time::sleep(SLOW_DOWN)).await;
         }
@@ -601,7 +601,7 @@ impl Node {
         deadline: Instant,
         work: impl FnOnce(Arc<dyn StateRead>, Token) -> F,
     ) -> Result<(Reading, F::Output), Problem> {
-        let group = self.group_by(database, deadline).await?;
+        let group = self.find_group(database, deadline).await?;
         let refused = |error| status::read(&error, database, self.hint(database));
         let read =
             calls::spend(Part::Confirm, group.begin_read(deadline)).await.map_err(refused)?;

@@ -24,6 +24,8 @@ use super::{MailboxServer, Place, restoring};
 use crate::names;
 
 const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
+/// No valid request names more mailboxes.
+const LOOKUPS_MAX: usize = dag_api::limits::RECIPIENTS_MAX;
 
 /// What is looked for.
 enum Wanted {
@@ -105,8 +107,8 @@ impl MailboxServer {
         request: &impl AboutMail,
         deadline: Instant,
     ) -> Result<(), Problem> {
-        let unplaced: Vec<&String> =
-            request.mailboxes().filter(|(database, _)| *database == 0).map(|(_, id)| id).collect();
+        let unplaced = request.mailboxes().filter(|(database, _)| *database == 0);
+        let unplaced: Vec<&String> = unplaced.take(LOOKUPS_MAX).map(|(_, id)| id).collect();
         for id in unplaced {
             if known_here(&self.node, dag_api::convert::mailbox_id(id)?).is_err() {
                 self.check_exists(Subject::MailboxId(id.clone()), deadline).await?;
@@ -158,7 +160,10 @@ pub(super) fn known_here(node: &Node, mailbox: MailboxId) -> Result<DatabaseId, 
 
 /// The database of the first of these mailboxes that this node's copy of the directory has.
 pub(super) fn first_known(node: &Node, request: &impl AboutMail) -> Option<DatabaseId> {
-    request.mailboxes().find_map(|(_, id)| known_here(node, id.parse().ok()?).ok())
+    request
+        .mailboxes()
+        .take(LOOKUPS_MAX)
+        .find_map(|(_, id)| known_here(node, id.parse().ok()?).ok())
 }
 
 /// Sends the caller to `LocateMailbox`, which has a final answer.

@@ -33,7 +33,7 @@ impl MailboxServer {
         let first = requests.message().await?.ok_or_else(|| missing("database_id"))?;
         let database = DatabaseId(first.database_id);
         check_is_mailbox_database(database)?;
-        self.node.group_by(database, Instant::now() + self.node.settings.attempt).await?;
+        self.node.find_group(database, Instant::now() + self.node.settings.attempt).await?;
         let watch = self.node.watchers.watch(database, Vec::new()).map_err(too_many)?;
         let mut notifier = Notifier { node: self.node.clone(), database, watch, requests };
         let joined = notifier.change(first)?;

@@ -57,7 +57,7 @@ impl MailboxServer {
         wanted: Consistency,
         deadline: Instant,
     ) -> Result<(Reading, Option<api::Staleness>), Problem> {
-        let group = self.node.group_by(database, deadline).await?;
+        let group = self.node.find_group(database, deadline).await?;
         if let Consistency::AtLeast(token) = wanted {
             self.vouches(database, wanted)?;
             self.wait_for(&group, token, deadline).await?;

@@ -26,6 +26,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_reflection::pb::v1 as reflection;
 
+use super::accounts::directory_node;
 use super::upgrade::{LAST_RELEASE, SECOND_RELEASE, released};
 
 type Stub = MailboxServiceClient<Channel>;
@@ -228,7 +229,7 @@ async fn errors_of_calls_sessions_and_watches_carry_the_lineage() -> anyhow::Res
         Ok::<_, Status>(())
     };
     let mut accounts = AccountServiceClient::new(channel(&cluster, "n1")?);
-    let accounts_page = api::ListAccountsRequest { user: "a b@".into(), ..Default::default() };
+    let accounts_page = api::ListAccountsRequest { domain: "-".into(), ..Default::default() };
     let oversized = delivery(&ann, ANN, 2 << 20);
     for problem in [
         expect(tokio::time::timeout(CALM, end_of_watch).await?, Reason::MailboxMoved)?,
@@ -324,10 +325,12 @@ async fn health_and_hints_name_only_nodes_that_serve() -> anyhow::Result<()> {
     for name in cluster.names() {
         let node = channel(&cluster, &name)?;
         await_health(&node, &overall, Serving).await?;
-        for (service, database) in [(MAILBOXES, "DB1"), (ACCOUNTS, "directory")] {
-            let wanted =
-                if ask::active(&cluster, database)? == name { Serving } else { NotServing };
-            await_health(&node, &[&format!("{service}/{database}")], wanted).await?;
+        for (service, active) in [
+            (database.clone(), ask::active(&cluster, "DB1")?),
+            (format!("{ACCOUNTS}/directory"), directory_node(&cluster)?),
+        ] {
+            let wanted = if active == name { Serving } else { NotServing };
+            await_health(&node, &[&service], wanted).await?;
         }
     }
 
