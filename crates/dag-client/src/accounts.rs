@@ -1,17 +1,16 @@
 //! Accounts, domains and forwards. The directory's active node is asked, and each call is retried across failovers.
 
-use std::future::Future;
 use std::time::Duration;
 
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_types::{DatabaseId, probe};
 
-use crate::ask::{Answer, Attempt, Question};
+use crate::ask::{Attempt, Question};
 use crate::client::Client;
 use crate::error::{Error, Stop};
+use crate::forward::{Erased, ErasedAnswer, erase, restore};
 use crate::nodes::Whom;
-use crate::trial::Trial;
 
 /// The most items that one request may have.
 pub const ITEMS_MAX: usize = dag_api::limits::PAGE_MAX as usize;
@@ -30,14 +29,14 @@ macro_rules! calls {
                 let call = |attempt: Attempt| {
                     let message = attempt.request(request.clone());
                     let mut service = attempt.accounts();
-                    async move {
+                    erase(async move {
                         let answer = service.$method(message).await?.into_inner();
                         let token = answer.token.clone();
                         Ok((answer, token))
-                    }
+                    })
                 };
                 let prepare: fn(&api::$request, &mut Question) = $prepare;
-                self.ask_accounts(|question| prepare(&request, question), call).await
+                self.ask_accounts(&|question| prepare(&request, question), &call).await.map(restore)
             }
         )*}
     };
@@ -83,18 +82,14 @@ fn batch(question: &mut Question, is_dry_run: bool) {
 }
 
 impl Client {
-    async fn ask_accounts<T, F, Fut>(
+    async fn ask_accounts(
         &self,
-        prepare: impl Fn(&mut Question),
-        call: F,
-    ) -> Result<T, Error>
-    where
-        F: Fn(Attempt) -> Fut,
-        Fut: Future<Output = Answer<T>>,
-    {
+        prepare: &(dyn Fn(&mut Question) + Sync),
+        call: &(dyn Fn(Attempt) -> ErasedAnswer + Sync),
+    ) -> Result<Erased, Error> {
         // Any node locates this mailbox, and so tells its chain of lineages after a site was activated.
         let subject = Subject::MailboxId(probe::mailbox(DatabaseId::DIRECTORY).to_string());
-        let mut trial = Trial::new(&self.shared.options);
+        let mut trial = self.unqueued_trial();
         let mut question = self.question(DIRECTORY, subject.clone());
         prepare(&mut question);
         let is_change = question.is_change;

@@ -12,6 +12,7 @@ use dag_api::mailbox::v1::{
 use dag_api::{Problem, Reason, convert};
 use dag_types::DatabaseId;
 use futures::TryFutureExt as _;
+use tokio::time::Instant;
 
 use crate::ask::{Answer, Attempt, Question, Shared};
 use crate::deliver::{Delivery, DeliveryReport, Way};
@@ -81,6 +82,7 @@ pub struct Client {
     awaits_restore: bool,
     scope: Option<Arc<Scope>>,
     queue: Option<Queue>,
+    deadline: Option<Instant>,
 }
 
 impl Client {
@@ -108,6 +110,7 @@ impl Client {
             awaits_restore: true,
             scope: None,
             queue: None,
+            deadline: None,
         })
     }
 
@@ -134,8 +137,17 @@ impl Client {
         Self { queue: Some(queue.clone()), ..self.clone() }
     }
 
+    /// A clone whose patience ends at this time at the latest.
+    pub fn with_deadline(&self, deadline: Instant) -> Self {
+        Self { deadline: Some(deadline), ..self.clone() }
+    }
+
     pub(crate) fn trial(&self) -> Trial {
-        Trial::new(&self.shared.options).with_queue(self.queue.clone())
+        self.unqueued_trial().with_queue(self.queue.clone())
+    }
+
+    pub(crate) fn unqueued_trial(&self) -> Trial {
+        Trial::new(&self.shared.options).with_deadline(self.deadline)
     }
 
     /// A clone for one unit of work, such as an IMAP command, whose reads share one barrier.
@@ -231,6 +243,17 @@ impl Client {
         self.locate_cached(name).await
     }
 
+    /// The whole response to a lookup, by the directory's active copy or else by any node.
+    pub async fn locate_mailbox(
+        &self,
+        name: impl Into<MailboxName>,
+        is_authoritative: bool,
+    ) -> Result<LocateMailboxResponse, Error> {
+        let name = name.into();
+        let answer = self.shared.look_up(&name, is_authoritative, &mut self.trial()).await?;
+        self.shared.located(&name, &answer).map(|_| answer)
+    }
+
     /// What the store knows of a mailbox as a whole.
     pub async fn mailbox(&self, name: impl Into<MailboxName>) -> Result<Mailbox, Error> {
         let call = |attempt: Attempt, place: Place| {
@@ -320,7 +343,7 @@ impl Client {
 
     /// Delivers one message; each recipient has its own result.
     pub async fn deliver(&self, delivery: Delivery) -> Result<DeliveryReport, Error> {
-        crate::deliver::deliver(self, delivery, None, Way::Calls).await
+        crate::deliver::deliver(self, delivery, Vec::new(), None, Way::Calls).await
     }
 
     /// The same into a folder, with flags, or behind a prefix.
@@ -329,7 +352,7 @@ impl Client {
         delivery: Delivery,
         filing: Filing,
     ) -> Result<DeliveryReport, Error> {
-        crate::deliver::deliver(self, delivery, Some(filing), Way::Calls).await
+        crate::deliver::deliver(self, delivery, Vec::new(), Some(filing), Way::Calls).await
     }
 
     /// A session for many deliveries at once.
@@ -464,6 +487,16 @@ impl Shared {
         } else if let Some(place) = self.places.get(name) {
             return Ok(place);
         }
+        let answer = self.look_up(name, fresh, trial).await?;
+        self.located(name, &answer)
+    }
+
+    async fn look_up(
+        &self,
+        name: &MailboxName,
+        fresh: bool,
+        trial: &mut Trial,
+    ) -> Result<LocateMailboxResponse, Error> {
         let whom = if fresh { Whom::Active(DatabaseId::DIRECTORY) } else { Whom::Anyone };
         let message = LocateMailboxRequest { mailbox: Some(name.subject()), authoritative: fresh };
         loop {
@@ -477,7 +510,7 @@ impl Shared {
                 }
             };
             match self.ask(Question::new(whom, name.subject()), trial, call).await {
-                Ok(answer) => return self.located(name, &answer),
+                Ok(answer) => return Ok(answer),
                 Err(Stop::Failed(error)) => return Err(error),
                 // The address may stay unknown for as long as the whole restore takes.
                 Err(Stop::Relocate(problem)) if problem.reason == Reason::MailboxRestoring => {

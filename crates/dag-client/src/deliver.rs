@@ -134,6 +134,7 @@ struct Share {
 pub(crate) async fn deliver(
     client: &Client,
     delivery: Delivery,
+    ids: Vec<Option<MailboxId>>,
     filing: Option<Filing>,
     way: Way<'_>,
 ) -> Result<DeliveryReport, Error> {
@@ -146,7 +147,7 @@ pub(crate) async fn deliver(
     let (shared, trial) = (&*client.shared, client.trial());
     let results = delivery.recipients.iter().map(|_| None).collect();
     let sent = vec![None; delivery.recipients.len()];
-    let mut work = Work { shared, delivery, filing, blake3, way, trial, results, sent };
+    let mut work = Work { shared, delivery, ids, filing, blake3, way, trial, results, sent };
     work.run().await;
     work.conclude().await;
     work.unify_aliases();
@@ -161,6 +162,8 @@ pub(crate) async fn deliver(
 struct Work<'a> {
     shared: &'a Shared,
     delivery: Delivery,
+    /// The mailbox that a recipient must be, where the caller has named one. Its address may then be empty.
+    ids: Vec<Option<MailboxId>>,
     filing: Option<Filing>,
     blake3: Bytes,
     way: Way<'a>,
@@ -234,13 +237,16 @@ impl Work<'_> {
     /// Looks up every open recipient; those that cannot be found have their result.
     async fn lookup(&mut self, fresh: bool) -> Vec<Share> {
         let (shared, trial) = (self.shared, &self.trial);
-        let names: Vec<_> =
-            self.open().map(|at| (at, MailboxName::from(&self.delivery.recipients[at]))).collect();
+        let name = |at: usize| match (self.ids.get(at).copied().flatten(), self.address(at)) {
+            (Some(id), address) if address.is_empty() => (at, MailboxName::Id(id), None),
+            (id, address) => (at, MailboxName::Address(address), id),
+        };
+        let names: Vec<_> = self.open().map(name).collect();
         // Boxed, because the queue would copy each of these large futures several times.
-        let lookups = stream::iter(names).map(|(at, name)| {
+        let lookups = stream::iter(names).map(|(at, name, id)| {
             Box::pin(async move {
                 let mut trial = trial.clone();
-                (at, shared.locate(&name, fresh, &mut trial).await)
+                (at, locate(shared, &name, id, fresh, &mut trial).await)
             })
         });
         let found: Vec<_> = lookups.buffer_unordered(LOOKUPS_AT_ONCE).collect().await;
@@ -368,6 +374,26 @@ impl Work<'_> {
                 Reason::Internal,
                 "the node returned a result that this client version does not recognize",
             ),
+        }
+    }
+}
+
+/// Finds a recipient. Only the directory's active copy may say that an address is not that of the mailbox `id`.
+async fn locate(
+    shared: &Shared,
+    name: &MailboxName,
+    id: Option<MailboxId>,
+    mut fresh: bool,
+    trial: &mut Trial,
+) -> Result<Place, Error> {
+    loop {
+        let place = shared.locate(name, fresh, trial).await?;
+        if id.is_none_or(|id| id == place.mailbox) {
+            return Ok(place);
+        }
+        if std::mem::replace(&mut fresh, true) {
+            let message = format!("the address {name} belongs to another mailbox");
+            return Err(Problem::new(Reason::MailboxNotFound, message).into());
         }
     }
 }

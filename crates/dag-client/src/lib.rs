@@ -23,6 +23,7 @@
 //! | --- | --- |
 //! | `client.rs` | the calls of a front end |
 //! | `requests.rs` | the rest of the API: requests as they are, with place and id filled in |
+//! | `forward.rs` | any request of another program, for a proxy |
 //! | `lifecycle.rs` | mailboxes deleted, brought back, moved, readdressed |
 //! | `accounts.rs` | accounts, domains and forwards |
 //! | `watch.rs` | what changes, over failovers |
@@ -42,6 +43,7 @@ mod client;
 mod deliver;
 mod doubt;
 mod error;
+mod forward;
 mod lifecycle;
 mod lineage;
 mod message;
@@ -66,6 +68,7 @@ pub use dag_api::mailbox::v1;
 pub use dag_api::{ADDRESS_NOT_RESTORED, Problem, Reason};
 pub use deliver::{Delivery, DeliveryReport, RecipientReport, Stored};
 pub use error::{Error, Outcome};
+pub use forward::Route;
 pub use message::{Append, AppendSeveral, Expunge, Fetched, FlagChange, Page, SystemFlags};
 pub use notifications::{Notifications, Subscription};
 pub use options::{Jitter, Options};

@@ -14,9 +14,9 @@ use dag_types::{DatabaseId, MailboxId};
 use crate::ask::{Answer, Attempt};
 use crate::client::{Client, new_id};
 use crate::error::{Error, Stop};
+use crate::forward::Route;
 use crate::nodes::Whom;
 use crate::places::{MailboxName, Place};
-use crate::trial::Trial;
 
 macro_rules! changes {
     ($($(#[$doc:meta])* $method:ident($request:ty) -> $response:ty;)*) => {
@@ -25,17 +25,13 @@ macro_rules! changes {
             ///
             /// The request names the mailbox by its id or by one of its addresses.
             pub async fn $method(&self, request: $request) -> Result<$response, Error> {
-                let name = name_of(&request.mailbox);
-                let call = |attempt: Attempt| {
-                    let message = attempt.request(request.clone());
-                    let mut service = attempt.service;
-                    async move {
-                        let answer = service.$method(message).await?.into_inner();
-                        let token = answer.token.clone();
-                        Ok((answer, token))
-                    }
-                };
-                self.ask_directory(&name, call).await
+                let route = Route::Directory(name_of(&request.mailbox));
+                self.forward(route, |_| request.clone(), |mut service, message| async move {
+                    let answer = service.$method(message).await?.into_inner();
+                    let token = answer.token.clone();
+                    Ok((answer, token))
+                })
+                .await
             }
         )*}
     };
@@ -98,7 +94,7 @@ impl Client {
         F: Fn(Attempt) -> Fut,
         Fut: Future<Output = Answer<T>>,
     {
-        let mut trial = Trial::new(&self.shared.options);
+        let mut trial = self.unqueued_trial();
         loop {
             let mut question = self.question(Whom::Active(DatabaseId::DIRECTORY), name.subject());
             question.is_change = true;

@@ -264,12 +264,23 @@ impl Client {
         name: impl Into<MailboxName>,
         request: FetchMessageRequest,
     ) -> Result<Fetched, Error> {
+        let request = FetchMessageRequest { content: true, ..request };
+        let (first, content) = self.fetch_range(name, request).await?;
+        Ok(Fetched { message: first.message.unwrap_or_default(), content })
+    }
+
+    /// Like [`Self::fetch_section`], but returns the whole first frame without its chunk, and the content only if the
+    /// request asks for it.
+    pub async fn fetch_range(
+        &self,
+        name: impl Into<MailboxName>,
+        request: FetchMessageRequest,
+    ) -> Result<(FetchMessageResponse, Bytes), Error> {
         let silence = self.shared.options.attempt;
         let extra = self.shared.options.patience;
         let call = |attempt: Attempt, place: Place| {
             let mut message = request.clone();
             message.mailbox = self.reference(request.mailbox.as_ref(), place);
-            message.content = true;
             fetch_section_once(attempt, message, silence)
         };
         self.ask_mailbox_with(&name.into(), extra, call).await
@@ -335,7 +346,7 @@ impl Client {
     }
 }
 
-async fn append_once(
+pub(crate) async fn append_once(
     mut attempt: Attempt,
     header: AppendHeader,
     content: Bytes,
@@ -400,14 +411,16 @@ async fn fetch_section_once(
     mut attempt: Attempt,
     message: FetchMessageRequest,
     silence: Duration,
-) -> Answer<Fetched> {
-    let (offset, length) = (message.offset, message.length);
+) -> Answer<(FetchMessageResponse, Bytes)> {
+    let (offset, length, has_content) = (message.offset, message.length, message.content);
     let stream = timeout(silence, attempt.service.fetch_message(attempt.request(message))).await;
     let mut stream = stream.map_err(|_| silent())??.into_inner();
     let mut next = frame(&mut stream, silence).await?;
-    let first = next.clone().unwrap_or_default();
-    let message = first.message.ok_or_else(|| corrupt("the response has no metadata"))?;
-    let size = first.section_size;
+    let first = FetchMessageResponse { chunk: None, ..next.clone().unwrap_or_default() };
+    if first.message.is_none() {
+        return Err(corrupt("the response has no metadata"));
+    }
+    let size = if has_content { first.section_size } else { 0 };
     let begin = offset.min(size);
     let end = if length == 0 { size } else { begin.saturating_add(length).min(size) };
     if end - begin > limits::MESSAGE_BYTES_MAX {
@@ -427,7 +440,8 @@ async fn fetch_section_once(
     if content.len() as u64 != end - begin {
         return Err(corrupt("the section does not match its declared length"));
     }
-    Ok((Fetched { message, content: content.freeze() }, first.token))
+    let token = first.token.clone();
+    Ok(((first, content.freeze()), token))
 }
 
 struct Received {

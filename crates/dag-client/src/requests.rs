@@ -34,7 +34,6 @@ use crate::error::{Error, Stop};
 use crate::nodes::Whom;
 use crate::places::{MailboxName, Place};
 use crate::scope::is_from_passive_copy;
-use crate::trial::Trial;
 
 macro_rules! ask {
     ($client:expr, $ask:ident, $name:expr, $method:ident, $request:expr $(, $bytes:expr)?) => {{
@@ -218,7 +217,7 @@ impl Client {
     ) -> Result<SearchMessageTraceResponse, Error> {
         request.database_id = database.0;
         let subject = Subject::MailboxId(request.mailbox_id.clone());
-        let mut trial = Trial::new(&self.shared.options);
+        let mut trial = self.unqueued_trial();
         let question = self.question(Whom::Active(database), subject);
         let call = |attempt: Attempt| {
             let message = attempt.request(request.clone());

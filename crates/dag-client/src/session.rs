@@ -68,7 +68,7 @@ impl Session {
         let weight = delivery.content.len().max(WEIGHT_MIN).div_ceil(WEIGHT_UNIT) as u32;
         let room = self.room.acquire_many(weight.min(self.units)).await;
         let _room = room.expect("the room is never closed");
-        deliver(&self.client, delivery, filing, Way::Session(self)).await
+        deliver(&self.client, delivery, Vec::new(), filing, Way::Session(self)).await
     }
 
     pub(crate) async fn submit(

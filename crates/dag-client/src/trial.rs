@@ -94,6 +94,15 @@ impl Trial {
         Self { queue, ..self }
     }
 
+    /// Shortens the patience so that it ends by this time.
+    pub(crate) fn with_deadline(mut self, deadline: Option<Instant>) -> Self {
+        if let Some(deadline) = deadline.filter(|it| *it < self.deadline) {
+            self.options.patience = self.options.patience.saturating_sub(self.deadline - deadline);
+            self.deadline = deadline;
+        }
+        self
+    }
+
     pub(crate) fn ticket(&self) -> Ticket {
         let Self { deadline, options: Options { patience, .. }, .. } = *self;
         Ticket { queue: self.queue.clone(), deadline, patience, outcome: self.outcome() }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use dag_api::convert;
 use dag_api::mailbox::v1::watch_mailboxes_response::Event;
 use dag_api::mailbox::v1::{
     CommitToken, MailboxChanged, WatchMailboxesRequest, WatchMailboxesResponse, WatchedMailbox,
@@ -13,6 +14,7 @@ use tonic::{Status, Streaming};
 use crate::ask::Attempt;
 use crate::client::Client;
 use crate::error::Error;
+use crate::lineage::Standing;
 use crate::places::{MailboxName, Place};
 
 /// Between two signs of life; three missed ones are a broken stream.
@@ -41,6 +43,7 @@ pub struct Watch {
     stream: Option<Streaming<WatchMailboxesResponse>>,
     /// The event that a new stream began with.
     first: Option<Event>,
+    token: Option<CommitToken>,
 }
 
 impl Client {
@@ -48,7 +51,7 @@ impl Client {
     /// [`Watch::next`].
     pub fn watch(&self, name: impl Into<MailboxName>, since_modseq: Option<u64>) -> Watch {
         let (client, name, known) = (self.clone(), name.into(), since_modseq);
-        Watch { client, name, known, stream: None, first: None }
+        Watch { client, name, known, stream: None, first: None, token: None }
     }
 }
 
@@ -58,6 +61,11 @@ impl Watch {
         self.known
     }
 
+    /// The position of the last event or sign of life. There is none before the watch has begun.
+    pub fn token(&self) -> Option<&CommitToken> {
+        self.token.as_ref()
+    }
+
     /// Waits until the node has the watch; from then on nothing is missed.
     pub async fn begin(&mut self) -> Result<(), Error> {
         if self.stream.is_none() {
@@ -65,6 +73,7 @@ impl Watch {
                 self.known = Some(self.client.mailbox(self.name.clone()).await?.highest_modseq);
             }
             let (stream, first) = self.open().await?;
+            self.token = first.as_ref().and_then(token_of);
             (self.stream, self.first) = (Some(stream), first);
         }
         Ok(())
@@ -93,19 +102,25 @@ impl Watch {
         }
     }
 
-    /// The next event of this stream. None: it ended, broke, or is silent, and whoever is active now
-    /// goes on; or it is an event of a later release.
+    /// The next event of this stream. None: it ended, broke, is silent or of another lineage, and whoever is active
+    /// now goes on; or it is an event of a later release.
     async fn event(&mut self) -> Option<Event> {
         if let Some(first) = self.first.take() {
             return Some(first);
         }
-        match timeout(HEARTBEAT * 3, self.stream.as_mut()?.message()).await {
-            Ok(Ok(Some(response))) => response.event,
-            Ok(Ok(None) | Err(_)) | Err(_) => {
-                self.stream = None;
-                None
+        if let Ok(Ok(Some(response))) =
+            timeout(HEARTBEAT * 3, self.stream.as_mut()?.message()).await
+        {
+            let event = response.event?;
+            let token = token_of(&event);
+            let lineage = convert::token(token.as_ref()).map(|it| it.lineage);
+            if lineage.is_ok_and(|it| self.client.shared.lineage.judge(it) == Standing::Newest) {
+                self.token = token;
+                return Some(event);
             }
         }
+        self.stream = None;
+        None
     }
 
     /// A stream whose first sign of life came from a node that counts.
