@@ -1,5 +1,6 @@
 //! Reports this gateway's version, configuration, system, certificates and users to the nodes, so that drift is found.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ pub async fn report(gateway: Arc<Gateway>) {
     let Settings { drift, nodes, .. } = &gateway.settings;
     let heading = ReportFrontEndRequest {
         name: drift.name.clone().unwrap_or_else(|| default_name(&gateway.settings.listen)),
-        group: drift.group.clone().unwrap_or_default(),
+        group: drift.group.clone().unwrap_or_else(|| default_group(&gateway.settings.listen)),
         instance: uuid::Uuid::new_v4().as_u64_pair().1,
         interval_ms: drift.interval.0.as_millis() as u64,
         items: Vec::new(),
@@ -72,12 +73,26 @@ async fn send(node: &str, tls: Option<&Tls>, request: ReportFrontEndRequest) -> 
 /// The setting `hostname` is often the same on all gateways, and one machine may run several.
 fn default_name(listen: &Listen) -> String {
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let name = match listen.lmtp.or(listen.imaps).or(listen.imap).or(listen.reading_room) {
+    let name = match mail_address(listen) {
         Some(address) if address.ip().is_unspecified() => format!("{machine}:{}", address.port()),
         Some(address) => format!("{machine}/{address}"),
-        None => machine,
+        // The inventory reveals no path.
+        None => {
+            let path = listen.api.as_ref().map(|it| std::path::absolute(it).unwrap_or(it.clone()));
+            let digest = blake3::hash(path.unwrap_or_default().as_os_str().as_encoded_bytes());
+            format!("{machine}/api-{}", &digest.to_hex()[..8])
+        }
     };
     name.chars().filter(|letter| Drift::is_name_character(*letter)).collect()
+}
+
+/// A gateway that serves only its socket runs beside a front end, and would differ from every other gateway.
+fn default_group(listen: &Listen) -> String {
+    if mail_address(listen).is_some() { String::new() } else { "api".into() }
+}
+
+fn mail_address(listen: &Listen) -> Option<SocketAddr> {
+    listen.lmtp.or(listen.imaps).or(listen.imap).or(listen.reading_room)
 }
 
 struct Surveyor {
@@ -132,7 +147,7 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
         patience_seconds,
         insecure,
         listen:
-            Listen { lmtp: lmtp_address, imap: imap_address, imaps, reading_room, password, web },
+            Listen { lmtp: lmtp_address, imap: imap_address, imaps, reading_room, password, api, web },
         tls,
         nodes_tls,
         proxy_protocol: ProxyProtocol { from, listeners },
@@ -149,6 +164,7 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
         ("listen.imaps", imaps.is_some()),
         ("listen.reading_room", reading_room.is_some()),
         ("listen.password", password.is_some()),
+        ("listen.api", api.is_some()),
         ("listen.web", web.is_some()),
         ("tls", tls.is_some()),
         ("nodes_tls", nodes_tls.is_some()),

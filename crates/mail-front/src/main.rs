@@ -5,6 +5,7 @@
 //! | [`settings`], [`run`], [`gateway`] | the file; listeners and signals; what sessions share |
 //! | [`connection`], [`proxy`] | lines and bytes of one client, with TLS or without; its address behind a load balancer |
 //! | [`lmtp`], [`imap`] | the protocols |
+//! | [`api`], [`socket`] | the gRPC API for front ends; Unix sockets |
 //! | [`postfix`] | Postfix's password checks, lookups and quota policy |
 //! | [`auth`], [`account`] | who logs in; their mailbox, for any protocol |
 //! | [`delivery`], [`outages`] | recipients, filing and retries, for any protocol; which databases are not waited for |
@@ -19,6 +20,7 @@
 #![forbid(unsafe_code)]
 
 mod account;
+mod api;
 mod auth;
 mod budget;
 mod connection;
@@ -41,6 +43,7 @@ mod recent_mailboxes;
 mod run;
 mod settings;
 mod slots;
+mod socket;
 mod web;
 
 use std::path::PathBuf;
@@ -94,7 +97,9 @@ fn main() -> ExitCode {
         user: arguments.user.as_deref(),
     };
     let check = async {
-        let problems = open(&arguments)?.authenticator.problems().await;
+        let gateway = open(&arguments)?;
+        gateway.settings.listen.api.as_deref().map(api::check).transpose()?;
+        let problems = gateway.authenticator.problems().await;
         ensure!(problems.is_empty(), problems.join("\n"));
         Ok(())
     };

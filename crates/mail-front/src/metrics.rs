@@ -28,6 +28,9 @@ pub struct Metrics {
     pub command_durations: Durations,
     pub certificate_ends: Gauge,
     pub client_certificate_ends: Gauge,
+    pub api_calls: Results,
+    pub api_streams: Gauge,
+    pub api_reserved_bytes: Gauge,
     pub postfix: postfix::Metrics,
 }
 
@@ -117,6 +120,17 @@ impl Metrics {
             "Expiry time of the certificate presented to the nodes, in seconds since the Unix \
              epoch; 0 without TLS",
             all.client_certificate_ends.clone(),
+        );
+        all.registry.register(
+            "api_calls",
+            "Calls on listen.api, by result",
+            all.api_calls.0.clone(),
+        );
+        all.registry.register("api_streams", "Open streams on listen.api", all.api_streams.clone());
+        all.registry.register(
+            "api_reserved_bytes",
+            "Memory that is reserved for requests on listen.api",
+            all.api_reserved_bytes.clone(),
         );
         all.postfix.register(&mut all.registry);
         all

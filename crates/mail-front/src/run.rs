@@ -31,6 +31,7 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
     let (listen, sessions) = (&gateway.settings.listen, TaskTracker::new());
     refresh(&gateway).await;
     crate::postfix::listen(&gateway).await?;
+    crate::api::listen(&gateway, &sessions).await?;
     for (name, address, service) in [
         ("lmtp", listen.lmtp, Some(Service::Lmtp)),
         ("imap", listen.imap, Some(Service::Imap)),

@@ -16,6 +16,9 @@ use serde::{Deserialize, Deserializer};
 pub use self::drift::Drift;
 pub use self::postfix::Postfix;
 
+/// The limit of Linux.
+const SOCKET_PATH_BYTES_MAX: usize = 107;
+
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Settings {
@@ -45,6 +48,7 @@ pub struct Listen {
     pub imaps: Option<SocketAddr>,
     pub reading_room: Option<SocketAddr>,
     pub password: Option<SocketAddr>,
+    pub api: Option<PathBuf>,
     pub web: Option<SocketAddr>,
 }
 
@@ -239,8 +243,17 @@ impl Settings {
             "`nodes` is missing; list the `listen.clients` address of each node"
         );
         ensure!(
-            has_logins || listen.lmtp.is_some(),
-            "no listener is configured; set lmtp, imap, imaps or reading_room in [listen]"
+            has_logins || listen.lmtp.is_some() || listen.api.is_some(),
+            "no listener is configured; set lmtp, imap, imaps, reading_room or api in [listen]"
+        );
+        let is_socket_path = |it: &PathBuf| {
+            let is_address = it.to_str().is_some_and(|it| it.contains(':'));
+            !is_address && (1..=SOCKET_PATH_BYTES_MAX).contains(&it.as_os_str().len())
+        };
+        ensure!(
+            listen.api.as_ref().is_none_or(is_socket_path),
+            "listen.api must be the path of a Unix socket, such as /run/holdfast-front/api.sock, \
+             with at most {SOCKET_PATH_BYTES_MAX} bytes and no colon"
         );
         ensure!(tls.is_some() || listen.imaps.is_none(), "listen.imaps requires a [tls] section");
         ensure!(

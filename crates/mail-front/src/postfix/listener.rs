@@ -1,16 +1,13 @@
 //! Accepts Postfix's connections. The protocols have no authentication, so a socket's permissions or the client's
 //! address decide who may connect.
 
-use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
-use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use tokio::net::{TcpListener, UnixListener, UnixStream};
+use anyhow::Context as _;
+use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
@@ -19,9 +16,8 @@ use super::store::Backend;
 use super::wire::Wire;
 use crate::connection::Stream;
 use crate::gateway::Gateway;
+use crate::socket::bind;
 
-/// For the owner and the directory's group.
-const SOCKET_MODE: u32 = 0o660;
 /// Of so many connections that are dropped for one cause, the first is logged.
 const LOGGED_EVERY: u64 = 100;
 
@@ -56,21 +52,6 @@ pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Replaces the socket of an earlier run, but nothing else.
-async fn bind(path: &Path) -> anyhow::Result<UnixListener> {
-    if let Ok(metadata) = path.symlink_metadata() {
-        ensure!(metadata.file_type().is_socket(), "the file exists and is not a socket");
-        match UnixStream::connect(path).await {
-            Err(error) if error.kind() == ErrorKind::ConnectionRefused => fs::remove_file(path)?,
-            Err(error) => return Err(error.into()),
-            Ok(_) => anyhow::bail!("another process is listening on this socket"),
-        }
-    }
-    let listener = UnixListener::bind(path)?;
-    fs::set_permissions(path, Permissions::from_mode(SOCKET_MODE))?;
-    Ok(listener)
 }
 
 impl Listener {
