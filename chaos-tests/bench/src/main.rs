@@ -22,6 +22,7 @@
 //! | [`watching`] | from a change to its notification; memory with many watchers |
 //! | [`witness`], [`slow_link`] | two servers and a witness: pauses after kills, and what it costs |
 //! | [`front`], [`front_client`] | LMTP and IMAP, beside other servers |
+//! | [`api_socket`] | deliveries through the gateway's socket, beside `dag-client` |
 //! | [`read`] | listing, sorting and searching real mail over IMAP, beside Dovecot |
 //! | [`scale`] | large stores, disk space, distant nodes and idle databases, as ratios |
 //! | [`scale::backup`] | the age, cost and size of backups, and the speed of restores, beside restic |
@@ -30,6 +31,7 @@
 //! | [`console`] | how soon the web console shows the truth, and what it costs |
 
 mod access;
+mod api_socket;
 mod arena;
 mod cells;
 mod compare;
@@ -210,6 +212,8 @@ enum What {
     Watch(watching::Wanted),
     /// LMTP and IMAP through the gateway; no part of `all`
     Front(front::Options),
+    /// Deliveries through the gateway's listen.api, beside dag-client; no part of `all`
+    Socket,
     /// Floods, pauses, distance and crashes, through the gateway; no part of `all`
     Overload(overload::Options),
     /// Listing, sorting and searching real mail, beside Dovecot; no part of `all`
@@ -317,6 +321,7 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
         What::Sync { accounts, rounds } => sync::run(folder, accounts, rounds, report).await,
         What::Console(options) => console::run(folder, &options, seconds, report).await,
         What::Front(options) => front::run(folder, &options, seconds, report).await,
+        What::Socket => api_socket::run(folder, seconds, report).await,
         What::Overload(options) => overload::run(folder, &options, seconds, report).await,
         What::Read(options) => read::run(folder, &options, report).await,
         What::Scale(options) => scale::run(folder, &options, report).await,

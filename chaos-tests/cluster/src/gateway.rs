@@ -62,6 +62,11 @@ impl GatewayProcess {
         self.process = None;
     }
 
+    /// Its process ID.
+    pub fn id(&self) -> anyhow::Result<u32> {
+        Ok(self.process.as_ref().context("the gateway is not running")?.id())
+    }
+
     /// Sends it a signal.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         self.process.as_ref().context("the gateway is not running")?.signal(signal)

@@ -14,6 +14,7 @@
 //! | [`node`] | restarts, adds, empties and copies nodes |
 //! | [`wait`] | waits for a condition, with a deadline |
 //! | [`mail`] | delivers, lists and expunges messages through the API |
+//! | [`api_socket`] | a gateway with `listen.api`, and its callers |
 //! | [`backup_agent`] | a backup repository, and the agent that fills it |
 //! | [`chromium`] | a real browser in front of the console |
 //! | [`console`] | `holdfast-console`, and a client that speaks HTTP to it |
@@ -32,6 +33,7 @@
 //! | [`states`] | a DAG that is healthy, frozen, starting, without a majority, or has an empty node |
 //! | [`volume`] | disks of copies that can be filled |
 
+pub mod api_socket;
 pub mod ask;
 pub mod backup_agent;
 pub mod chromium;

@@ -1,5 +1,6 @@
 //! The gateway: IMAP, LMTP and logins.
 
+pub mod api_socket;
 pub mod directory_logins;
 pub mod front_failover;
 pub mod front_imap;
