@@ -94,7 +94,7 @@ fuzz: prepare ## Inputs that nobody wrote, for every parser and frame: N=1000000
 		$(BUILD) test --locked --workspace --tests --no-fail-fast 9>&2 -- fuzz --nocapture
 
 .PHONY: examples
-examples: build ## The example front ends against a local cluster; the Python one where grpcio is
+examples: build ## The example front ends in Rust, Python and Node, while nodes and a site fail
 	tools/examples "$(CURDIR)/$(BIN)"
 
 .PHONY: faults-built
@@ -156,11 +156,12 @@ recording: prepare ## At a release: what the commands of its DAG version write, 
 	cat target/recording/* | gzip -9n >chaos-tests/recorded/version-$(VERSION).gz
 
 .PHONY: lint
-lint: build ## Formatting, clippy, and the rules of ARCHITECTURE.md
+lint: build ## Formatting, clippy, the examples' linters, and the rules of ARCHITECTURE.md
 	$(CARGO) fmt --all --check
 	$(BIN)/xtask deps
 	$(BIN)/xtask docs
 	$(BIN)/xtask logs
+	tools/lint-examples
 	$(BUILD) clippy --locked --workspace --lib --bins --tests --examples 9>&2 -- -D warnings
 	$(BUILD) clippy --locked --workspace --test cluster 9>&2 -- -D warnings
 
