@@ -86,6 +86,8 @@ pub const BODIES_ARE_REPLACED: u32 = 12;
 /// From this version on changes of [properties](crate::properties) are stamped and merged. A merge also keeps rights
 /// narrow, writes trace entries and changes deleted mailboxes, and a deleted mailbox can be on hold.
 pub const PROPERTIES_MERGE: u32 = 12;
+/// From this version on a folder that takes numbers over keeps the promises of their UIDVALIDITY, or gets a new one.
+pub const NUMBERS_ARE_GUARDED: u32 = 12;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {

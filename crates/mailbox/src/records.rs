@@ -136,6 +136,9 @@ pub struct MailboxRecord {
     /// The mod-sequence that a salvage gave to its last repair of these rows; 0 if there was none.
     #[prost(uint64, tag = "26")]
     pub repaired_modseq: u64,
+    /// A folder has been renamed or moved, so another one can have its former path. From DAG version 4.
+    #[prost(bool, tag = "27")]
+    pub has_renamed_folder: bool,
 }
 
 impl MailboxRecord {
@@ -231,6 +234,9 @@ pub struct FolderRecord {
     /// UIDs below it are those that another server gave out; 0: none are.
     #[prost(uint32, tag = "10")]
     pub taken_over: u32,
+    /// The lowest of those UIDs that a new message can still get; 0: none. From DAG version 4.
+    #[prost(uint32, tag = "11")]
+    pub lowest_wish: u32,
 }
 
 /// What changes seldom about a folder.

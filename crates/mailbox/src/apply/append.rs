@@ -86,6 +86,8 @@ pub(super) fn append_many<V: MailboxView>(
     let Some(first) = first else {
         return Err(Rejection::new(Reason::FieldMissing).about("messages").into());
     };
+    // A later message may have given the folder a new one.
+    let first = StoredAt { uid_validity: target.folder.uid_validity, ..first };
     target.save(transaction);
     // They follow one another, unless some have their UIDs from elsewhere.
     let is_plain = command.messages.iter().all(|message| message.uid == 0);
@@ -113,7 +115,7 @@ fn put<V: MailboxView>(
         delivery_id: "",
         ignores_quota: false,
     };
-    numbers::wish(transaction, target, item.uid)?;
+    numbers::wish(transaction, target, item.uid, &item.digest)?;
     let at = message::store(transaction, target, &new, modseq)?;
     message::refer_to_body(transaction, &item.digest, item.content, 1)?;
     Ok(at)

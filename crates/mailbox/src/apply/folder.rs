@@ -157,7 +157,7 @@ pub(super) fn make<V: MailboxView>(
 
 /// The second of its creation (RFC 9051 2.3.1.1 suggests it), or the next number where that one is taken:
 /// a database that is made anew, under the same names, gives out others than the one before.
-fn next_uid_validity<V: MailboxView>(
+pub(super) fn next_uid_validity<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
 ) -> Result<u32, Rejection> {
     let now = match transaction.version {

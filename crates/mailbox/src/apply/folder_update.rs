@@ -13,7 +13,7 @@ use super::folder::{
 use super::{
     access, live_folder, live_mailbox, next_modseq, numbers, parse_mailbox_id, subscription,
 };
-use crate::command::UpdateFolder;
+use crate::command::{NUMBERS_ARE_GUARDED, UpdateFolder};
 use crate::keys::{self, table};
 use crate::records::{FolderName, FolderProfile, MailboxRecord};
 use crate::response::{FolderUpdated, Reason, Rejection};
@@ -37,7 +37,7 @@ pub(super) fn update<V: MailboxView>(
     change_use(transaction, id, command, &mut new)?;
     new.subscribed = command.subscribed.unwrap_or(old.subscribed);
     change_place(transaction, id, &mut mailbox, command, &old, &mut new)?;
-    if !numbers::take_over(transaction, id, command)? && new == old {
+    if !numbers::take_over(transaction, id, &mut mailbox, command)? && new == old {
         return Ok(FolderUpdated { modseq: now });
     }
     new.modseq = next_modseq(&mut mailbox)?;
@@ -154,6 +154,7 @@ fn change_place<V: MailboxView>(
     transaction.insert(keys::folder_name(id, parent, &name), &named);
     new.subscribed |= subscription::take_name(transaction, id, mailbox, &above, &name)?;
     (new.parent, new.name) = (parent, name);
+    mailbox.has_renamed_folder |= transaction.version >= NUMBERS_ARE_GUARDED;
     Ok(())
 }
 

@@ -39,6 +39,12 @@ pub struct UpdateFolder {
     /// With it: the UID that the other server would give out next.
     #[prost(uint32, optional, tag = "9")]
     pub uid_next: Option<u32>,
+    /// With it: the highest mod-sequence of the folder on the other server; 0 if that is unknown.
+    #[prost(uint64, tag = "10")]
+    pub source_modseq: u64,
+    /// With it: the operator states that no client has looked at the folder since it first took the numbers over.
+    #[prost(bool, tag = "11")]
+    pub is_unseen: bool,
 }
 
 /// Deletes a folder with its messages, which are then expunged some at a time by sweeps. Its name is

@@ -4,9 +4,9 @@ use dag_types::DagVersion;
 
 use super::{
     BODIES_ARE_COMPRESSED, BODIES_ARE_REPLACED, BRANCHES_CONVERGE, Command, Content,
-    DELIVERIES_ARE_FILED, FEWER_ROWS, KEYWORDS_ARE_KEPT, MAILBOXES_CHANGE, NUMBERS_TAKEN_OVER,
-    OLD_COPIES_MERGE, Operation, PROBES, PROPERTIES_MERGE, QUOTA_WARNINGS, SMALL_BODIES_ARE_STAGED,
-    TIME_IS_CORRECTED, TRASH_IS_FREE, UID_VALIDITY_BY_TIME,
+    DELIVERIES_ARE_FILED, FEWER_ROWS, KEYWORDS_ARE_KEPT, MAILBOXES_CHANGE, NUMBERS_ARE_GUARDED,
+    NUMBERS_TAKEN_OVER, OLD_COPIES_MERGE, Operation, PROBES, PROPERTIES_MERGE, QUOTA_WARNINGS,
+    SMALL_BODIES_ARE_STAGED, TIME_IS_CORRECTED, TRASH_IS_FREE, UID_VALIDITY_BY_TIME,
 };
 use crate::{keys, limits};
 
@@ -42,6 +42,9 @@ impl Operation {
     pub(super) fn version(&self) -> u32 {
         if self.needs_properties() {
             return PROPERTIES_MERGE;
+        }
+        if matches!(self, Self::UpdateFolder(it) if it.source_modseq != 0 || it.is_unseen) {
+            return NUMBERS_ARE_GUARDED;
         }
         if self.chunks().iter().any(|chunk| chunk.replaces || chunk.is_gap()) {
             return BODIES_ARE_REPLACED;
@@ -236,6 +239,9 @@ impl Command {
         if self.operation.as_ref().is_some_and(Operation::has_foreign_numbers) {
             // Whoever proposes it has asked whether all can read it.
             self.version = self.version.max(NUMBERS_TAKEN_OVER);
+            if known() >= NUMBERS_ARE_GUARDED {
+                self.version = self.version.max(NUMBERS_ARE_GUARDED);
+            }
         } else if makes_folder && known() >= UID_VALIDITY_BY_TIME {
             self.version = self.version.max(UID_VALIDITY_BY_TIME);
         } else if deletes && known() >= MAILBOXES_CHANGE {
