@@ -44,57 +44,104 @@ impl Error {
     /// Classifies the failure of a call that cannot have changed anything.
     pub fn of_read(error: dag_client::Error) -> Self {
         let check = error.problem().and_then(|it| it.facts.check.as_deref());
-        let refusal = match reason(&error) {
-            Some(Reason::LimitExceeded) if check == Some("keywords_per_folder") => {
-                let why =
-                    "the folder would have more than 128 keywords; remove some from its messages";
-                return Self::refused(Refusal::Limit, why);
+        // The store's own texts are for programmers, and have its codes and IDs.
+        let (refusal, why) = match reason(&error) {
+            Some(Reason::FolderNotFound) => (Refusal::NotFound, "there is no such folder"),
+            Some(Reason::UidValidityChanged) => {
+                (Refusal::NotFound, "the folder has been replaced; select it again")
             }
-            Some(
-                Reason::FolderNotFound
-                | Reason::UidValidityChanged
-                | Reason::MailboxNotFound
-                | Reason::MailboxDeleted,
-            ) => Refusal::NotFound,
-            Some(Reason::FolderExists) => Refusal::Exists,
-            Some(Reason::FolderHasChildren) => Refusal::HasChildren,
-            Some(
-                Reason::FolderNameInvalid
-                | Reason::FolderProtected
-                | Reason::KeywordInvalid
-                | Reason::InvalidRequest,
-            ) => Refusal::Invalid,
-            Some(Reason::SpecialUseTaken) => Refusal::SpecialUseTaken,
-            Some(Reason::AccessDenied | Reason::HoldActive) => Refusal::Denied,
-            Some(Reason::InboxBusy) => Refusal::Busy,
-            Some(Reason::OverQuota) => Refusal::OverQuota,
-            Some(Reason::TooLarge) => Refusal::TooLarge,
-            Some(Reason::LimitExceeded) if check == Some("append_limit") => Refusal::TooLarge,
-            Some(Reason::LimitExceeded | Reason::CounterExhausted) => Refusal::Limit,
-            Some(Reason::DigestMismatch) if check == Some(dag_api::Problem::BODY_DAMAGED) => {
-                let why = "the message is damaged and cannot be read; contact your administrator";
-                return Self::refused(Refusal::Damaged, why);
+            Some(Reason::MailboxNotFound | Reason::MailboxDeleted) => {
+                (Refusal::NotFound, "the mailbox no longer exists")
             }
-            Some(Reason::MailboxRestoring) => {
-                let why = "the mailbox is being restored from a backup; try again later";
-                return Self::refused(Refusal::Unavailable, why);
+            Some(Reason::FolderExists) => {
+                (Refusal::Exists, "a folder with this name already exists")
             }
+            Some(Reason::FolderHasChildren) => {
+                (Refusal::HasChildren, "the folder has subfolders; delete or move them first")
+            }
+            Some(Reason::FolderNameInvalid) => (
+                Refusal::Invalid,
+                "a folder name cannot be empty, be . or .., or contain a control character",
+            ),
+            Some(Reason::FolderProtected) => {
+                (Refusal::Invalid, "the INBOX cannot be deleted, moved or given a special use")
+            }
+            Some(Reason::KeywordInvalid) => (
+                Refusal::Invalid,
+                "a keyword must be printable ASCII without spaces or special characters",
+            ),
+            Some(Reason::InvalidRequest) if error.to_string().contains("FOLDER_LOOP") => {
+                (Refusal::Invalid, "a folder cannot be moved into itself")
+            }
+            Some(Reason::InvalidRequest) => {
+                let why = format!("the command has an invalid {}", check.unwrap_or("argument"));
+                return Self::Refused(Refusal::Invalid, why.replace('_', " "));
+            }
+            Some(Reason::SpecialUseTaken) => {
+                (Refusal::SpecialUseTaken, "another folder already has this special use")
+            }
+            Some(Reason::AccessDenied) => {
+                (Refusal::Denied, "you lack the right to do this in this folder")
+            }
+            Some(Reason::HoldActive) => (
+                Refusal::Denied,
+                "this is not permitted in this mailbox; contact your administrator",
+            ),
+            Some(Reason::InboxBusy) => {
+                (Refusal::Busy, "the INBOX is still being renamed; try again in a minute")
+            }
+            Some(Reason::OverQuota) if check == Some("folders") => (
+                Refusal::OverQuota,
+                "the mailbox has reached its quota of folders; delete one first",
+            ),
+            Some(Reason::OverQuota) => {
+                (Refusal::OverQuota, "the mailbox is full; delete some messages")
+            }
+            Some(Reason::TooLarge) => {
+                (Refusal::TooLarge, "the message or the command is too large")
+            }
+            Some(Reason::LimitExceeded) if check == Some("append_limit") => {
+                (Refusal::TooLarge, "the message exceeds the size limit of this mailbox")
+            }
+            Some(Reason::LimitExceeded) if check == Some("keywords_per_folder") => (
+                Refusal::Limit,
+                "the folder would have more than 128 keywords; remove some from its messages",
+            ),
+            Some(Reason::LimitExceeded) => {
+                let limit = error.problem().and_then(|it| it.facts.limit);
+                let limit = limit.map(|limit| format!(" ({limit})")).unwrap_or_default();
+                let why = format!(
+                    "the command exceeds the limit on {}{limit}",
+                    check.unwrap_or("its size")
+                );
+                return Self::Refused(Refusal::Limit, why.replace('_', " "));
+            }
+            Some(Reason::CounterExhausted) => (
+                Refusal::Limit,
+                "the folder or mailbox has run out of numbers; contact your administrator",
+            ),
+            Some(Reason::DigestMismatch) if check == Some(dag_api::Problem::BODY_DAMAGED) => (
+                Refusal::Damaged,
+                "the message is damaged and cannot be read; contact your administrator",
+            ),
+            Some(Reason::MailboxRestoring) => (
+                Refusal::Unavailable,
+                "the mailbox is being restored from a backup; try again later",
+            ),
             _ if error.to_string().contains(Reason::DiskLow.as_str()) => {
                 if !probe::is_current() {
                     tracing::warn!(%error, "the mail store's disk is full");
                 }
-                let why = "the mail store's disk is full; deleting still works";
-                return Self::refused(Refusal::Unavailable, why);
+                (Refusal::Unavailable, "the mail store's disk is full; deleting still works")
             }
             _ => {
                 if !probe::is_current() {
                     tracing::warn!(%error, "the mail store failed to execute a command");
                 }
-                let why = "the mail store is unavailable; try again later";
-                return Self::refused(Refusal::Unavailable, why);
+                (Refusal::Unavailable, "the mail store is unavailable; try again later")
             }
         };
-        Self::Refused(refusal, error.to_string())
+        Self::refused(refusal, why)
     }
 
     /// Classifies the failure of a call that may have changed something.
@@ -111,6 +158,30 @@ impl Error {
                 Self::UnknownOutcome { is_folder_gone }
             }
             _ => Self::of_read(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_never_sees_the_text_of_the_store() {
+        for reason in [
+            Reason::FolderHasChildren,
+            Reason::SpecialUseTaken,
+            Reason::FolderExists,
+            Reason::OverQuota,
+            Reason::LimitExceeded,
+            Reason::InvalidRequest,
+        ] {
+            let problem = dag_api::Problem::new(reason, "RAW_CODE 3 (7 given, 0 allowed)");
+            let error = Error::of_read(dag_client::Error::Failed(problem.check("folder_depth")));
+            assert!(
+                matches!(&error, Error::Refused(_, why) if !why.contains(['_', '7'])),
+                "{error:?}"
+            );
         }
     }
 }
