@@ -12,6 +12,7 @@ mod folder_changes;
 mod folders;
 mod fuzz;
 mod generated;
+mod imports;
 mod invariants;
 mod items;
 mod keywords;
