@@ -10,10 +10,10 @@
 //! | `source.rs`, `item.rs` | the outcome of each file |
 //! | `listing.rs`, `sorter.rs` | directories of any size |
 //! | `metadata.rs` | the files that programs keep for themselves |
-//! | `extras.rs` | the manifest of an export, and the subscriptions of Dovecot |
+//! | `extras.rs` | the manifest of an export, and the subscriptions of a server |
 //! | `layout.rs` | which folder a place in a tree is |
 //! | `names.rs` | the names of folders in other encodings and languages |
-//! | `maildir.rs`, `mh.rs`, `index.rs` | what programs keep beside mails |
+//! | `maildir.rs`, `courier.rs`, `mh.rs`, `index.rs` | what programs keep beside mails |
 //! | `input.rs`, `packed.rs` | a file as text: unpacked, in UTF-8, with lines that end |
 //! | `form.rs`, `check.rs` | what a text is, by how it begins |
 //! | `mbox.rs`, `from_line.rs` | many mails in one file, and the lines between them |
@@ -21,6 +21,7 @@
 //! | `read.rs` | from a file to its mails |
 
 mod check;
+mod courier;
 mod extras;
 mod form;
 mod from_line;
@@ -48,11 +49,13 @@ mod users;
 pub use check::{Defect, check_message};
 pub use extras::Extras;
 pub use form::Unread;
+pub(crate) use form::field_name;
 pub use index::{FolderFacts, INDEX_ENDING};
 pub use input::{read_list, read_sheet};
 pub use item::{Item, Ledger, LeftOut, Mail, Tally};
 pub use maildir::Numbers;
 pub use marks::Marks;
+pub(crate) use marks::dates_in_header;
 pub use mbox::write as write_mbox;
 pub use names::INBOX;
 pub use read::Kind;

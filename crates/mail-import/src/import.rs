@@ -7,8 +7,8 @@ pub(crate) mod batch;
 pub(crate) mod brought;
 mod changes;
 mod copies;
-pub(crate) mod endings;
 pub mod exclusions;
+pub(crate) mod forms;
 pub(crate) mod keywords;
 pub(crate) mod known;
 pub(crate) mod mailbox;
@@ -37,13 +37,12 @@ use self::batch::{Batches, Goal, Sent, Wanted};
 use self::brought::Brought;
 pub use self::changes::Requested;
 use self::copies::{Copies, Elsewhere};
-use self::endings::with_other_endings;
 use self::known::{Choice, Content, Known, Settled, content_of};
 use self::mailbox::{Target, content};
 pub use self::report::Report;
 use self::report::{Files, Ignored, Mode};
 use self::subscriptions::{Subscriber, Subscriptions};
-use crate::files::{Extras, FolderFacts, Item, Kind, Ledger, Mail, Sorter, Survey, Tally};
+use crate::files::{Extras, FolderFacts, Item, Kind, Ledger, Mail, Numbers, Sorter, Survey, Tally};
 
 /// Mails that are read ahead.
 const READ_AHEAD: usize = 16;
@@ -66,6 +65,8 @@ pub struct Import<'a> {
     pub together: usize,
     /// What was deleted in the mailbox comes back.
     pub again: bool,
+    /// The operator states that no mail client has opened the mailbox yet.
+    pub before_cutover: bool,
     /// Only an import changes anything.
     pub mode: Mode,
     /// The mailbox's id; none: it would be made.
@@ -107,6 +108,8 @@ struct Work<'a> {
     full: Option<String>,
     /// Distinguishes requests that are meant to store again what they stored before.
     turn: String,
+    /// The source is an export of this very mailbox, so its numbers are not another server's.
+    is_own_export: bool,
 }
 
 impl Import<'_> {
@@ -119,7 +122,9 @@ impl Import<'_> {
             None => Target::empty(self.client, self.address),
         };
         let mailbox = self.mailbox.as_deref().unwrap_or_default();
+        let manifest = found.extras.manifest.as_ref();
         let mut work = Work {
+            is_own_export: manifest.is_some_and(|it| it.mailbox_id == mailbox),
             import: self,
             target,
             known: Known::default(),
@@ -131,7 +136,10 @@ impl Import<'_> {
             turn: if self.again { uuid::Uuid::new_v4().to_string() } else { String::new() },
         };
         let folders = std::mem::take(&mut found.folders);
-        let Extras { manifest, rejected: _, has_export, subscriptions, not_applied, source } =
+        if found.extras.lists_subscriptions == Some(true) {
+            work.target.subscriptions = Some(found.extras.subscriptions.clone());
+        }
+        let Extras { manifest, has_export, subscriptions, not_applied, source, .. } =
             std::mem::take(&mut found.extras);
         let excludes = &*found.scope.excludes_folder.clone();
         let (of_folders, names) =
@@ -272,7 +280,7 @@ impl<'a> Work<'a> {
             while flying.len() < FLYING
                 && let Some(batch) = self.batches.next(&busy)
             {
-                match self.target.folder_with(batch.folder, batch.numbers()).await {
+                match self.folder_with(batch.folder, batch.numbers()).await {
                     Ok((folder, keeps_uids)) => {
                         busy.push(batch.folder);
                         flying.push(batch.send(self.goal(folder, keeps_uids)));
@@ -308,6 +316,15 @@ impl<'a> Work<'a> {
         }
     }
 
+    async fn folder_with(
+        &mut self,
+        number: u32,
+        numbers: Option<Numbers>,
+    ) -> std::result::Result<(Folder, bool), Error> {
+        let numbers = numbers.filter(|_| !self.is_own_export);
+        self.target.folder_with(number, numbers, self.import.before_cutover).await
+    }
+
     fn goal(&self, folder: Folder, keeps_uids: bool) -> Goal<'a> {
         let Import { client, address, .. } = self.import;
         Goal { client, address, folder, keeps_uids, turn: self.turn.clone() }
@@ -325,11 +342,13 @@ impl<'a> Work<'a> {
         };
         progress(Event::Read(mail.weight));
         self.report.in_source += 1;
-        if self.known.knows_any() && !self.known.knows(content)? {
-            let other = with_other_endings(&mail.content);
-            let other_content = content_of(&other);
-            if self.known.knows(other_content)? {
-                (mail.content, content) = (other, other_content);
+        if !(self.known.knows_any() && self.known.knows(content)?) {
+            let known = match self.known.knows_any() {
+                true => forms::find(&mail, |form| self.known.knows(content_of(form)))?,
+                false => None,
+            };
+            if let Some(form) = known.or_else(|| forms::as_served(&mail)) {
+                (content, mail.content) = (content_of(&form), form);
             }
         }
         self.choose(*mail, content, holder)
@@ -376,6 +395,7 @@ impl<'a> Work<'a> {
         // Without it, a mail that is deleted later comes back by a repetition: no reason to stop.
         let _ = self.brought.add(sent.stored.iter().map(|(content, _)| *content));
         sent.stored.into_iter().for_each(|(_, size)| self.report.store(&folder, size));
+        self.report.renumbered.extend(sent.is_renumbered.then_some(folder));
         self.report.already_there += sent.there;
         self.report.deleted += sent.gone;
         self.report.adapted.extend(sent.adapted);
@@ -407,7 +427,7 @@ impl<'a> Work<'a> {
             if self.target.is_beside(number) {
                 continue;
             }
-            match self.target.folder_with(number, facts.numbers).await {
+            match self.folder_with(number, facts.numbers).await {
                 Ok(_) => {}
                 Err(error) if error.problem().is_none() => return Err(self.import.failed(&error)),
                 Err(error) => {

@@ -56,6 +56,8 @@ pub struct Sync<'a> {
     pub together: usize,
     /// What was deleted in the mailbox comes back.
     pub again: bool,
+    /// The operator states that no mail client has opened the mailbox yet.
+    pub before_cutover: bool,
     /// The kind of run.
     pub mode: Mode,
     /// The folders that are left out.
@@ -106,7 +108,7 @@ enum Condition {
 impl Condition {
     fn is_like(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Present(one), Self::Present(other)) => one == other,
+            (Self::Present(one), Self::Present(other)) => one.has_messages_of(other),
             _ => std::mem::discriminant(self) == std::mem::discriminant(other),
         }
     }

@@ -120,6 +120,7 @@ fn api_folder(folder: query::Folder) -> Folder {
         special_use: folder.special_use as i32,
         uid_validity: folder.uid_validity,
         uid_next: folder.uid_next,
+        highest_modseq: folder.highest_modseq,
         subscribed: folder.subscribed,
         ..Folder::default()
     }

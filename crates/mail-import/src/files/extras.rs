@@ -1,13 +1,13 @@
-//! What a source has besides its messages: the manifest of an export, and Dovecot's subscriptions, rights and quotas.
+//! What a source has besides its messages: the manifest of an export, and a server's subscriptions, rights and quotas.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use dag_admin::manifest::{MANIFEST_FILE, Manifest};
-use mail_mime::from_utf7;
 
 use crate::files::index::{self, FolderFacts};
 use crate::files::layout::{Layout, Spot};
+use crate::files::names::from_stored;
 use crate::files::{maildir, metadata};
 
 /// Files of Dovecot that are not imported, and what they contain.
@@ -19,6 +19,7 @@ const SKIPPED: [(&str, &str); 3] = [
 const QUOTAS: &str = "quotas of another server are not imported; use `dagctl mailbox set-quota`";
 const UNUSED: &str = "its manifest is missing, excluded, or one of several, so all folders count as \
                       private; import each export by itself, with its hidden files";
+const COURIER_LIST: &str = "courierimapsubscribed";
 /// More names than a mailbox can have folders and subscribed names.
 const NAMES_MAX: usize = 11_000;
 
@@ -33,6 +34,8 @@ pub struct Extras {
     pub has_export: bool,
     /// The subscribed paths, with or without a folder.
     pub subscriptions: BTreeSet<Vec<String>>,
+    /// Whether a server lists them for every directory that the operator named; none if there is no such directory.
+    pub lists_subscriptions: Option<bool>,
     /// Origin and reason of what is not imported.
     pub not_applied: Vec<(String, String)>,
     /// The paths of the source, which identify it in later runs.
@@ -58,32 +61,50 @@ impl Extras {
         folders: &mut Vec<(Vec<String>, FolderFacts)>,
     ) {
         self.source += &format!("{:?}", std::path::absolute(tree.root).unwrap_or_default());
-        let mut subscribed = BTreeSet::new();
+        let (mut subscribed, mut has_list) = (BTreeSet::new(), false);
         for (directory, levels) in &tree.all {
             self.export(tree, directory, folders);
-            let file = |name: &str| {
+            let file = |name: &str, least: u64| {
                 let path = directory.join(name);
-                let has_content =
-                    path.symlink_metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
-                (has_content && !(tree.excludes)(&path) && metadata::is_file(&path, name, false))
+                let is_there =
+                    path.symlink_metadata().is_ok_and(|it| it.is_file() && it.len() >= least);
+                (is_there && !(tree.excludes)(&path) && metadata::is_file(&path, name, false))
                     .then_some(path)
             };
-            for (path, why) in SKIPPED.iter().filter_map(|(name, why)| Some((file(name)?, *why))) {
+            for (path, why) in SKIPPED.iter().filter_map(|(name, why)| Some((file(name, 1)?, *why)))
+            {
                 self.skip(&path, why);
             }
-            let Some(path) = file("subscriptions").or_else(|| file(".subscriptions")) else {
+            // Beside mbox files, an empty `subscriptions` is a folder.
+            let is_maildir = maildir::is_one(directory);
+            let lists = [
+                ("subscriptions", u64::from(!is_maildir)),
+                (".subscriptions", 0),
+                (COURIER_LIST, 0),
+            ];
+            let Some(path) = lists.into_iter().find_map(|(name, least)| file(name, least)) else {
                 continue;
             };
             match files::read_text(&path) {
                 Ok(text) => {
-                    subscribed.extend(subscribed_names(&text, maildir::is_one(directory)).map(
-                        |name| tree.layout.folder(&Spot::Folder([levels, &name[..]].concat())),
-                    ))
+                    has_list = true;
+                    for mut name in subscribed_names(&text, is_maildir) {
+                        // Courier shows the user's own folders below the INBOX.
+                        if path.ends_with(COURIER_LIST) && name.remove(0) != "INBOX" {
+                            continue;
+                        }
+                        subscribed.insert(
+                            tree.layout.folder(&Spot::Folder([levels, &name[..]].concat())),
+                        );
+                    }
                 }
                 Err(error) => self.skip(&path, &error.to_string()),
             }
         }
-        for (path, facts) in folders.iter_mut().filter(|_| !subscribed.is_empty()) {
+        if !tree.all.is_empty() {
+            *self.lists_subscriptions.get_or_insert(true) &= has_list;
+        }
+        for (path, facts) in folders.iter_mut().filter(|_| has_list) {
             facts.subscribed.get_or_insert(subscribed.contains(path));
         }
         self.subscriptions.append(&mut subscribed);
@@ -129,7 +150,7 @@ impl Extras {
     }
 }
 
-/// The names in Dovecot's file. Its version 2 separates levels by tabs, and version 1 as the store does.
+/// The names in a server's list. Dovecot's version 2 separates levels by tabs, and all others as the store does.
 fn subscribed_names(text: &str, is_maildir: bool) -> impl Iterator<Item = Vec<String>> {
     let (lines, separators) = match text.strip_prefix("V\t2\n") {
         Some(rest) => (rest, &['\t'][..]),
@@ -137,7 +158,7 @@ fn subscribed_names(text: &str, is_maildir: bool) -> impl Iterator<Item = Vec<St
         None => (text, &['/'][..]),
     };
     let lines = lines.lines().filter(|line| !line.is_empty()).take(NAMES_MAX);
-    lines.map(move |line| line.split(separators).map(from_utf7).collect())
+    lines.map(move |line| line.split(separators).map(from_stored).collect())
 }
 
 #[cfg(test)]

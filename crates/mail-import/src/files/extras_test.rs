@@ -96,6 +96,21 @@ fn dovecots_subscriptions_are_read_and_its_rights_and_quotas_are_named() {
 }
 
 #[test]
+fn any_list_of_a_server_decides_what_is_subscribed() {
+    for (name, list, subscribed) in [
+        ("courierimapsubscribed", "INBOX\nINBOX.A.B\n#shared.bob.C\n", &["A/B", "INBOX"][..]),
+        ("subscriptions", "V\t2\n\n", &[]),
+        ("subscriptions", "", &[]),
+    ] {
+        let (_root, found) =
+            surveyed(&[("cur/1", b""), (".A.B/cur/1", b""), (name, list.as_bytes())]);
+        assert_eq!(subscriptions(&found), subscribed);
+        assert_eq!(found.extras.lists_subscriptions, Some(true));
+    }
+    assert_eq!(surveyed(&[("cur/1", b"")]).1.extras.lists_subscriptions, Some(false));
+}
+
+#[test]
 fn fuzz_a_manifest_is_rejected_or_reads_back_unchanged() {
     let words: [&[u8]; 6] =
         [b"../", b"\\u0000", b"anyone", b"18446744073709551616", b"null", b"[["];

@@ -38,6 +38,8 @@ struct FolderLine {
     #[serde(default)]
     uid_next: u32,
     #[serde(default)]
+    highest_modseq: u64,
+    #[serde(default)]
     special_use: Option<String>,
     #[serde(default)]
     subscribed: Option<bool>,
@@ -148,11 +150,12 @@ pub fn folders(root: &Path) -> HashMap<PathBuf, ExportedFolder> {
             place,
             uid_validity,
             uid_next,
+            highest_modseq,
             special_use,
             subscribed,
             has_manifest,
         } = line;
-        let numbers = Numbers { uid_validity, uid_next };
+        let numbers = Numbers { uid_validity, uid_next, highest_modseq };
         let numbers = Some(numbers).filter(|it| it.uid_validity > 0 && it.uid_next > 0);
         let levels = path.split('/').map(str::to_owned).collect();
         let facts = FolderFacts { numbers, special_use, subscribed };

@@ -21,6 +21,8 @@ pub struct Mail {
     pub content: Vec<u8>,
     /// Bytes of the file that are read once this mail is done.
     pub weight: u64,
+    /// It comes from an mbox file that is not an export, so a program may have added fields to it.
+    pub is_from_mbox: bool,
 }
 
 /// Something that is there and is not read.

@@ -4,7 +4,7 @@
 //! folders begin beside it; a Maildir that stands alone is the inbox itself. Mails and mboxes that no program
 //! put in an order go to the inbox.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use unicode_normalization::UnicodeNormalization as _;
@@ -46,6 +46,8 @@ pub(crate) fn file_spot(path: &Path, levels: &[String]) -> Spot {
 pub(crate) struct Layout {
     /// Folders begin below these.
     tops: BTreeSet<Vec<String>>,
+    /// The name of the inbox in each directory that has something called like one.
+    inbox_names: BTreeMap<Vec<String>, String>,
     /// These are inboxes, and folders begin below them.
     inboxes: BTreeSet<Vec<String>>,
     /// Maildirs and the like.
@@ -59,6 +61,12 @@ impl Layout {
             && is_inbox(last)
         {
             self.tops.insert(above.to_vec());
+            // The choice must not depend on the order in which a directory is listed.
+            let rank = |name: &str| (!name.eq_ignore_ascii_case(INBOX), name.to_owned());
+            let chosen = self.inbox_names.entry(above.to_vec()).or_insert_with(|| last.clone());
+            if rank(last) < rank(chosen) {
+                chosen.clone_from(last);
+            }
         }
     }
 
@@ -110,10 +118,19 @@ impl Layout {
         let mut folder: Vec<String> = folder.iter().map(|name| name.nfc().collect()).collect();
         match folder.first_mut() {
             None => folder.push(INBOX.to_owned()),
-            Some(first) if is_inbox(first) => INBOX.clone_into(first),
+            Some(first) if self.is_the_inbox(&levels[..begins.unwrap_or(0)], first) => {
+                INBOX.clone_into(first)
+            }
             Some(_) => {}
         }
         folder
+    }
+
+    /// Whether a folder directly below `top` is the inbox. A translated name counts only if there is no other.
+    fn is_the_inbox(&self, top: &[String], name: &str) -> bool {
+        let is_chosen = self.inbox_names.get(top).is_none_or(|chosen| chosen == name);
+        name.eq_ignore_ascii_case(INBOX)
+            || (is_inbox(name) && is_chosen && !self.inboxes.contains(top))
     }
 }
 

@@ -16,6 +16,14 @@ pub(crate) const PARTS: [&str; 2] = ["cur", "new"];
 /// Whether a directory is a Maildir. Archives often omit the parts that are empty.
 pub(crate) fn is_one(path: &Path) -> bool {
     let has = |part: &str| path.join(part).is_dir();
+    // Beside mbox files, Dovecot keeps the index of each in `.imap/NAME`.
+    if name_of(path) == ".imap" {
+        let is_no_index = |entry: &Entry| !entry.name.starts_with("dovecot");
+        let has_messages = |part: &&str| {
+            has(part) && !listing::count(&path.join(part), &is_no_index).is_ok_and(|it| it == 0)
+        };
+        return (has("cur") && has("new") && has("tmp")) || PARTS.iter().any(has_messages);
+    }
     has("cur") || (has("new") && (has("tmp") || name_of(path).starts_with('.')))
 }
 
@@ -68,6 +76,8 @@ pub struct Numbers {
     pub uid_validity: u32,
     /// The UID that the next mail would get.
     pub uid_next: u32,
+    /// The folder's HIGHESTMODSEQ; 0 if the source does not tell it.
+    pub highest_modseq: u64,
 }
 
 /// The lines of `dovecot-uidlist`: `3 V1672560000 N9 G0123`, and then one for each message.
@@ -89,11 +99,11 @@ pub(crate) fn numbers(folder: &Path) -> Option<Numbers> {
         |sign| first.split(' ').skip(1).find_map(|word| word.strip_prefix(sign)?.parse().ok());
     let (uid_validity, stated): (u32, u32) = number('V').zip(number('N'))?;
     let after = lines.filter_map(|line| uid_and_name(&line)?.0.checked_add(1));
-    Some(Numbers { uid_validity, uid_next: after.fold(stated, u32::max) })
+    Some(Numbers { uid_validity, uid_next: after.fold(stated, u32::max), highest_modseq: 0 })
 }
 
 /// The part of a name that stays when flags change.
-fn unique(name: &str) -> &str {
+pub(crate) fn unique(name: &str) -> &str {
     name.split([':', ';', '!', ',']).next().unwrap_or(name)
 }
 

@@ -175,6 +175,12 @@ impl Kept {
     }
 }
 
+/// When the last server took a message, and when it was written, as far as its header tells.
+pub(crate) fn dates_in_header(mail: &[u8]) -> impl Iterator<Item = Timestamp> + use<> {
+    let Kept { taken, written, .. } = Kept::of(mail);
+    taken.into_iter().chain(written)
+}
+
 fn text<'h>(header: &'h Message<'_>, name: &'static str) -> &'h str {
     header.header(name).and_then(HeaderValue::as_text).unwrap_or_default()
 }

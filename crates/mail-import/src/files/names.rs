@@ -29,6 +29,14 @@ pub(crate) fn is_inbox(name: &str) -> bool {
     INBOXES.contains(&name.as_str())
 }
 
+/// One level of a folder's name as a server stores it: in modified UTF-7, and with the characters that Dovecot's
+/// `listescape` writes as hexadecimal numbers.
+pub(crate) fn from_stored(name: &str) -> String {
+    let escapes = [("\\2e", "."), ("\\2f", "/"), ("\\7e", "~"), ("\\5c", "\\")];
+    let unescape = |name: String, (escape, plain): (&str, &str)| name.replace(escape, plain);
+    mail_mime::from_utf7(&escapes.into_iter().fold(name.to_owned(), unescape))
+}
+
 /// Whether the name of a directory could be a mail domain.
 pub(crate) fn is_domain(name: &str) -> bool {
     let is_label = |label: &str| {

@@ -110,6 +110,7 @@ struct Beside<'a> {
     separator: Option<Timestamp>,
     /// Its UID where it comes from; 0: nobody knows.
     uid: u32,
+    is_in_mbox: bool,
 }
 
 impl<'a> MailFile<'a> {
@@ -213,7 +214,13 @@ impl<'a> MailFile<'a> {
         if let Some(why) = defect(&content, self.size, kind) {
             return Ok(Item::skipped(self.origin(), why));
         }
-        let beside = Beside { folder: self.one, marks: self.marks.clone(), separator: None, uid };
+        let beside = Beside {
+            folder: self.one,
+            marks: self.marks.clone(),
+            separator: None,
+            uid,
+            is_in_mbox: false,
+        };
         let kept = Kept::of(&content);
         Ok(self.mail(self.origin(), content, kept, beside, self.bytes()))
     }
@@ -238,7 +245,7 @@ impl<'a> MailFile<'a> {
         opened.text.by_ref().take(LIST_MAX).read_to_end(&mut list)?;
         let marks = Some(Marks::of_emlx(&String::from_utf8_lossy(&list)));
         let kept = Kept::of(&content);
-        let beside = Beside { folder: self.one, marks, separator: None, uid: 0 };
+        let beside = Beside { folder: self.one, marks, separator: None, uid: 0, is_in_mbox: false };
         Ok(self.mail(self.origin(), content, kept, beside, self.bytes()))
     }
 
@@ -317,7 +324,7 @@ impl<'a> MailFile<'a> {
             origin,
             content,
             kept,
-            Beside { folder: self.many, marks, separator, uid },
+            Beside { folder: self.many, marks, separator, uid, is_in_mbox: true },
             weight,
         )
     }
@@ -330,7 +337,7 @@ impl<'a> MailFile<'a> {
         beside: Beside<'_>,
         weight: u64,
     ) -> Item {
-        let Beside { folder, marks, separator, uid } = beside;
+        let Beside { folder, marks, separator, uid, is_in_mbox } = beside;
         // A sender can write labels too, so they count only where nothing else gives the folder.
         let has_place = marks.is_some() || self.exported;
         let mut marks = marks.unwrap_or(kept.marks);
@@ -344,7 +351,9 @@ impl<'a> MailFile<'a> {
         let exact = marks.received.filter(|_| self.exported);
         marks.received = exact.or_else(|| dates.into_iter().flatten().find(is_date));
         let numbers = self.numbers.map(|(numbers, _)| (numbers, uid));
-        Item::Mail(Box::new(Mail { origin, folders, marks, numbers, content, weight }), self.holder)
+        let is_from_mbox = is_in_mbox && !self.exported;
+        let mail = Mail { origin, folders, marks, numbers, content, weight, is_from_mbox };
+        Item::Mail(Box::new(mail), self.holder)
     }
 
     /// When the file was written last: better than nothing.

@@ -106,7 +106,10 @@ fn a_maildir_of_a_server_keeps_folders_flags_keywords_and_order() {
     let uids: Vec<Option<u32>> =
         read.mails.iter().map(|it| it.numbers.map(|(_, uid)| uid)).collect();
     assert_eq!(uids, [Some(1), Some(2), Some(0), None, None]);
-    assert_eq!(read.mails[0].numbers.expect("numbers").0, Numbers { uid_validity: 1, uid_next: 4 });
+    assert_eq!(
+        read.mails[0].numbers.expect("numbers").0,
+        Numbers { uid_validity: 1, uid_next: 4, highest_modseq: 0 }
+    );
     let marks = &read.mails[1].marks;
     assert!(marks.seen && marks.answered && marks.keywords == ["$Forwarded"], "{marks:?}");
     assert!(read.left_out.is_empty(), "{:?}", read.left_out);
@@ -377,6 +380,52 @@ fn a_part_of_a_maildir_keeps_its_flags_and_names_the_rest() {
 #[test]
 fn the_next_uid_follows_from_the_last_line_of_dovecots_list() {
     let root = tree(&[("cur/a", "Subject: a\n\n"), ("dovecot-uidlist", "3 V7 N1 G0\n5 :a\n")]);
-    let numbers = Numbers { uid_validity: 7, uid_next: 6 };
+    let numbers = Numbers { uid_validity: 7, uid_next: 6, highest_modseq: 0 };
     assert_eq!(read(root.path()).mails[0].numbers, Some((numbers, 5)));
+}
+
+#[test]
+fn a_translated_name_is_the_inbox_only_if_there_is_no_other() {
+    let (a, b) = ("Subject: a\n\n", "Subject: b\n\n");
+    let maildir =
+        tree(&[("M/cur/1", a), ("M/.Posteingang/cur/1", b), ("M/.Posteingang.Alt/cur/1", b)]);
+    assert_eq!(listed(&read(maildir.path())), ["INBOX: a", "Posteingang: b", "Posteingang/Alt: b"]);
+    let (a, b) = (mbox(&["a"]), mbox(&["b"]));
+    let both = tree(&[("Bandeja de entrada", &a), ("inbox", &b)]);
+    assert_eq!(listed(&read(both.path())), ["Bandeja de entrada: a", "INBOX: b"]);
+    let alone = tree(&[("Posteingang", &a), ("Sent", &b)]);
+    assert_eq!(listed(&read(alone.path())), ["INBOX: a", "Sent: b"]);
+}
+
+#[test]
+fn couriers_keywords_and_dovecots_escapes_are_read() {
+    let root = tree(&[
+        ("cur/1.a,S=12:2,S", "Subject: a\n\n"),
+        ("cur/2.b:2,", "Subject: b\n\n"),
+        ("cur/3.c:2,", "Subject: c\n\n"),
+        ("courierimapkeywords/:list", "$Label1\nlater\n\n1.a,S=12:0 1\n2.b:1\n3.c:0\n"),
+        ("courierimapkeywords/.9.2.b", "old\n"),
+        ("courierimapkeywords/.10.2.b", "new\n"),
+        ("courierimapkeywords/.10.3.c", "old\n"),
+        ("courierimapkeywords/3.c", ""),
+        (".example\\2ecom.A\\2024/cur/1", "Subject: d\n\n"),
+    ]);
+    let read = read(root.path());
+    let keywords: Vec<String> = read.mails.iter().map(|it| it.marks.keywords.join(" ")).collect();
+    assert_eq!(keywords, ["$Label1 later", "new", "", ""]);
+    assert_eq!(listed(&read)[3], "example.com/A\\2024: d");
+}
+
+#[test]
+fn the_index_of_an_mbox_called_new_is_not_a_maildir() {
+    let root = tree(&[
+        (".subscriptions", "inbox\n"),
+        ("inbox", &mbox(&["a"])),
+        ("Projects/new", &mbox(&["b"])),
+        ("Projects/.imap/new/dovecot.index.log", "x"),
+        ("Projects/.imap/cur/dovecot.index.log", "x"),
+    ]);
+    let read = read(root.path());
+    assert_eq!(listed(&read), ["INBOX: a", "Projects/new: b"]);
+    assert_left_out(&read.left_out, &[]);
 }

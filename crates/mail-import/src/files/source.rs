@@ -1,6 +1,6 @@
 //! Reads everything that a survey found, and gives each file its outcome.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
@@ -18,7 +18,7 @@ use crate::files::marks::Marks;
 use crate::files::read::{CHANGED, Kind, MailFile, Size};
 use crate::files::sorter::Sorter;
 use crate::files::tree::{Place, PlaceKind, Scope, Survey, Tree, is_spool};
-use crate::files::{maildir, metadata, mh};
+use crate::files::{courier, maildir, metadata, mh};
 
 struct Reader<'a> {
     scope: &'a Scope,
@@ -203,6 +203,13 @@ impl Reader<'_> {
                 self.give(Item::LeftOut(LeftOut::at(&list, why(&error))));
             }
         }
+        let of_courier = courier::keywords(&place.path).unwrap_or_else(|error| {
+            let list = place.path.join(courier::DIRECTORY);
+            if !((self.scope.excludes_folder)(&folder) || (self.scope.excludes_path)(&list)) {
+                self.give(Item::LeftOut(LeftOut::at(&list, why(&error))));
+            }
+            HashMap::new()
+        });
         let holder = self.holder();
         for message in maildir::messages(&place.path, &parts, exported.is_some())? {
             let (path, listed) = message?;
@@ -214,6 +221,11 @@ impl Reader<'_> {
                 continue;
             }
             let mut marks = Marks::of_maildir(&name, &keywords);
+            of_courier
+                .get(maildir::unique(&name))
+                .into_iter()
+                .flatten()
+                .for_each(|it| marks.set(it));
             let changed = maildir::changed(&path).and_then(|at| Timestamp::try_from(at).ok());
             marks.received = changed.and_then(|at| Timestamp::from_second(at.as_second()).ok());
             let mut size = maildir::stated_size(&name).map_or(Size::Unknown, Size::InName);

@@ -8,15 +8,13 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use std::{fs, io};
 
-use mail_mime::from_utf7;
-
 use crate::files::extras::{Directories, Extras};
 use crate::files::index::{self, ExportedFolder, FolderFacts};
 use crate::files::item::{Item, Ledger, LeftOut};
 use crate::files::layout::{Layout, Spot, file_spot};
 use crate::files::links::{Boundary, Destination};
 use crate::files::listing::{self, Entry, Identity, identity, name_of, why};
-use crate::files::names::{is_domain, is_inbox};
+use crate::files::names::{from_stored, is_domain, is_inbox};
 use crate::files::{maildir, metadata};
 
 /// Files that a server writes only at the top of an account.
@@ -428,7 +426,7 @@ impl Walk {
         let package = name.strip_suffix(".mbox");
         if is_subfolder(&entry) {
             // Maildir++: `.Archive.2023` alongside `cur`.
-            context.levels.extend(name[1..].split('.').map(from_utf7));
+            context.levels.extend(name[1..].split('.').map(from_stored));
             context.in_package = false;
         } else if name.starts_with('.') && name != ".maildir" {
             let is_data = |file: &Entry| !metadata::is_file(&file.path, &file.name, false);
@@ -437,12 +435,12 @@ impl Walk {
                 Ok(_) => HIDDEN.to_owned(),
                 Err(error) => why(&error),
             };
-            context.levels.extend(name[1..].split('.').map(from_utf7));
+            context.levels.extend(name[1..].split('.').map(from_stored));
             return self.left_out.push((context.levels, entry.path, why));
         } else if let Some(folder) = package.or_else(|| name.strip_suffix(".sbd")) {
             context.levels.push(folder.to_owned());
         } else if !context.in_package {
-            context.levels.push(from_utf7(name));
+            context.levels.push(from_stored(name));
         }
         context.in_package |= package.is_some() && !name.starts_with('.');
         match entry.is_link {

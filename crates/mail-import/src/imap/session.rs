@@ -16,7 +16,7 @@ use crate::imap::login::Login;
 use crate::imap::response::{Response, Status, Value};
 use crate::imap::server::Server;
 
-/// What EXAMINE says about a folder. It changes whenever a message arrives or leaves.
+/// What EXAMINE says about a folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct State {
     /// The number of messages.
@@ -25,6 +25,15 @@ pub struct State {
     pub uid_validity: Option<u32>,
     /// None if the server does not say.
     pub uid_next: Option<u32>,
+    /// 0 if the server does not say.
+    pub highest_modseq: u64,
+}
+
+impl State {
+    /// Whether no message has arrived or left between the two. Flags may have changed.
+    pub fn has_messages_of(&self, other: &Self) -> bool {
+        *self == Self { highest_modseq: self.highest_modseq, ..*other }
+    }
 }
 
 /// What a listing says about each message, besides its UID and flags.
@@ -222,6 +231,7 @@ impl Session {
     async fn examined(&mut self, folder: &Folder) -> Result<State, Error> {
         self.open = None;
         let (mut exists, mut uid_validity, mut uid_next) = (None, None, None);
+        let mut highest_modseq = 0;
         let command = examine(folder);
         let answer = self.connection.complete(&command, |response| match response {
             Response::Data(values) => match values.as_slice() {
@@ -231,6 +241,7 @@ impl Session {
             Response::Status { status: Status::Ok, text, .. } => {
                 uid_validity = number_in_code(&text, "UIDVALIDITY").or(uid_validity);
                 uid_next = number_in_code(&text, "UIDNEXT").or(uid_next);
+                highest_modseq = number_in_code(&text, "HIGHESTMODSEQ").unwrap_or(highest_modseq);
             }
             _ => {}
         });
@@ -238,7 +249,7 @@ impl Session {
         let unknown = || Error::Unusable("the IMAP server did not count its messages".to_owned());
         let exists = exists.ok_or_else(unknown)?;
         self.open = Some((folder.name.clone(), uid_validity));
-        Ok(State { exists, uid_validity, uid_next })
+        Ok(State { exists, uid_validity, uid_next, highest_modseq })
     }
 
     /// Makes sure that the folder is open, and that its UIDs still mean what they did.
@@ -305,7 +316,7 @@ impl Session {
 }
 
 /// Of `[UIDNEXT 17] Predicted next UID`.
-fn number_in_code(text: &str, name: &str) -> Option<u32> {
+fn number_in_code<N: std::str::FromStr>(text: &str, name: &str) -> Option<N> {
     let (code, number) = text.strip_prefix('[')?.split_once(']')?.0.split_once(' ')?;
     number.parse().ok().filter(|_| code.eq_ignore_ascii_case(name))
 }

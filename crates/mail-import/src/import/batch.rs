@@ -148,6 +148,8 @@ pub struct Sent {
     pub stored: Vec<(Content, usize)>,
     /// UIDs of mails where they come from, and the ones that they have here.
     pub placed: Vec<(u32, u32)>,
+    /// A message did not get the UID that it asked for.
+    pub is_renumbered: bool,
     /// Mails that an earlier request stored and that are gone since.
     pub gone: u64,
     /// Mails that an earlier request stored.
@@ -361,6 +363,8 @@ impl Goal<'_> {
         let mut placed = self.placed(mails, &uids);
         sent.latest = uids.clone();
         if !replayed {
+            let mut kept = mails.iter().map(|mail| self.uid(mail)).filter(|uid| *uid != 0);
+            sent.is_renumbered |= kept.any(|uid| !placed.contains(&(uid, uid)));
             sent.stored.extend(mails.iter().map(|mail| (mail.content, mail.bytes.len())));
             sent.placed.append(&mut placed);
             return Ok(());

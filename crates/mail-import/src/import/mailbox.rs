@@ -1,6 +1,6 @@
 //! The mailbox that an import goes to: its folders, and what is in them.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use dag_admin::folders::{Folders, levels, usual_use};
 use dag_admin::rights::Rights;
@@ -13,6 +13,9 @@ use super::report::{Mode, Report};
 use super::roles::{Candidate, handovers};
 use crate::files::Numbers;
 
+/// The UIDs that stay free for the source's later messages. From DAG version 4, the store keeps them free itself.
+const UIDS_FREE: u32 = 100_000;
+
 /// The mailbox. Folders have numbers here, whether they are there yet or not.
 pub struct Target<'a> {
     client: &'a Client,
@@ -24,8 +27,10 @@ pub struct Target<'a> {
     uses: HashMap<u32, SpecialUse>,
     /// Folders that mail programs do not show at the source.
     hidden: HashSet<u32>,
-    /// Whether a folder took over the numbers that it has in the source.
-    numbered: HashMap<u32, bool>,
+    /// The only paths that are subscribed, if the source lists them.
+    pub subscriptions: Option<BTreeSet<Vec<String>>>,
+    /// The UIDVALIDITY that a folder took over from the source; none if it could not.
+    numbered: HashMap<u32, Option<u32>>,
     /// The folders that this import has asked for.
     imported: HashSet<u32>,
     /// The numbers of folders whose names had to change, by their names in the source.
@@ -51,6 +56,7 @@ impl<'a> Target<'a> {
             paths: Vec::new(),
             uses: HashMap::new(),
             hidden: HashSet::new(),
+            subscriptions: None,
             numbered: HashMap::new(),
             imported: HashSet::new(),
             adapted: BTreeMap::new(),
@@ -204,9 +210,10 @@ impl<'a> Target<'a> {
         let usual = if is_claimed { SpecialUse::Unspecified } else { usual };
         let special_use = self.uses.get(&number).copied().unwrap_or(usual);
         self.imported.insert(number);
+        let is_listed = self.subscriptions.as_ref().is_none_or(|paths| paths.contains(path));
         let made = self.folders.made;
         let folder = self.folders.make(path, special_use).await?;
-        if self.folders.made > made && !self.hidden.contains(&number) {
+        if self.folders.made > made && is_listed && !self.hidden.contains(&number) {
             let update = UpdateFolderRequest {
                 folder: Some(Folder { subscribed: true, ..folder.clone() }),
                 update_mask: Some(FieldMask { paths: vec!["subscribed".into()] }),
@@ -218,30 +225,37 @@ impl<'a> Target<'a> {
     }
 
     /// The folder with the numbers that it has where the mails come from, so that mail programs need not download
-    /// them again. False: it has numbers of its own.
+    /// them again. False: it has numbers of its own. `is_unseen`: no mail client has opened the mailbox yet.
     pub async fn folder_with(
         &mut self,
         number: u32,
         numbers: Option<Numbers>,
+        is_unseen: bool,
     ) -> Result<(Folder, bool), Error> {
         let mut folder = self.folder(number).await?;
-        let Some(Numbers { uid_validity, uid_next }) = numbers else { return Ok((folder, false)) };
-        if let Some(keeps) = self.numbered.get(&number) {
-            return Ok((folder, *keeps));
+        let Some(Numbers { uid_validity, uid_next, highest_modseq }) = numbers else {
+            return Ok((folder, false));
+        };
+        // The store takes a second request for the start of another import.
+        if let Some(taken) = self.numbered.get(&number) {
+            return Ok((folder, taken.is_some()));
         }
         let update = UpdateFolderRequest {
             folder: Some(Folder {
                 folder_id: folder.folder_id.clone(),
                 uid_validity,
-                uid_next,
+                uid_next: (uid_next / UIDS_FREE + 2).saturating_mul(UIDS_FREE),
                 ..Folder::default()
             }),
             update_mask: Some(FieldMask { paths: vec!["uid_validity".into(), "uid_next".into()] }),
+            source_uid_next: uid_next,
+            source_highest_modseq: highest_modseq,
+            unseen_by_clients: is_unseen,
             ..UpdateFolderRequest::default()
         };
         let keeps = match self.client.update_folder(self.address, update).await {
             Ok(_) => true,
-            // It had messages before, or a node is too old.
+            // It or a folder of its name had messages before, or a node is too old.
             Err(error) if error.problem().is_some() => false,
             Err(error) => return Err(error),
         };
@@ -249,14 +263,13 @@ impl<'a> Target<'a> {
             folder.uid_validity = uid_validity;
             self.folders.replace(&folder);
         }
-        self.numbered.insert(number, keeps);
+        self.numbered.insert(number, keeps.then_some(uid_validity));
         Ok((folder, keeps))
     }
 
     /// Ends an import: gives the imported folders their roles, and reports adapted names and new
     /// UIDs. It changes nothing if no folder was asked for, as in a plan.
     pub async fn finish(&mut self, report: &mut Report) -> Result<(), Error> {
-        report.renumbered = self.renumbered();
         for (name, number) in &self.adapted {
             let why = format!("its name in Holdfast is {}", self.path(*number));
             report.adapted.push((format!("folder {name}"), why));
@@ -279,6 +292,13 @@ impl<'a> Target<'a> {
         let id = |number: &u32| Some((self.find(*number)?.folder_id.as_str(), *number));
         let numbers: HashMap<&str, u32> = self.imported.iter().filter_map(id).collect();
         let folders = self.client.folders(self.address).await?;
+        for folder in &folders {
+            let Some(number) = numbers.get(folder.folder_id.as_str()) else { continue };
+            // The store replaces a UIDVALIDITY whose promises it cannot keep.
+            if self.numbered.get(number).is_some_and(|it| *it != Some(folder.uid_validity)) {
+                report.renumbered.insert(self.path(*number));
+            }
+        }
         let candidates = folders.iter().map(|folder| {
             let number = numbers.get(folder.folder_id.as_str());
             let stated = number.and_then(|number| self.uses.get(number)).copied();
@@ -308,14 +328,6 @@ impl<'a> Target<'a> {
             }
             result => result.map(drop),
         }
-    }
-
-    /// Folders that had numbers of their own, so that the mails have other UIDs than where they come from.
-    pub fn renumbered(&self) -> Vec<String> {
-        let own = self.numbered.iter().filter(|(_, keeps)| !**keeps);
-        let mut paths: Vec<String> = own.map(|(number, _)| self.path(*number)).collect();
-        paths.sort();
-        paths
     }
 
     /// How many folders were made.

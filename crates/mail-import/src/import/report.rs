@@ -3,7 +3,7 @@
 //! A source counts each message in `in_source` when it lists it, and later gives it exactly one
 //! outcome. [`Report::check`] is the only place that decides whether an import is complete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dag_admin::exit::Exit;
@@ -104,8 +104,8 @@ pub struct Report {
     pub removed: u64,
     /// Mails that changed there and stay as they are: somebody changed them here.
     pub kept: u64,
-    /// Folders that could not take over the UIDs of the source: they had messages before.
-    pub renumbered: Vec<String>,
+    /// Folders that do not have the source's UIDVALIDITY, or in which a message did not get the source's UID.
+    pub renumbered: BTreeSet<String>,
     /// The failures that are messages of `in_source`.
     pub skipped: u64,
     /// What was left out on purpose. None of it counts in `in_source`.
@@ -165,6 +165,7 @@ impl Report {
         self.longest_gap_ms = self.longest_gap_ms.max(folder.longest_gap_ms);
         self.failures.extend(folder.failures);
         self.adapted.extend(folder.adapted);
+        self.renumbered.extend(folder.renumbered);
         for (name, count) in folder.folders {
             *self.folders.entry(name).or_default() += count;
         }
@@ -297,15 +298,10 @@ impl Report {
     /// Describes what was ignored or adapted.
     pub fn notes(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        if self.passed_over > 0 {
-            lines.push(format!(
-                "Not a message, or deleted in its mail client: {}.",
-                self.passed_over
-            ));
-        }
         for (why, items) in &self.ignored {
             let title = match why {
-                Ignored::Metadata | Ignored::DeletedAtSource => continue,
+                Ignored::Metadata => "Ignored as metadata",
+                Ignored::DeletedAtSource => "Ignored as deleted at the source",
                 Ignored::OtherNamespace => "Ignored as shared or as another user's",
                 Ignored::Excluded => "Excluded",
                 Ignored::InAnotherFolder => "Ignored in views because another folder has them",
@@ -324,9 +320,9 @@ impl Report {
         );
         if !self.renumbered.is_empty() {
             lines.push(format!(
-                "New UIDs were assigned in folders that already had messages: {}. Mail clients \
-                 will download them again.",
-                self.renumbered.join(", ")
+                "Some or all messages have new UIDs in these folders, which clients may have seen \
+                 before: {}. Mail clients will download those messages again.",
+                Vec::from_iter(self.renumbered.iter().cloned()).join(", ")
             ));
         }
         lines.iter().map(|line| text::line(line)).collect()

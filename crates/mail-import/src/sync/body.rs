@@ -2,7 +2,7 @@
 
 use dag_api::limits::MESSAGE_BYTES_MAX;
 
-use crate::files::{Marks, check_message};
+use crate::files::{Marks, check_message, dates_in_header};
 use crate::imap::Message;
 
 /// Bytes that any message may lack. Servers that estimate sizes also get a tenth of the size.
@@ -54,9 +54,40 @@ pub fn accept(message: Message, stated: Option<u32>) -> Result<(Marks, Vec<u8>),
     Ok((message.marks, content))
 }
 
+/// Replaces a date of arrival that no mailbox can store, and explains the change.
+pub fn mend_date(marks: &mut Marks, content: &[u8]) -> Option<String> {
+    let is_storable = |at: &jiff::Timestamp| at.as_second() > 0;
+    if marks.received.as_ref().is_some_and(is_storable) {
+        return None;
+    }
+    marks.received = dates_in_header(content).find(is_storable);
+    let instead = marks.received.map_or("the time of the import", |_| "the date from its header");
+    Some(format!(
+        "its date on the server is missing, unreadable or not after 1970, so it gets {instead}"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_date_that_cannot_be_stored_is_replaced_and_reported() {
+        let dated = "Date: Tue, 12 Mar 2024 09:14:02 +0000\r\n\r\n";
+        for (there, content, here, note) in [
+            (Some(1), dated, Some(1), None),
+            (Some(-2_209_181_400), dated, Some(1_710_234_842), Some("its header")),
+            (Some(0), dated, Some(1_710_234_842), Some("its header")),
+            (None, dated, Some(1_710_234_842), Some("its header")),
+            (None, "Date: Sat, 30 Dec 1899 00:00:00 +0530\r\n\r\n", None, Some("the import")),
+        ] {
+            let received = there.map(|at| jiff::Timestamp::from_second(at).expect("a date"));
+            let mut marks = Marks { received, ..Marks::default() };
+            let why = mend_date(&mut marks, content.as_bytes());
+            assert_eq!(marks.received.map(jiff::Timestamp::as_second), here, "{there:?}");
+            assert_eq!(why.map(|why| note.is_some_and(|it| why.ends_with(it))), note.map(|_| true));
+        }
+    }
 
     #[test]
     fn a_truncated_message_is_rejected_and_an_inexact_size_is_not() {

@@ -7,7 +7,7 @@ use dag_api::limits::{MESSAGE_BYTES_MAX, MESSAGES_PER_CALL_MAX};
 use dag_client::v1::{self, FlagOperation, UidSet};
 
 use super::body::{is_far_below, too_large};
-use super::holdings::{Held, Holdings};
+use super::holdings::{Digest, Digests, Held, Holdings, essence_of};
 use super::listing::{Entries, Entry};
 use super::merge::{FlagsId, Marking, Pair, Parting};
 use super::record::Record;
@@ -111,6 +111,34 @@ impl Task<'_> {
             return Ok(false);
         }
         self.count_as_present(entry, pair, held).await.map(|()| true)
+    }
+
+    /// Whether a message of the folder is a form of the message with these digests.
+    pub async fn is_form_of(&self, held: Held, digests: Digests) -> Result<bool, Stop> {
+        Ok(digests.contains(&held.digest) || self.essence(held.uid).await? == Some(digests[2]))
+    }
+
+    /// Takes a free message that is a form of this one. If the digests show none, the free messages are read once.
+    pub async fn take_form_of(&mut self, digests: Digests, uid: u32) -> Result<Option<Held>, Stop> {
+        if let Some(held) = self.holdings.take_by_content(digests, uid)? {
+            return Ok(Some(held));
+        }
+        let (mut unread, mut cursor) = (self.holdings.undelivered()?, Cursor::new(&[]));
+        while let Some(([here], _)) = unread.next(&mut cursor)? {
+            if let Some([a, b, c, d]) = self.essence(here).await? {
+                self.holdings.free()?.insert([a, b, c, d, here], [])?;
+            }
+        }
+        Ok(self.holdings.take_by_content(digests, uid)?)
+    }
+
+    /// Of a message of the folder; none if it is damaged or has just been removed.
+    async fn essence(&self, uid: u32) -> Result<Option<Digest>, Stop> {
+        match self.sync.client.fetch(self.sync.address, &self.here.folder_id, uid).await {
+            Ok(fetched) => Ok(Some(essence_of(&fetched.content))),
+            Err(error) if error.problem().is_some() && !error.is_retryable() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Records that a free message of the mailbox is this message of the server.

@@ -6,7 +6,7 @@ use super::Stop;
 use super::merge::{Flags, FlagsId, Pair};
 use super::record::Record;
 use super::spill::{Cursor, SpillMap, decode};
-use crate::import::endings::with_other_endings;
+use crate::import::forms::{essence, with_other_endings};
 use crate::import::known::{Content, content_of};
 use crate::import::mailbox::content;
 
@@ -18,9 +18,18 @@ fn digest(content: &Content) -> Digest {
     decode(content)
 }
 
-/// The keys that a message can have in the mailbox: as it is, and with the other line endings.
-pub fn digests(message: &[u8]) -> [Digest; 2] {
-    [content_of(message), content_of(&with_other_endings(message))].map(|it| digest(&it))
+/// The keys that a message can have in the mailbox: as it is, with the other line endings, and by its essence.
+pub type Digests = [Digest; 3];
+
+/// Those of this message.
+pub fn digests(message: &[u8]) -> Digests {
+    let [as_it_is, other] = [message, &with_other_endings(message)].map(content_of);
+    [digest(&as_it_is), digest(&other), essence_of(message)]
+}
+
+/// The key that all forms of this message share.
+pub fn essence_of(message: &[u8]) -> Digest {
+    digest(&content_of(&essence(message)))
 }
 
 /// A message of the mailbox.
@@ -57,6 +66,8 @@ pub struct Holdings {
     free: Option<SpillMap<5, 0>>,
     /// There were some when it was built.
     had_free: bool,
+    /// The UIDs of the messages that no delivery brought, until they are [taken out](Self::undelivered).
+    undelivered: SpillMap<1, 0>,
 }
 
 impl Holdings {
@@ -77,6 +88,9 @@ impl Holdings {
                 let [a, b, c, d] = digest(&content(&message.blake3).unwrap_or_default());
                 let value = [flags, message.size as u32, is_untouched.into(), a, b, c, d];
                 holdings.by_uid.insert([message.uid], value)?;
+                if message.delivery_id.is_empty() {
+                    holdings.undelivered.insert([message.uid], [])?;
+                }
             }
             token = page.next_page_token;
             if token.is_empty() {
@@ -112,11 +126,25 @@ impl Holdings {
     }
 
     /// Takes a free message with one of these contents, preferably the one with this UID.
-    pub fn take_by_content(&mut self, digests: [Digest; 2], uid: u32) -> io::Result<Option<Held>> {
-        match self.take_one(digests[0], uid)? {
-            None => self.take_one(digests[1], uid),
-            held => Ok(held),
+    pub fn take_by_content(&mut self, digests: Digests, uid: u32) -> io::Result<Option<Held>> {
+        for digest in digests {
+            if let Some(held) = self.take_one(digest, uid)? {
+                return Ok(Some(held));
+            }
         }
+        Ok(None)
+    }
+
+    /// The UIDs of the free messages that an import of files may have stored in another form. A second call has none.
+    pub fn undelivered(&mut self) -> io::Result<SpillMap<1, 0>> {
+        let (mut all, mut cursor) = (std::mem::take(&mut self.undelivered), Cursor::new(&[]));
+        let mut free = SpillMap::default();
+        while let Some((uid, _)) = all.next(&mut cursor)? {
+            if self.taken.get(uid)?.is_none() {
+                free.insert(uid, [])?;
+            }
+        }
+        Ok(free)
     }
 
     fn take_one(&mut self, digest: Digest, uid: u32) -> io::Result<Option<Held>> {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use super::body::{accept, shortfall};
+use super::body::{accept, mend_date, shortfall};
 use super::folder::Task;
-use super::holdings::{Digest, digests};
+use super::holdings::{Digests, digests};
 use super::listing::{Entry, flags_there};
 use super::merge::{Flags, Pair};
 use super::spill::Cursor;
@@ -127,9 +127,12 @@ impl Task<'_> {
         moved: &mut MovedMessages,
     ) -> Result<Option<String>, Stop> {
         let mut new = BTreeMap::new();
-        for Arrival { entry, marks, content } in arrivals {
+        for Arrival { entry, mut marks, content } in arrivals {
             if self.may_be_here(entry)? && self.is_held(entry, digests(&content), moved).await? {
                 continue;
+            }
+            if let Some(why) = mend_date(&mut marks, &content) {
+                self.books.adapted.push((self.origin(entry.uid), why));
             }
             if self.sync.mode == Mode::Plan {
                 self.books.store(&self.path, content.len());
@@ -137,8 +140,11 @@ impl Task<'_> {
             }
             let hash = content_of(&content);
             // A server whose UIDs do not last still tells equal mails apart by them.
-            let numbers =
-                Numbers { uid_validity: self.state.uid_validity.unwrap_or(0), uid_next: 1 };
+            let numbers = Numbers {
+                uid_validity: self.state.uid_validity.unwrap_or(0),
+                uid_next: 1,
+                highest_modseq: 0,
+            };
             let (flags, size) = (flags_there(&marks), content.len());
             let mail = Mail {
                 origin: self.origin(entry.uid),
@@ -147,6 +153,7 @@ impl Task<'_> {
                 numbers: Some((numbers, entry.uid)),
                 content,
                 weight: 0,
+                is_from_mbox: false,
             };
             new.insert(entry.uid, NewMessage { wanted: Wanted::new(mail, hash), flags, size });
         }
@@ -164,20 +171,20 @@ impl Task<'_> {
     async fn is_held(
         &mut self,
         entry: Entry,
-        digests: [Digest; 2],
+        digests: Digests,
         moved: &mut MovedMessages,
     ) -> Result<bool, Stop> {
         let pair = self.record.get(&self.folder.name, entry.uid)?;
         let paired = pair.map(|pair| self.holdings.get(pair.here)).transpose()?.flatten();
         if let Some((pair, held)) = pair.zip(paired) {
-            if digests.contains(&held.digest) {
+            if self.is_form_of(held, digests).await? {
                 return self.count_as_present(entry, pair, held).await.map(|()| true);
             }
             let why =
                 "an earlier run stored an incomplete copy, which remains beside the whole one";
             self.books.adapted.push((self.origin(entry.uid), why.to_owned()));
         }
-        if let Some(held) = self.holdings.take_by_content(digests, entry.uid)? {
+        if let Some(held) = self.take_form_of(digests, entry.uid).await? {
             return self.adopt(entry, held).await.map(|()| true);
         }
         let was_moved =
@@ -214,6 +221,7 @@ impl Task<'_> {
             }
             self.record.flush()?;
             self.books.adapted.extend(sent.adapted);
+            self.books.renumbered.extend(sent.is_renumbered.then(|| self.path.clone()));
             for (origin, why) in sent.failed {
                 new.retain(|_, message| message.wanted.origin() != origin);
                 self.books.skip(origin, why);

@@ -2,7 +2,7 @@
 
 use super::Stop;
 use super::folder::Task;
-use super::holdings::{Digest, Held, Holdings};
+use super::holdings::{Digests, Held, Holdings};
 use super::listing::Entry;
 use super::merge::{Marking, Pair};
 use super::spill::{Cursor, SpillMap};
@@ -20,14 +20,14 @@ impl Task<'_> {
     pub async fn verify(
         &mut self,
         entry: Entry,
-        digests: [Digest; 2],
+        digests: Digests,
         moved: &mut MovedMessages,
     ) -> Result<(), Stop> {
         let pair = self.record.get(&self.folder.name, entry.uid)?;
         let paired = pair.map(|pair| self.holdings.get(pair.here)).transpose()?.flatten();
         let found = match (pair, paired) {
-            (Some(pair), Some(held)) if digests.contains(&held.digest) => Some((pair, held)),
-            _ => self.holdings.take_by_content(digests, entry.uid)?.map(|it| (it.pair(false), it)),
+            (Some(pair), Some(held)) if self.is_form_of(held, digests).await? => Some((pair, held)),
+            _ => self.take_form_of(digests, entry.uid).await?.map(|it| (it.pair(false), it)),
         };
         let difference = match (found, pair, paired) {
             (Some((pair, held)), ..) => self.compare_flags(entry, pair, held).map(str::to_owned),
@@ -70,7 +70,7 @@ impl Task<'_> {
     /// Takes a message with one of these contents from any folder.
     pub async fn was_moved(
         &mut self,
-        digests: [Digest; 2],
+        digests: Digests,
         moved: &mut MovedMessages,
     ) -> Result<bool, Stop> {
         let contents = match &mut moved.contents {

@@ -12,9 +12,6 @@ use crate::files::Numbers;
 use crate::imap::{Account, Folder, Listing, State};
 use crate::import::report::{Ignored, Mode, Report};
 
-/// UIDs are kept free for mails that still come there while others come here. So no number ever names two.
-const UIDS_FREE: u32 = 100_000;
-
 impl Run<'_> {
     /// Replaces the books of a folder with those of a new listing. If the folder can no longer be
     /// listed, its books stay and get a failure.
@@ -45,6 +42,7 @@ impl Run<'_> {
                 let books = &mut visit.books;
                 if let Some(last) = last.filter(|_| self.sync.mode == Mode::Import) {
                     (books.changed, books.adapted) = (last.books.changed, last.books.adapted);
+                    books.renumbered = last.books.renumbered;
                 }
                 let unlisted = u64::from(listing.state.exists.saturating_sub(listing.count));
                 books.in_source = u64::from(listing.count - entries.elsewhere) + unlisted;
@@ -85,7 +83,7 @@ impl Run<'_> {
             Condition::Unreadable(error) => Some(error.clone()),
         };
         let uid_validity = self.record.folders().get(&folder.name).map(|known| known.uid_validity);
-        let state = State { exists: 0, uid_validity, uid_next: None };
+        let state = State { exists: 0, uid_validity, uid_next: None, highest_modseq: 0 };
         Ok((Entries::default(), Listing { state, count: 0, error }))
     }
 
@@ -99,10 +97,14 @@ impl Run<'_> {
         let (Condition::Present(state), Mode::Import) = (condition, self.sync.mode) else {
             return Ok((self.target.find(number).cloned().unwrap_or_default(), false));
         };
-        let next = state.uid_next.unwrap_or(0).max(last_uid.saturating_add(1));
-        let uid_next = (next / UIDS_FREE).saturating_add(2).saturating_mul(UIDS_FREE);
-        let numbers = state.uid_validity.map(|uid_validity| Numbers { uid_validity, uid_next });
-        self.target.folder_with(number, numbers).await
+        let uid_next = state.uid_next.unwrap_or(0).max(last_uid.saturating_add(1));
+        let highest_modseq = state.highest_modseq;
+        let numbers = state.uid_validity.map(|uid_validity| Numbers {
+            uid_validity,
+            uid_next,
+            highest_modseq,
+        });
+        self.target.folder_with(number, numbers, self.sync.before_cutover).await
     }
 
     async fn work(

@@ -579,6 +579,7 @@ impl Asker {
                     update_mask: Some(FieldMask { paths: folder_mask(update) }),
                     expected_profile_modseq: update.expected_modseq,
                     request_id,
+                    ..Default::default()
                 };
                 let name = self.name(&update.mailbox_id);
                 let done = self.client.update_folder(name, asked).await?;

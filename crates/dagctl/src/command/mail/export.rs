@@ -255,6 +255,7 @@ impl Source<'_> {
                 "subscribed": folder.subscribed,
                 "uid_validity": folder.uid_validity,
                 "uid_next": folder.uid_next,
+                "highest_modseq": folder.highest_modseq,
                 "messages": count.messages,
                 "bytes": count.bytes,
                 "has_manifest": manifest.is_some(),
