@@ -26,6 +26,7 @@ pub mod imap_faults;
 pub mod imap_rules;
 pub mod imap_source;
 pub mod import;
+pub mod import_caches;
 pub mod inverse;
 pub mod json_fields;
 pub mod lint;

@@ -152,7 +152,7 @@ async fn an_account_comes_in_and_is_followed_until_the_day_of_the_switch() -> an
     let folder_id = inbox.folder_id.clone();
     client.expunge(ANN, Expunge { folder_id, uids, ..Expunge::default() }).await?;
 
-    let second = ask::json(&cluster, &import)?;
+    let second = ask::json(&cluster, &format!("{import} --before-cutover"))?;
     ensure!(second["stored"] == 4 && second["failed"] == 0, "{second}");
     ensure!(second["changed"] == 3 && second["removed"] == 4 && second["kept"] == 2, "{second}");
     ensure!(second["deleted"] == 1, "{second}");
@@ -166,9 +166,11 @@ async fn an_account_comes_in_and_is_followed_until_the_day_of_the_switch() -> an
         one.iter().map(uid).filter(|it| !next.contains(it)).collect()
     };
     ensure!(was_validity == is_validity, "the folder was numbered anew");
-    ensure!(only(&was, &is) == ["20"], "deleted here: {:?}", only(&was, &is));
+    // The two new messages come behind the one that was delivered here.
+    ensure!(only(&was, &is) == ["20", "51", "52"], "only there: {:?}", only(&was, &is));
     let extra = only(&is, &was);
-    ensure!(extra.len() == 2 && extra[0] == "9", "touched and delivered here: {extra:?}");
+    ensure!(extra == ["9", "200000", "200001", "200002"], "only here: {extra:?}");
+    ensure!(second["renumbered"] == serde_json::json!(["INBOX"]), "{second}");
 
     // Subscriptions follow in later runs, also those of names without a folder.
     for (change, names) in [("subscribe", 1), ("unsubscribe", 0)] {

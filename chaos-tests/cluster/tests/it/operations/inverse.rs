@@ -152,12 +152,14 @@ async fn make(
 }
 
 /// All that a mailbox has, but for what only this one can have: ids, MODSEQs, the time of saving.
-async fn all(client: &Client, address: &str) -> anyhow::Result<Vec<String>> {
+/// `next` turns each UIDNEXT into the one to compare.
+async fn all(client: &Client, address: &str, next: fn(u32) -> u32) -> anyhow::Result<Vec<String>> {
     let folders = client.folders(address).await?;
     let mut lines = Vec::new();
     for folder in &folders {
         let path = snapshots::path(folder, &folders);
         let Folder { uid_validity, uid_next, subscribed, special_use, .. } = folder;
+        let uid_next = next(*uid_next);
         lines.push(format!("{path:?} {uid_validity} {uid_next} {subscribed} {special_use}"));
         for message in client.list_all(address, &folder.folder_id).await? {
             let MessageMeta { uid, system_flags, keywords, internal_date, blake3, .. } = message;
@@ -181,7 +183,8 @@ async fn any_mailbox_comes_back_as_it_was() -> anyhow::Result<()> {
         let (folders, mails) = tree.current();
         let address = format!("m{number}@example.org");
         make(&client, &address, &folders, &mails).await?;
-        let was = all(&client, &address).await?;
+        // A copy leaves room for the UIDs that the original assigns later.
+        let was = all(&client, &address, |next| (next / 100_000 + 2) * 100_000).await?;
         for form in ["eml", "mbox", "maildir"] {
             let out = scratch.path().join(format!("{form}-{number}"));
             let (out, copy) = (out.display(), format!("{form}{number}@example.org"));
@@ -190,7 +193,7 @@ async fn any_mailbox_comes_back_as_it_was() -> anyhow::Result<()> {
                 &format!("mail export {address} {out} --all-folders --form {form}"),
             )?;
             ask::json(&cluster, &format!("mail import {out} --to {copy} --create"))?;
-            let is = all(&client, &copy).await?;
+            let is = all(&client, &copy, |next| next).await?;
             let lost: Vec<&String> = was.iter().filter(|line| !is.contains(line)).collect();
             let new: Vec<&String> = is.iter().filter(|line| !was.contains(line)).collect();
             ensure!(

@@ -88,7 +88,7 @@ async fn mails_of_a_server_come_in_once_and_what_was_deleted_stays_away() -> any
     let again = ask::json(&cluster, &format!("{import} --again"))?;
     ensure!(again["stored"] == 1 && again["already_there"] == 4, "{again}");
 
-    ensure!(numbers(&cluster, ANN)?.1 == [11, 12, 30], "the same mail under its UID again");
+    ensure!(numbers(&cluster, ANN)?.1 == [11, 30, 200_000], "an expunged UID must not return");
 
     for form in ["eml", "mbox", "maildir"] {
         let out = scratch.path().join(form);
@@ -162,6 +162,6 @@ async fn a_folder_has_the_numbers_of_one_server_alone() -> anyhow::Result<()> {
     let both = format!("{} {}", one.display(), next.display());
     ask::json(&cluster, &format!("mail import {both} --to {ANN} --create"))?;
     let found = numbers(&cluster, ANN)?;
-    ensure!(found == (1_672_560_000, vec![11, 12, 30, 40]), "{found:?}");
+    ensure!(found == (1_672_560_000, vec![11, 12, 30, 200_000]), "{found:?}");
     Ok(())
 }
