@@ -303,8 +303,16 @@ impl Scene {
                 _ => {}
             }
         }
-        assert_eq!(cache.messages, here.messages, "the cache of client {client}");
-        (self.caches[client], self.have_moved[client]) = (here, true);
+        // A client can know of an expunge on the old server before the next import brings it.
+        let mut expected = here.messages.clone();
+        for (there, uid) in &self.record {
+            if !self.old.messages.contains_key(there) && !cache.messages.contains_key(uid) {
+                expected.remove(uid);
+            }
+        }
+        assert_eq!(cache.messages, expected, "the cache of client {client}");
+        self.caches[client] = Folder { messages: cache.messages, ..here };
+        self.have_moved[client] = true;
     }
 }
 
@@ -334,7 +342,11 @@ fn a_cache_always_ends_equal_to_the_server() {
                 knows_modseq,
             };
             steps.into_iter().for_each(|step| scene.play(step));
-            (0..3).for_each(|client| scene.synchronise(client));
+            scene.import(0, false);
+            for client in 0..3 {
+                scene.synchronise(client);
+                assert_eq!(scene.caches[client].messages, scene.here().messages);
+            }
             Ok(())
         });
     result.unwrap_or_else(|error| panic!("HOLDFAST_SEED={seed}: {error}"));
