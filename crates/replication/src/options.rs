@@ -125,3 +125,18 @@ impl Options {
         Credit { calls: self.append_credit_calls, bytes: self.append_credit_bytes }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_entry_waits_until_it_is_as_large_as_the_first() {
+        let rounds = Options::default().rounds;
+        assert!(!rounds.gathers(1, 0, 32), "a command that finds the group idle goes at once");
+        assert!(rounds.gathers(31, 1, 32));
+        assert!(!rounds.gathers(32, 1, 32));
+        assert!(!rounds.gathers(1, 1, 1), "two lone clients do not wait for each other");
+        assert!(rounds.gathers(100, rounds.under_way, 32));
+    }
+}
