@@ -194,7 +194,13 @@ impl Problem {
     /// Reads what a session said of one message. Where the reason is one that this release does not
     /// know, the status that it would have been.
     pub fn from_failure(failure: &Failure) -> Result<Self, Status> {
-        let unknown = || Status::new(Code::from_i32(failure.code as i32), failure.message.clone());
+        let unknown = || {
+            let mut status = Status::new(Code::from_i32(failure.code as i32), &*failure.message);
+            if let Some(retry) = failure.retry.parse().ok().filter(|_| !failure.retry.is_empty()) {
+                status.metadata_mut().insert(RETRY_TRAILER, retry);
+            }
+            status
+        };
         let wait = (failure.retry_after_ms > 0).then_some(failure.retry_after_ms);
         Ok(Self {
             reason: Reason::from_name(&failure.reason).ok_or_else(unknown)?,

@@ -16,7 +16,7 @@ use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::{BodyChunk, CommitToken};
 use dag_api::{Problem, REASON_HEADER, Reason, Retry, convert};
-use dag_types::DatabaseId;
+use dag_types::{DatabaseId, Lineage, probe};
 use tokio::time::{Instant, timeout_at};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
@@ -194,7 +194,10 @@ impl Shared {
                 }
                 Some(Err(status)) => {
                     // One node without a DAG may have lost its disk; all of them have no DAG.
-                    match Problem::from_status(&status) {
+                    let problem = Problem::from_status(&status);
+                    let is_outdated =
+                        self.is_outdated(problem.as_ref(), &node, &question.subject, until).await;
+                    match problem {
                         Some(problem) if problem.reason == Reason::Unprovisioned => {
                             without_dag.insert(node.endpoint.clone());
                             if without_dag.len() >= self.nodes.count() {
@@ -203,7 +206,12 @@ impl Shared {
                         }
                         _ => without_dag.clear(),
                     }
-                    self.refused(&question, &node, status, trial)?
+                    if is_outdated {
+                        self.discard(&question, &node, trial);
+                        Next::Pause(None)
+                    } else {
+                        self.refused(&question, &node, status, trial)?
+                    }
                 }
                 None => {
                     trial.maybe_done(format!("{} did not respond in time", node.endpoint));
@@ -243,8 +251,7 @@ impl Shared {
         trial: &mut Trial,
     ) -> bool {
         if !self.is_newest(token.as_ref(), node, &question.subject, until).await {
-            trial.maybe_done(format!("{} responded from an outdated lineage", node.endpoint));
-            self.nodes.failed(question.whom, node);
+            self.discard(question, node, trial);
             return false;
         }
         if Instant::now() > until {
@@ -256,6 +263,25 @@ impl Shared {
         true
     }
 
+    fn discard(&self, question: &Question, node: &Node, trial: &mut Trial) {
+        trial.maybe_done(format!("{} responded from an outdated lineage", node.endpoint));
+        self.nodes.failed(question.whom, node);
+    }
+
+    /// Whether a final rejection comes from a superseded site, which may lack the mailbox or the folder.
+    pub(crate) async fn is_outdated(
+        &self,
+        problem: Option<&Problem>,
+        node: &Node,
+        subject: &Subject,
+        until: Instant,
+    ) -> bool {
+        match problem.filter(|it| !it.is_retryable()).and_then(|it| it.facts.lineage) {
+            Some(lineage) => !Box::pin(self.is_current(lineage, node, subject, until)).await,
+            None => false,
+        }
+    }
+
     /// Whether an answer belongs to the newest lineage; meets a new one by asking for its chain.
     pub(crate) async fn is_newest(
         &self,
@@ -265,19 +291,33 @@ impl Shared {
         until: Instant,
     ) -> bool {
         let Ok(token) = convert::token(token) else { return false };
-        self.node_lineages.note(&node.endpoint, token.lineage);
-        if self.lineage.judge(token.lineage) == Standing::Unknown {
+        self.is_current(token.lineage, node, subject, until).await
+    }
+
+    async fn is_current(
+        &self,
+        lineage: Lineage,
+        node: &Node,
+        subject: &Subject,
+        until: Instant,
+    ) -> bool {
+        self.node_lineages.note(&node.endpoint, lineage);
+        if self.lineage.judge(lineage) == Standing::Unknown {
             let attempt = Attempt::new(node, until, None);
             let _ = timeout_at(until, self.learn_chain(attempt, subject.clone())).await;
         }
-        self.lineage.judge(token.lineage) == Standing::Newest
+        self.lineage.judge(lineage) == Standing::Newest
     }
 
     async fn learn_chain(&self, attempt: Attempt, subject: Subject) {
-        let question = LocateMailboxRequest { mailbox: Some(subject), authoritative: false };
-        let request = attempt.request(question);
-        if let Ok(answer) = attempt.service.clone().locate_mailbox(request).await {
-            self.lineage.learn(&answer.into_inner().lineage_chain);
+        // The mailbox may not exist. Every node locates the directory's probe, except those of the first releases.
+        let probe = Subject::MailboxId(probe::mailbox(DatabaseId::DIRECTORY).to_string());
+        for subject in [subject, probe] {
+            let question = LocateMailboxRequest { mailbox: Some(subject), authoritative: false };
+            let request = attempt.request(question);
+            if let Ok(answer) = attempt.service.clone().locate_mailbox(request).await {
+                return self.lineage.learn(&answer.into_inner().lineage_chain);
+            }
         }
     }
 

@@ -184,7 +184,7 @@ impl Work<'_> {
                 for (at, place) in &share.members {
                     self.sent[*at] = Some(place.mailbox);
                 }
-                self.settle(share, outcome, fresh);
+                self.settle(share, outcome);
             }
             if self.open().next().is_none() {
                 return;
@@ -322,7 +322,7 @@ impl Work<'_> {
     }
 
     /// Gives every recipient of a share its result, or leaves it open to be looked up again.
-    fn settle(&mut self, share: Share, outcome: Result<Delivered, Stop>, fresh: bool) {
+    fn settle(&mut self, share: Share, outcome: Result<Delivered, Stop>) {
         let delivered = match outcome {
             Ok(delivered) => delivered,
             // An attempt before this refusal may have been carried out, and moved along.
@@ -342,7 +342,7 @@ impl Work<'_> {
             .collect();
         for (at, place) in share.members {
             let result = by_recipient.get(&(place.mailbox.to_string(), self.address(at)));
-            self.results[at] = self.read(place, result, &token, fresh);
+            self.results[at] = self.read(place, result, &token);
         }
     }
 
@@ -351,7 +351,6 @@ impl Work<'_> {
         place: Place,
         result: Option<&DeliverResult>,
         token: &CommitToken,
-        fresh: bool,
     ) -> Option<Result<Stored, Error>> {
         let failed = |reason, message: &str| Some(Err(Problem::new(reason, message).into()));
         let Some(result) = result else {
@@ -364,11 +363,8 @@ impl Work<'_> {
                 token: token.clone(),
             })),
             DeliverCode::OverQuota => failed(Reason::OverQuota, "the mailbox is full"),
-            DeliverCode::MailboxMoved => None,
-            DeliverCode::NoMailbox if !fresh => None,
-            DeliverCode::NoMailbox => {
-                failed(Reason::MailboxNotFound, "no mailbox has this address")
-            }
+            // Only the directory says that a mailbox does not exist.
+            DeliverCode::MailboxMoved | DeliverCode::NoMailbox => None,
             DeliverCode::Refused => Some(Err(refusal(result))),
             DeliverCode::Unspecified => failed(
                 Reason::Internal,

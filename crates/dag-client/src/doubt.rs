@@ -61,7 +61,7 @@ impl Shared {
         lineages.into_iter().flatten().all(|now| self.lineage.judge(now) == Standing::Newest)
     }
 
-    /// A rejection carries no lineage, so the node is asked afterwards. It can only have advanced since.
+    /// The rejections of earlier releases carry no lineage, so the node is asked afterwards. It can only have advanced since.
     async fn lineage_of(&self, node: &Node, subject: Subject) -> Option<Lineage> {
         let request = LocateMailboxRequest { mailbox: Some(subject), authoritative: false };
         let mut service = service(node);

@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 use std::io;
 use std::time::Duration;
 
-use dag_api::Problem;
+use dag_api::{Problem, RETRY_TRAILER, Retry};
 use tonic::{Code, Status};
 
 use crate::tls::Trouble;
@@ -87,6 +87,10 @@ pub(crate) enum Stop {
 /// Whether a status without a reason of ours comes from the way to the node, or from a node that is
 /// going down, so that another attempt makes sense.
 pub(crate) fn is_passing(status: &Status) -> bool {
+    // A later release says itself how to treat its new reasons.
+    if let Some(retry) = status.metadata().get(RETRY_TRAILER) {
+        return retry != Retry::Never.as_str();
+    }
     match status.code() {
         Code::Unavailable
         | Code::DeadlineExceeded

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dag_api::mailbox::v1::deliver_messages_response::Outcome as Answered;
+use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_api::mailbox::v1::{
     DeliverHeader, DeliverMessagesRequest, DeliverMessagesResponse, Delivered, Failure,
 };
@@ -30,6 +31,8 @@ use crate::error::{Error, Stop, is_passing, was_never_sent};
 use crate::nodes::{Node, Whom};
 use crate::places::MailboxName;
 use crate::trial::Trial;
+
+const OUTDATED: &str = "the response is from an outdated lineage";
 
 /// How often deadlines are looked at while something is in flight.
 const TICK: Duration = Duration::from_millis(20);
@@ -229,9 +232,23 @@ impl DatabaseStream {
             Some(Answered::Delivered(delivered)) => {
                 self.delivered(wire, &id, flight, delivered).await
             }
-            Some(Answered::Failure(failure)) => self.failed(wire, &id, &failure),
+            Some(Answered::Failure(failure)) => {
+                let (problem, subject) = (Problem::from_failure(&failure).ok(), self.subject(&id));
+                let until = Instant::now() + self.shared.options.attempt;
+                if self.shared.is_outdated(problem.as_ref(), &wire.node, &subject, until).await {
+                    return Some(self.broken(wire, &Status::unknown(OUTDATED)));
+                }
+                self.failed(wire, &id, &failure)
+            }
             None => Some(self.broken(wire, &Status::internal("a response has no outcome"))),
         }
+    }
+
+    /// A mailbox of a message in flight.
+    fn subject(&self, id: &str) -> Subject {
+        let (job, _) = &self.flights[id];
+        let mailbox = job.header.recipients.first().map_or("", |recipient| &recipient.mailbox_id);
+        mailbox.parse().map_or(MailboxName::from(mailbox), MailboxName::Id).subject()
     }
 
     async fn delivered(
@@ -242,15 +259,11 @@ impl DatabaseStream {
         delivered: Delivered,
     ) -> Option<End> {
         let attempt = self.shared.options.attempt;
-        let (job, _) = &self.flights[id];
-        let mailbox = job.header.recipients.first().map_or("", |recipient| &recipient.mailbox_id);
-        let subject = mailbox.parse().map_or(MailboxName::from(mailbox), MailboxName::Id).subject();
+        let subject = self.subject(id);
         let until = Instant::now() + attempt;
         let token = delivered.token.as_ref();
         if !self.shared.is_newest(token, &wire.node, &subject, until).await {
-            return Some(
-                self.broken(wire, &Status::unknown("the response is from an outdated lineage")),
-            );
+            return Some(self.broken(wire, &Status::unknown(OUTDATED)));
         }
         match flight {
             Flight::Sent(at) if Instant::now() <= at + attempt => {}

@@ -2,7 +2,7 @@
 
 use dag_client::{Append, Client, Delivery, Error, Problem, Reason};
 
-use crate::fake::{Cluster, Fault, INBOX};
+use crate::fake::{Cluster, Fault, INBOX, link};
 use crate::{client, content};
 
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +68,20 @@ async fn a_rejection_from_a_site_that_was_given_up_is_not_final() {
         cluster.plant(1, [refuse(Reason::OverQuota)]);
         let error = change(&client, kind, "second").await.unwrap_err();
         assert_eq!(error.problem().unwrap().reason, Reason::OutcomeUnknown, "{kind:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_rejection_that_states_a_superseded_lineage_is_discarded() {
+    for kind in [Change::Append, Change::Deliver, Change::DeliverInSession] {
+        let cluster = Cluster::with_ann(1).await;
+        let client = client(&cluster);
+        change(&client, kind, "first").await.unwrap();
+        cluster.lock().activate(2, &[]);
+        change(&client, kind, "second").await.unwrap();
+        let former = dag_api::convert::lineage(link(1, 1).lineage.as_ref()).unwrap();
+        cluster.plant(0, [Fault::Refuse(Problem::new(Reason::OverQuota, "old").lineage(former))]);
+        change(&client, kind, "third").await.unwrap();
     }
 }
 
