@@ -65,8 +65,6 @@ pub struct Import<'a> {
     pub together: usize,
     /// What was deleted in the mailbox comes back.
     pub again: bool,
-    /// The operator states that no mail client has opened the mailbox yet.
-    pub before_cutover: bool,
     /// Only an import changes anything.
     pub mode: Mode,
     /// The mailbox's id; none: it would be made.
@@ -322,7 +320,7 @@ impl<'a> Work<'a> {
         numbers: Option<Numbers>,
     ) -> std::result::Result<(Folder, bool), Error> {
         let numbers = numbers.filter(|_| !self.is_own_export);
-        self.target.folder_with(number, numbers, self.import.before_cutover).await
+        self.target.folder_with(number, numbers).await
     }
 
     fn goal(&self, folder: Folder, keeps_uids: bool) -> Goal<'a> {

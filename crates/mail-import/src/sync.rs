@@ -56,8 +56,6 @@ pub struct Sync<'a> {
     pub together: usize,
     /// What was deleted in the mailbox comes back.
     pub again: bool,
-    /// The operator states that no mail client has opened the mailbox yet.
-    pub before_cutover: bool,
     /// The kind of run.
     pub mode: Mode,
     /// The folders that are left out.

@@ -103,7 +103,6 @@ impl MailboxServer {
                 update.uid_next =
                     Some(request.source_uid_next).filter(|it| *it != 0).or(update.uid_next);
                 update.source_modseq = request.source_highest_modseq;
-                update.is_unseen = request.unseen_by_clients;
             }
         }
         let request_id = &request.request_id;
@@ -278,6 +277,7 @@ pub(super) fn api_folder(folder: query::Folder) -> api::Folder {
         special_use: folder.special_use as i32,
         uid_validity: folder.uid_validity,
         uid_next: folder.uid_next,
+        adopts_uids: folder.adopts_uids,
         highest_modseq: folder.highest_modseq,
         exists: folder.exists.into(),
         unseen: folder.unseen.into(),

@@ -6,13 +6,16 @@ use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason, Token};
 use dag_node::request::text::need_folder_id;
 use dag_node::store::machine::{ReadFault, View};
+use mailbox::command::UpdateFolder;
 use mailbox::query;
 use prost::Message as _;
 use tokio::time::Instant;
 
+use super::cancellation::Cancellation;
 use super::folder::{along, api_folder};
 use super::folder_cache::FolderState;
 use super::meta::{flags_of, in_both_spellings, readable};
+use super::weak::{self, Consistency};
 use super::{Found, MailboxServer, Place, Seen, check_live};
 use outline::is_present;
 
@@ -29,11 +32,31 @@ impl MailboxServer {
         let is_by_path = request.folder_id.is_empty() && !request.path.is_empty();
         let id = (!is_by_path).then(|| need_folder_id(&request.folder_id)).transpose()?;
         let options = request.read.take();
-        let read = self.read_at(place, options.as_ref(), deadline, move |view, token, _| {
+        let is_stale = weak::consistency(options.as_ref())? == Consistency::Stale;
+        let read = move |view: View<'_>, token: Token, _: &Cancellation| {
             find_and_sync(view, token, place, id, &request)
-        });
-        let Seen { value, token, staleness } = read.await?;
-        Ok(api::SyncFolderResponse { token, staleness, ..value })
+        };
+        loop {
+            let seen = self.read_at(place, options.as_ref(), deadline, read.clone()).await?;
+            let Seen { value, token, staleness } = seen;
+            match value.folder.as_ref().filter(|folder| folder.adopts_uids && !is_stale) {
+                Some(folder) => Box::pin(self.end_adoption(place, folder, deadline)).await?,
+                None => return Ok(api::SyncFolderResponse { token, staleness, ..value }),
+            }
+        }
+    }
+
+    /// A client would miss the messages that an import adds below the UIDs that it is about to see.
+    async fn end_adoption(
+        &self,
+        place: Place,
+        folder: &api::Folder,
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        let update = UpdateFolder::new(place.mailbox, need_folder_id(&folder.folder_id)?);
+        let update = UpdateFolder { ends_adoption: true, ..update };
+        let id = format!("end-adoption-{}", uuid::Uuid::new_v4());
+        self.carry_out(place.database, &id, update.into(), 0, deadline).await.map(drop)
     }
 }
 

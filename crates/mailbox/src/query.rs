@@ -123,6 +123,8 @@ pub struct Folder {
     pub uid_validity: u32,
     /// UIDNEXT.
     pub uid_next: u32,
+    /// An import can still add messages below UIDNEXT.
+    pub adopts_uids: bool,
     /// HIGHESTMODSEQ.
     pub highest_modseq: u64,
     /// What vanished at or below it is not known any more.
@@ -318,6 +320,7 @@ fn folder_of(id: u32, counters: FolderRecord, profile: FolderProfile) -> Folder 
         name: profile.name,
         uid_validity: counters.uid_validity,
         uid_next: counters.uid_next,
+        adopts_uids: counters.adopts_uids(),
         highest_modseq: counters.highest_modseq,
         vanished_floor: counters.vanished_floor,
         exists: counters.exists,

@@ -239,6 +239,13 @@ pub struct FolderRecord {
     pub lowest_wish: u32,
 }
 
+impl FolderRecord {
+    /// Whether a new message can still get a UID below `uid_next`. No client may see the folder in that state.
+    pub fn adopts_uids(&self) -> bool {
+        self.lowest_wish != 0 && self.uid_next == self.taken_over
+    }
+}
+
 /// What changes seldom about a folder.
 #[derive(Clone, PartialEq, Message)]
 pub struct FolderProfile {

@@ -149,7 +149,12 @@ impl Session<'_> {
         folder: &Folder,
         items: &[&'static str],
     ) -> Result<()> {
-        let mut told = Vec::new();
+        // No message may arrive below a UIDNEXT that a client knows. Synchronising ensures that.
+        let synchronised = match folder.adopts_uids && items.contains(&"UIDNEXT") {
+            true => self.account.sync(folder, folder.highest_modseq).await?.folder,
+            false => None,
+        };
+        let (folder, mut told) = (synchronised.as_ref().unwrap_or(folder), Vec::new());
         for &item in items {
             let value = match item {
                 "MESSAGES" => folder.exists,

@@ -225,18 +225,16 @@ impl<'a> Target<'a> {
     }
 
     /// The folder with the numbers that it has where the mails come from, so that mail programs need not download
-    /// them again. False: it has numbers of its own. `is_unseen`: no mail client has opened the mailbox yet.
+    /// them again. False: it has numbers of its own.
     pub async fn folder_with(
         &mut self,
         number: u32,
         numbers: Option<Numbers>,
-        is_unseen: bool,
     ) -> Result<(Folder, bool), Error> {
         let mut folder = self.folder(number).await?;
         let Some(Numbers { uid_validity, uid_next, highest_modseq }) = numbers else {
             return Ok((folder, false));
         };
-        // The store takes a second request for the start of another import.
         if let Some(taken) = self.numbered.get(&number) {
             return Ok((folder, taken.is_some()));
         }
@@ -250,7 +248,6 @@ impl<'a> Target<'a> {
             update_mask: Some(FieldMask { paths: vec!["uid_validity".into(), "uid_next".into()] }),
             source_uid_next: uid_next,
             source_highest_modseq: highest_modseq,
-            unseen_by_clients: is_unseen,
             ..UpdateFolderRequest::default()
         };
         let keeps = match self.client.update_folder(self.address, update).await {

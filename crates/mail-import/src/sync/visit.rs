@@ -104,7 +104,7 @@ impl Run<'_> {
             uid_next,
             highest_modseq,
         });
-        self.target.folder_with(number, numbers, self.sync.before_cutover).await
+        self.target.folder_with(number, numbers).await
     }
 
     async fn work(

@@ -9,8 +9,8 @@
 //! on serving them. From [`NUMBERS_ARE_GUARDED`] on, these rules protect the caches:
 //!
 //! - The folder's own UIDs and mod-sequences start a reserve above those of the other server.
-//! - Its messages get their UIDs in ascending order, and only until the folder assigns one of its own or a second
-//!   import starts. A client may have looked between two imports, and reads leave no trace.
+//! - Its messages get their UIDs in ascending order, and only until the folder assigns one of its own or a client
+//!   looks at it. Reads leave no trace, so a node ends the adoption with a command before it shows the folder.
 //! - If a UID turns out to name two messages, the folder gets a new UIDVALIDITY.
 
 use alloc::string::ToString;
@@ -44,6 +44,12 @@ pub(super) fn take_over<V: MailboxView>(
     mailbox: &mut MailboxRecord,
     command: &UpdateFolder,
 ) -> Result<bool, Stop<V::Error>> {
+    if command.ends_adoption {
+        let old = live_folder(transaction, id, command.folder, 0)?;
+        let folder = FolderRecord { lowest_wish: 0, ..old };
+        transaction.update(&keys::folder(id, command.folder), &folder);
+        return Ok(folder != old);
+    }
     let Some(uid_validity) = command.uid_validity else { return Ok(false) };
     let next = command.uid_next.unwrap_or(1);
     // Folders that are made later get greater ones, so there must be some left.
@@ -83,8 +89,6 @@ pub(super) fn take_over<V: MailboxView>(
     if is_guarded {
         if is_new {
             folder.lowest_wish = 1;
-        } else if !command.is_unseen {
-            folder.lowest_wish = 0;
         }
         pass_modseq(mailbox, &mut folder, command.source_modseq)?;
     }
@@ -158,10 +162,7 @@ pub(super) fn wish<V: MailboxView>(
         if email.blake3 != digest[..] {
             renew(transaction, folder)?;
         }
-    } else if is_free
-        && folder.uid_next == folder.taken_over
-        && (1..=uid).contains(&folder.lowest_wish)
-    {
+    } else if is_free && folder.adopts_uids() && uid >= folder.lowest_wish {
         folder.lowest_wish = uid + 1;
         target.wished_uid = Some(uid);
     }

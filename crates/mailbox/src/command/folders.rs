@@ -42,9 +42,9 @@ pub struct UpdateFolder {
     /// With it: the highest mod-sequence of the folder on the other server; 0 if that is unknown.
     #[prost(uint64, tag = "10")]
     pub source_modseq: u64,
-    /// With it: the operator states that no client has looked at the folder since it first took the numbers over.
+    /// A mail client is about to see the folder, so no further message gets its UID from another server.
     #[prost(bool, tag = "11")]
-    pub is_unseen: bool,
+    pub ends_adoption: bool,
 }
 
 /// Deletes a folder with its messages, which are then expunged some at a time by sweeps. Its name is

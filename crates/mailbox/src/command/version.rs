@@ -43,7 +43,7 @@ impl Operation {
         if self.needs_properties() {
             return PROPERTIES_MERGE;
         }
-        if matches!(self, Self::UpdateFolder(it) if it.source_modseq != 0 || it.is_unseen) {
+        if matches!(self, Self::UpdateFolder(it) if it.source_modseq != 0 || it.ends_adoption) {
             return NUMBERS_ARE_GUARDED;
         }
         if self.chunks().iter().any(|chunk| chunk.replaces || chunk.is_gap()) {

@@ -42,6 +42,13 @@ fn bring(world: &mut World, uid: u32, body: &str) -> u32 {
     }
 }
 
+/// What a node does before it shows the INBOX to a client.
+fn look(world: &mut World) {
+    if world.folder(ANNA, INBOX).adopts_uids {
+        run(world, UpdateFolder { ends_adoption: true, ..UpdateFolder::new(id(ANNA), INBOX) });
+    }
+}
+
 /// Anna's INBOX with the UIDs 1 and 3 of another server.
 fn imported() -> World {
     let mut world = anna_and_ben();
@@ -52,16 +59,16 @@ fn imported() -> World {
 
 #[test]
 fn a_late_message_keeps_its_uid_only_if_no_client_can_have_missed_it() {
-    let unseen = || UpdateFolder { is_unseen: true, ..take_over(INBOX, 5) };
     let mut world = imported();
-    run(&mut world, unseen());
+    run(&mut world, take_over(INBOX, 5));
     assert_eq!(bring(&mut world, 4, "four"), 4);
     assert_eq!(bring(&mut world, 2, "skipped"), OWN, "it is below another one");
     assert_eq!(bring(&mut world, 5, "five"), OWN + 1, "the folder has a UID of its own");
 
     let mut world = imported();
+    look(&mut world);
     run(&mut world, take_over(INBOX, 5));
-    assert_eq!(bring(&mut world, 4, "four"), OWN, "a client may have looked between the imports");
+    assert_eq!(bring(&mut world, 4, "four"), OWN, "a client has looked between the imports");
 
     let mut world = imported();
     run(&mut world, expunge(ANNA, &[(3, 3)]));
@@ -70,7 +77,7 @@ fn a_late_message_keeps_its_uid_only_if_no_client_can_have_missed_it() {
     let mut world = imported();
     let (writes, _) = lost_numbers::jump(&world.view, 7, None).expect("readable");
     world.view.write(writes);
-    run(&mut world, unseen());
+    run(&mut world, take_over(INBOX, 5));
     assert!(bring(&mut world, 4, "four") > OWN, "the lost entries may have had it");
 }
 
@@ -134,10 +141,11 @@ enum Step {
     ArriveThere(u32),
     FlagThere(usize),
     ExpungeThere(usize),
-    /// The bits of `skips` are the messages that this run cannot read.
+    /// The bits of `skips` are the messages that this run cannot read. The first client moves when the run has
+    /// handled `moves_at` messages.
     Import {
         skips: u8,
-        is_before_cutover: bool,
+        moves_at: usize,
     },
     Deliver,
     Flag(usize),
@@ -155,7 +163,7 @@ fn a_step() -> impl Strategy<Value = Step> {
         8 => prop_oneof![20 => Just(0), 4 => 1..4_u32, 1 => Just(OWN - 3)].prop_map(Step::ArriveThere),
         2 => (0..9_usize).prop_map(Step::FlagThere),
         2 => (0..9_usize).prop_map(Step::ExpungeThere),
-        5 => (skips, any::<bool>()).prop_map(|(skips, is_before_cutover)| Step::Import { skips, is_before_cutover }),
+        5 => (skips, 0..12_usize).prop_map(|(skips, moves_at)| Step::Import { skips, moves_at }),
         2 => Just(Step::Deliver),
         1 => (0..9_usize).prop_map(Step::Flag),
         1 => (0..9_usize).prop_map(Step::Expunge),
@@ -208,7 +216,7 @@ impl Scene {
             Step::ExpungeThere(place) => {
                 nth(&old.messages, place).and_then(|uid| old.messages.remove(&uid));
             }
-            Step::Import { skips, is_before_cutover } => self.import(skips, is_before_cutover),
+            Step::Import { skips, moves_at } => self.import(skips, moves_at),
             Step::Deliver => {
                 let name = format!("delivered {}", old.modseq);
                 run(&mut self.world, deliver(&name, &[ANNA], &name));
@@ -233,13 +241,16 @@ impl Scene {
         }
     }
 
-    fn import(&mut self, skips: u8, is_before_cutover: bool) {
-        let Self { world, old, record, .. } = self;
+    fn import(&mut self, skips: u8, moves_at: usize) {
+        let Self { world, old, .. } = self;
         let source_modseq = if self.knows_modseq { old.modseq } else { 0 };
-        let is_unseen = is_before_cutover && !self.have_moved.contains(&true);
-        let update = UpdateFolder { source_modseq, is_unseen, ..take_over(INBOX, old.uid_next) };
+        let update = UpdateFolder { source_modseq, ..take_over(INBOX, old.uid_next) };
         let keeps_uids = matches!(run(world, update), Outcome::FolderUpdated(_));
         for (place, (there, (_, system_flags))) in old.messages.clone().into_iter().enumerate() {
+            if place == moves_at {
+                self.synchronise(0);
+            }
+            let Self { world, record, .. } = self;
             if let Some(uid) = record.get(&there) {
                 run(world, store(ANNA, &[(*uid, *uid)], FlagAction::Replace, system_flags));
             } else if skips >> (place % 8) & 1 == 0 {
@@ -251,6 +262,7 @@ impl Scene {
                 record.insert(there, at.uid);
             }
         }
+        let Self { world, old, record, .. } = self;
         for (_, uid) in record.extract_if(.., |there, _| !old.messages.contains_key(there)) {
             run(world, expunge(ANNA, &[(uid, uid)]));
         }
@@ -276,13 +288,14 @@ impl Scene {
 
     /// The client relies on every promise: it never fetches a body again, and looks for new ones only from UIDNEXT.
     fn synchronise(&mut self, client: usize) {
+        look(&mut self.world);
         let (here, mut cache) = (self.here(), self.caches[client].clone());
         // Only an import can tell Holdfast that the old server has used up the reserve.
         if cache.uid_validity == here.uid_validity
             && cache.uid_next > OWN
             && !self.have_moved[client]
         {
-            self.import(0, false);
+            self.import(0, usize::MAX);
             self.have_moved[client] = true;
             return self.synchronise(client);
         }
@@ -342,7 +355,7 @@ fn a_cache_always_ends_equal_to_the_server() {
                 knows_modseq,
             };
             steps.into_iter().for_each(|step| scene.play(step));
-            scene.import(0, false);
+            scene.import(0, usize::MAX);
             for client in 0..3 {
                 scene.synchronise(client);
                 assert_eq!(scene.caches[client].messages, scene.here().messages);

@@ -152,7 +152,7 @@ async fn an_account_comes_in_and_is_followed_until_the_day_of_the_switch() -> an
     let folder_id = inbox.folder_id.clone();
     client.expunge(ANN, Expunge { folder_id, uids, ..Expunge::default() }).await?;
 
-    let second = ask::json(&cluster, &format!("{import} --before-cutover"))?;
+    let second = ask::json(&cluster, &import)?;
     ensure!(second["stored"] == 4 && second["failed"] == 0, "{second}");
     ensure!(second["changed"] == 3 && second["removed"] == 4 && second["kept"] == 2, "{second}");
     ensure!(second["deleted"] == 1, "{second}");

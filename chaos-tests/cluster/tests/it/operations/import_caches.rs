@@ -101,12 +101,13 @@ async fn mbsync_keeps_its_cache_and_ends_equal_to_the_server() -> anyhow::Result
         let files = is_from_files.then_some(maildir.as_path());
         let import = |options| import(&front, &dovecot, files, &format!("--to {user} {options}"));
         let client = Mbsync { folder: scratch.path().join(user), user };
+        // Every run keeps the UIDs, as long as no client has looked.
         for subject in ["a", "b", "c"] {
             dovecot.save(user, "INBOX", &mail(subject))?;
+            client.sync(LOCALHOST, dovecot.port)?;
+            ensure!(import("--create")?["renumbered"] == json!([]));
         }
-        ensure!(client.sync(LOCALHOST, dovecot.port)? == "a b c");
-        let cached = client.file("a")?;
-        ensure!(import("--create")?["renumbered"] == json!([]));
+        let cached = client.file("c")?;
 
         // The client moves while Holdfast still lacks a message that it has from the old server.
         dovecot.save(user, "INBOX", &mail("d"))?;
@@ -126,7 +127,7 @@ async fn mbsync_keeps_its_cache_and_ends_equal_to_the_server() -> anyhow::Result
         fs::remove_file(client.file("e")?)?;
         ensure!(client.sync(front.host, IMAP)? == "a b c d here");
         ensure!(subjects_here(&front, user)? == "a b c d here", "{user}: a wrong expunge");
-        ensure!(client.file("a")? == cached, "{user}: mbsync downloaded its mail again");
+        ensure!(client.file("c")? == cached, "{user}: mbsync downloaded its mail again");
     }
     Ok(())
 }
@@ -143,6 +144,10 @@ async fn a_modseq_of_the_old_server_gets_the_whole_state() -> anyhow::Result<()>
     dovecot.doveadm(&["expunge", "-u", ANN, "mailbox", "INBOX", "uid", "2"])?;
     import(&front, &dovecot, None, &format!("--to {ANN} --create"))?;
     let mut imap = front.login("ann")?;
+    imap.expect("STATUS INBOX (UIDNEXT)", "UIDNEXT 200000")?;
+    dovecot.save(ANN, "INBOX", &mail("d"))?;
+    import(&front, &dovecot, None, &format!("--to {ANN}"))?;
+    imap.expect("STATUS INBOX (UIDNEXT)", "UIDNEXT 200001")?;
     imap.ok("ENABLE QRESYNC")?;
     imap.ok("SELECT INBOX")?;
     for known in [1, 62, 1_000_000] {

@@ -49,9 +49,7 @@ pub struct ImportArgs {
     /// Also import messages that were deleted from the mailbox after an earlier import
     #[arg(long)]
     again: bool,
-    /// State that no mail client has opened the mailbox in Holdfast yet, so that a repeated import can keep UIDs
     #[arg(long)]
-    before_cutover: bool,
     /// Show what would be imported and skipped without changing anything
     #[arg(long)]
     plan: bool,

@@ -202,7 +202,6 @@ async fn one(
         kind: args.files.format.into(),
         together: args.in_flight,
         again: args.again,
-        before_cutover: args.before_cutover,
         mode: args.mode(),
         mailbox,
         records: &args.records(admin),

@@ -248,7 +248,6 @@ impl Migration<'_> {
             records: &args.records(admin),
             together: args.in_flight,
             again: args.again,
-            before_cutover: args.before_cutover,
             mode: args.mode(),
             exclusions: &args.exclusions(),
             allowed_deletions: args.server.allow_deletions,
