@@ -37,6 +37,7 @@ pub use order::{
     ItemResults, MergeAccounts, Merged, NewAppPassword, Refusal, SetAccounts, SetDomains,
     SetForwards, TextList,
 };
+pub(super) use record::Field;
 pub use record::{
     ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp,
     Target, account, forward, is_hosted, page,

@@ -60,10 +60,12 @@ pub fn apply<V: StateView>(
     };
     if command.stamp.is_some() && verdict.is_ok() {
         accounts::release::apply(&mut change)?;
-        accounts::history::note(&mut change)?;
     }
     if let Some(stamp) = command.stamp.filter(|_| !matches!(order, Order::MergeMailboxes(_))) {
         stamps::note(&mut change, stamp)?;
+    }
+    if command.stamp.is_some() {
+        accounts::history::note(&mut change)?;
     }
     match verdict {
         Ok(outcome) => change.finish(outcome.into()),

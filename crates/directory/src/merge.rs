@@ -11,8 +11,8 @@
 //! | a new mailbox | Another with its primary address was purged meanwhile. | It returns as a deleted one. |
 //! | purged a mailbox | It is listed. | It is deleted, and its database decides about the purge. |
 //!
-//! Whatever is not applied is added to the [report](crate::report). Accounts are merged afterwards, by
-//! [`crate::accounts::merge`].
+//! Whatever is not applied is added to the [report](crate::report), unless the [history] shows that it was superseded
+//! by a site that knew it. Accounts are merged afterwards, by [`crate::accounts::merge`].
 
 mod order;
 
@@ -24,6 +24,7 @@ use dag_types::change::{Change, Fault};
 use dag_types::{DatabaseId, MailboxId, Stamp, StateView};
 pub use order::{EntryReader, MergeMailboxes, MergedMailboxes, OldEntry, Step};
 
+use crate::accounts::{Field, history};
 use crate::address::{self, Address};
 use crate::alter::{self, ADDRESSES_MAX};
 use crate::apply::{Verdict, is_gone};
@@ -70,6 +71,7 @@ impl Listed {
 impl<V: StateView> Merge<'_, '_, V> {
     fn entry(&mut self, old: &OldEntry) -> Result<(), V> {
         let (id, is_purged) = (old.id(), old.addresses.is_empty());
+        history::adopt(self.change, &id.0, &old.history)?;
         let stamps = stamps::of(&*self.change, &id.0)?;
         let Some(record) = query::by_id(&*self.change, id)?.filter(|it| it.confirmed) else {
             return self.unlisted(old, stamps);
@@ -98,6 +100,10 @@ impl<V: StateView> Merge<'_, '_, V> {
         if self.order.ignores_eras { one.ms > other.ms } else { one > other }
     }
 
+    fn is_unseen(&self, here: &MailboxStamps, field: Field<'_>, at: Stamp) -> Result<bool, V> {
+        history::is_unseen(&*self.change, here, field, at)
+    }
+
     fn report(&mut self, change: UnmergedChange) -> Result<(), V> {
         self.result.conflicts.push(change.mailbox.clone());
         report::add(self.change, change)
@@ -116,10 +122,16 @@ impl<V: StateView> Merge<'_, '_, V> {
         }
         let is_restored = old.stamps.purged_at == stamps.purged_at
             && old.stamps.lost_purge() == LostPurge::Absent;
-        if self.order.step() == Step::Claim
-            && (!stamps.was_purged() || is_restored)
-            && !self.enter(old, stamps)?
-        {
+        if self.order.step() == Step::Release {
+            return Ok(());
+        }
+        if stamps.was_purged() && !is_restored {
+            if !old.is_deleted
+                && self.is_unseen(&stamps, Field::Deletion, old.stamps.deletion_at)?
+            {
+                self.report(UnmergedChange::new(old.id(), ChangeKind::Undeletion))?;
+            }
+        } else if !self.enter(old, stamps)? {
             self.result.unlisted.push(old.stamps.mailbox.clone());
         }
         Ok(())
@@ -162,6 +174,7 @@ impl<V: StateView> Merge<'_, '_, V> {
             here.stamps.was_merged = self.set_deleted(&mut here, true)?;
         }
         if is_superseded {
+            history::supersede(self.change, &id.0, Field::Deletion, old.stamps.deletion_at)?;
             here.stamps.deletion_at =
                 Stamp { era: 0, ms: self.now_ms }.after(old.stamps.deletion_at);
             self.report_address(id, ChangeKind::PurgedAddress, &old.addresses[0])?;
@@ -185,6 +198,10 @@ impl<V: StateView> Merge<'_, '_, V> {
             }
             here.stamps.purged_at = old.stamps.purged_at;
             here.stamps.set_lost_purge(LostPurge::Pending);
+        } else if here.record.is_live()
+            && self.is_unseen(&here.stamps, Field::Purge, old.stamps.purged_at)?
+        {
+            self.report(UnmergedChange::new(old.id(), ChangeKind::Deletion))?;
         }
         match here.stamps.lost_purge() {
             LostPurge::Absent => {}
@@ -202,6 +219,11 @@ impl<V: StateView> Merge<'_, '_, V> {
         {
             let text = here.text_of(&removal.hash);
             if !self.is_later(removal.at, here.stamps.address_at(&removal.hash, text.is_some())) {
+                if let Some(text) = text
+                    && self.is_unseen(&here.stamps, Field::Address(&removal.hash), removal.at)?
+                {
+                    self.report_address(old.id(), ChangeKind::AddressRemoval, &text)?;
+                }
                 continue;
             }
             match text {
@@ -232,8 +254,11 @@ impl<V: StateView> Merge<'_, '_, V> {
                 if has || self.add(here, old, text)? {
                     here.stamps.set_address(AddressStamp { hash, at, is_removed: false });
                 }
-            } else if !has && own == Stamp::default() {
+            } else if !has
                 // Without stamps, either site may have made the change.
+                && (own == Stamp::default()
+                    || self.is_unseen(&here.stamps, Field::Address(&hash), at)?)
+            {
                 self.withhold(id, text)?;
             }
         }
@@ -254,10 +279,15 @@ impl<V: StateView> Merge<'_, '_, V> {
         {
             self.report(UnmergedChange::new(id, ChangeKind::NoAddress))?;
         }
-        if self.is_later(old.stamps.primary_at, here.stamps.primary_at)
-            && self.make_primary(&mut here.record, &old.addresses[0])?
+        let (primary, at) = (&old.addresses[0], old.stamps.primary_at);
+        if self.is_later(at, here.stamps.primary_at) {
+            if self.make_primary(&mut here.record, primary)? {
+                here.stamps.primary_at = at;
+            }
+        } else if here.record.has_alias(primary)
+            && self.is_unseen(&here.stamps, Field::Primary, at)?
         {
-            here.stamps.primary_at = old.stamps.primary_at;
+            self.report_address(id, ChangeKind::PrimaryAddress, primary)?;
         }
         Ok(())
     }
@@ -285,7 +315,13 @@ impl<V: StateView> Merge<'_, '_, V> {
         let is_later = self.is_later(old.stamps.deletion_at, here.stamps.deletion_at);
         let differs = old.is_deleted == here.record.is_live();
         let is_unstamped = !is_later && here.stamps.deletion_at == Stamp::default();
-        if differs && (is_unstamped || (is_later && is_gone(&here.record, self.now_ms))) {
+        let gives_way = match is_later {
+            true => is_gone(&here.record, self.now_ms),
+            false => {
+                differs && self.is_unseen(&here.stamps, Field::Deletion, old.stamps.deletion_at)?
+            }
+        };
+        if differs && (is_unstamped || gives_way) {
             let kind = if old.is_deleted { ChangeKind::Deletion } else { ChangeKind::Undeletion };
             return self.report(UnmergedChange::new(old.id(), kind));
         }

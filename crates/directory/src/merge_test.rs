@@ -391,6 +391,42 @@ proptest! {
     }
 
     #[test]
+    fn a_change_of_a_mailbox_is_applied_or_reported_whatever_the_clocks_say(
+        before in actions(8, 9), here in actions(12, 9), there in actions(12, 9),
+    ) {
+        let mut serving = common();
+        perform(&mut serving, &before, 10);
+        let (mut lost, shared) = (serving.clone(), observed(&serving));
+        serving.now.era += 1;
+        perform(&mut serving, &here, 50);
+        perform(&mut lost, &there, 100);
+        serving.merge_all(&lost, &[]);
+        let (there, now, reported) = (observed(&lost), observed(&serving), serving.reported());
+        for (number, was) in &shared {
+            let (Some(there), Some(now)) = (there.get(number), now.get(number)) else { continue };
+            let has = |kind| reported.contains(&(*number, kind));
+            prop_assert!(there.1.difference(&was.1).all(|it| now.1.contains(it) || has(ChangeKind::Address)));
+            prop_assert!(was.1.difference(&there.1).all(|it| !now.1.contains(it) || has(ChangeKind::AddressRemoval)));
+            prop_assert!([was.0, now.0].contains(&there.0) || has(ChangeKind::Deletion) || has(ChangeKind::Undeletion));
+        }
+    }
+
+    #[test]
+    fn nothing_is_reported_that_its_own_site_has_superseded(
+        before in actions(8, 9), apart in actions(16, 9), lag in 0..16_usize,
+    ) {
+        let mut other = common();
+        perform(&mut other, &before, 10);
+        let mut changing = other.clone();
+        let copies = perform(&mut changing, &apart, 100);
+        other.merge_all(&changing, &[]);
+        for mut site in [changing, other] {
+            site.merge_all(&copies[lag % copies.len()], &[]);
+            prop_assert_eq!(site.reported(), []);
+        }
+    }
+
+    #[test]
     fn whatever_only_the_lost_site_did_to_a_list_is_repeated(
         before in actions(8, 15), apart in actions(16, 15),
     ) {
@@ -849,4 +885,148 @@ fn a_forward_that_was_set_just_before_the_parting_and_superseded_is_not_reported
         serving.merge_since(&shared, &[], PARTED_MS);
         assert_eq!(serving.reported(), []);
     }
+}
+
+/// Checks the entries for a change that only the lost site has made, under a clock that was set back, and that the
+/// serving site has overruled with `undo` after the same change. There are none if that change had arrived. Returns the
+/// merged site.
+fn overruled(
+    shared: &Site,
+    change: impl Fn(&mut Site),
+    undo: impl Fn(&mut Site),
+    expected: &[(u8, ChangeKind)],
+) -> Site {
+    let (mut serving, mut lost) = (shared.clone(), shared.clone());
+    lost.now.ms = 0;
+    change(&mut lost);
+    let mut informed = lost.clone();
+    (serving.now.ms, informed.now.ms) = (PARTED_MS, PARTED_MS);
+    change(&mut serving);
+    for (site, expected) in [(&mut informed, &[][..]), (&mut serving, expected)] {
+        undo(site);
+        for old in [&lost, &lost, shared] {
+            site.merge_since(old, &[], PARTED_MS);
+            assert_eq!(site.reported(), expected);
+        }
+    }
+    serving
+}
+
+/// The same for two changes that undo each other. Repeating the first one settles the entries.
+fn overruled_and_repeated(
+    shared: &Site,
+    set: impl Fn(&mut Site, bool),
+    value: bool,
+    expected: &[(u8, ChangeKind)],
+) {
+    let mut site = overruled(shared, |it| set(it, value), |it| set(it, !value), expected);
+    set(&mut site, value);
+    assert_eq!(site.reported(), []);
+}
+
+#[test]
+fn an_alias_that_gives_way_is_reported() {
+    let set = |site: &mut Site, has: bool| match has {
+        true => site.readdress(1, &[HR], &[]),
+        false => site.readdress(1, &[], &[HR]),
+    };
+    let mut shared = common();
+    overruled_and_repeated(&shared, set, true, &[(1, ChangeKind::Address)]);
+    set(&mut shared, true);
+    overruled_and_repeated(&shared, set, false, &[(1, ChangeKind::AddressRemoval)]);
+}
+
+#[test]
+fn a_move_of_an_alias_that_gives_way_is_reported() {
+    let give = |site: &mut Site, to_bob: bool| {
+        site.readdress(2 - u8::from(to_bob), &[], &[HR]);
+        site.readdress(1 + u8::from(to_bob), &[HR], &[]);
+    };
+    let mut shared = common();
+    give(&mut shared, false);
+    let expected = [(1, ChangeKind::AddressRemoval), (2, ChangeKind::Address)];
+    overruled_and_repeated(&shared, give, true, &expected);
+}
+
+#[test]
+fn a_primary_address_that_gives_way_is_reported_until_its_mailbox_is_purged() {
+    let demote = |site: &mut Site| {
+        let primary = site.addresses(1).remove(0);
+        site.readdress(1, &[], &[&primary]);
+        site.readdress(1, &[&primary], &[]);
+    };
+    let mut shared = common();
+    shared.readdress(1, &[HR], &[]);
+    let expected = [(1, ChangeKind::PrimaryAddress)];
+    overruled_and_repeated(&shared, |site, _| demote(site), true, &expected);
+
+    let (mut serving, mut lost) = (common(), common());
+    lost.rename(1, ANN, CAT);
+    serving.now.ms = PARTED_MS;
+    serving.rename(1, ANN, HR);
+    serving.merge_since(&lost, &[], PARTED_MS);
+    assert_eq!(serving.addresses(1), [HR, CAT]);
+    assert_eq!(serving.reported(), expected);
+    serving.purge(1);
+    serving.merge_since(&lost, &[], PARTED_MS);
+    assert!([ANN, CAT, HR].iter().all(|it| !serving.mentions(it)));
+}
+
+#[test]
+fn a_deletion_or_an_undeletion_that_gives_way_is_reported() {
+    let set = |site: &mut Site, is_deleted| site.retire(1, is_deleted);
+    let mut shared = common();
+    overruled_and_repeated(&shared, set, true, &[(1, ChangeKind::Deletion)]);
+    set(&mut shared, true);
+    overruled_and_repeated(&shared, set, false, &[(1, ChangeKind::Undeletion)]);
+}
+
+#[test]
+fn an_undeletion_that_gives_way_to_a_purge_is_reported_without_an_address() {
+    let mut shared = common();
+    shared.retire(1, true);
+    let expected = [(1, ChangeKind::Undeletion)];
+    let site = overruled(&shared, |it| it.retire(1, false), |it| it.purge(1), &expected);
+    assert!(!site.mentions("ann@"));
+}
+
+#[test]
+fn a_purge_that_gives_way_to_a_restore_is_reported() {
+    overruled(&common(), |it| it.purge(1), |it| it.restore(1, ANN), &[(1, ChangeKind::Deletion)]);
+}
+
+#[test]
+fn a_restore_at_the_lost_site_undeletes_a_mailbox_whose_purge_never_arrived() {
+    let mut serving = common();
+    serving.retire(1, true);
+    let mut lost = serving.clone();
+    lost.purge(1);
+    lost.restore(1, ANN);
+    serving.merge_all(&lost, &[]);
+    assert!(serving.record(1).unwrap().is_live());
+}
+
+#[test]
+fn a_domain_that_gives_way_is_reported() {
+    let set = |site: &mut Site, is_hosted: bool| {
+        site.domain("b.example", !is_hosted);
+    };
+    let mut shared = common();
+    for is_hosted in [true, false] {
+        overruled_and_repeated(&shared, set, is_hosted, &[(0, ChangeKind::Domain)]);
+        set(&mut shared, true);
+    }
+}
+
+#[test]
+fn no_address_is_reported_when_all_aliases_are_replaced_here() {
+    let [old, new] = ["old", "new"]
+        .map(|name| Vec::from_iter((1..ADDRESSES_MAX).map(|it| format!("{name}{it}@a.example"))));
+    let [old, new] = [&old, &new].map(|all| Vec::from_iter(all.iter().map(String::as_str)));
+    let mut serving = common();
+    serving.readdress(1, &old, &[]);
+    let lost = serving.clone();
+    serving.readdress(1, &new, &old);
+    serving.merge_all(&lost, &[]);
+    assert_eq!(serving.reported(), []);
 }

@@ -150,6 +150,11 @@ impl MailboxRecord {
     pub fn texts(&self) -> impl Iterator<Item = &str> {
         core::iter::once(&self.address).chain(&self.other_addresses).map(String::as_str)
     }
+
+    /// Whether it has an address other than as its primary one.
+    pub(crate) fn has_alias(&self, text: &str) -> bool {
+        self.other_addresses.iter().any(|it| it.eq_ignore_ascii_case(text))
+    }
 }
 
 /// Mailboxes of a database, reserved ones included.

@@ -121,6 +121,10 @@ change_kinds! {
     DagBlock = 33, "dag-block";
     /// The old copy `text` of the database `number` could not be read in full.
     DamagedCopy = 34, "damaged-copy";
+    /// The mailbox had `text` as its primary address, and has it as an alias.
+    PrimaryAddress = 35, "primary-address";
+    /// The domain `text` was added, or removed if `number` is 0.
+    Domain = 36, "domain";
 }
 
 /// One entry of the report. Its values are those of the lost site.
@@ -205,6 +209,7 @@ impl UnmergedChange {
         match self.kind() {
             ChangeKind::Address => has_address,
             ChangeKind::AddressRemoval => !has_address,
+            ChangeKind::PrimaryAddress => !record.has_alias(&self.text),
             // The mailbox has left the source, which may become another person's.
             ChangeKind::Forward => {
                 let source = self.text.lines().next().unwrap_or_default();
@@ -273,8 +278,11 @@ pub(crate) fn remove<V: StateView>(
     Ok(rows.len() as u64)
 }
 
-/// Whether a later pass of the merge or an operator has given a reported forward exactly its targets.
+/// Whether a later pass of the merge or an operator has repeated a reported change of a domain or a forward.
 fn is_in_effect<V: StateView>(view: &V, entry: &UnmergedChange) -> Result<bool, Fault<V::Error>> {
+    if entry.kind() == ChangeKind::Domain {
+        return Ok(accounts::is_hosted(view, &entry.text)? == (entry.number != 0));
+    }
     let mut lines = entry.text.lines();
     let Some(source) = lines.next().filter(|_| entry.kind() == ChangeKind::Forward) else {
         return Ok(false);

@@ -131,7 +131,8 @@ impl MailboxStamps {
         if had.first() != has.first() {
             self.primary_at = now.after(self.primary_at);
         }
-        if before.is_none_or(MailboxRecord::is_live) != after.is_live() {
+        // A restore undoes the deletion that preceded the purge.
+        if before.map_or(!self.was_purged(), MailboxRecord::is_live) != after.is_live() {
             self.deletion_at = now.after(self.deletion_at);
             self.set_lost_purge(LostPurge::Absent);
         }

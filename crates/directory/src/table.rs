@@ -118,8 +118,8 @@ dag_types::kinds! {
             export: Export::Omitted("They belong to no mailbox."),
             audit: Audit::Internal,
         }
-        // table and key of the account or forward
-        Histories as HISTORIES = 0x1c, "Former stamps of accounts and forwards" {
+        // table and key of the stamped row
+        Histories as HISTORIES = 0x1c, "Former stamps of mailboxes, accounts, domains and forwards" {
             key: Key::Shared, record: History, since: 4,
             expiry: Expiry::Never,
             merge: Merge::Derived,

@@ -55,8 +55,11 @@ pub struct Present {
 
 /// Whether a change is compared with the manifest of its mailbox. Only a live mailbox has one.
 pub fn needs_manifest(change: &UnmergedChange) -> bool {
-    use ChangeKind::{Account, Address, AddressRemoval, Forward, MessageChange, NoAddress};
-    let others = [Account, Address, AddressRemoval, Forward, MessageChange, NoAddress];
+    use ChangeKind::{
+        Account, Address, AddressRemoval, Forward, MessageChange, NoAddress, PrimaryAddress,
+    };
+    let others =
+        [Account, Address, AddressRemoval, Forward, MessageChange, NoAddress, PrimaryAddress];
     !change.address.is_empty()
         && !change.deleted
         && others.iter().all(|it| it.code() != change.kind)
@@ -179,6 +182,7 @@ fn explain(
         ),
         ChangeKind::Address
         | ChangeKind::AddressRemoval
+        | ChangeKind::PrimaryAddress
         | ChangeKind::NoAddress
         | ChangeKind::Deletion
         | ChangeKind::Purge
@@ -198,6 +202,7 @@ fn explain(
                 false => with(&description, readdress("remove", id, text)),
             }
         }
+        ChangeKind::PrimaryAddress => primary_address(change),
         ChangeKind::NoAddress => by_hand(
             "the two sites together have removed all its addresses",
             give_address("It is parked.", id),
@@ -232,6 +237,16 @@ fn explain(
                 ),
                 true => with("a forward was set", format!("forward set {words}")),
                 false => with("a forward was removed", format!("forward remove {words}")),
+            }
+        }
+        ChangeKind::Domain => {
+            let name = operands([text.as_str()]);
+            match number {
+                0 => with(
+                    "a domain was removed, which is possible only if no account or forward uses it",
+                    format!("domain remove {name}"),
+                ),
+                _ => with("a domain was added", format!("domain add {name}")),
             }
         }
         ChangeKind::DagSetting => {
@@ -280,6 +295,25 @@ fn address(change: &UnmergedChange) -> Explanation {
     } else {
         let command = chain([readdress("remove", other, text), add].into_iter().chain(unpark));
         Explanation { command: Some(command), ..by_hand(&taken, caution) }
+    }
+}
+
+/// The first address is the primary one, and one that is added again is the last. `number` counts those before `text`.
+fn primary_address(change: &UnmergedChange) -> Explanation {
+    let UnmergedChange { mailbox_id: id, address, text, .. } = change;
+    let description = format!("its primary address was {text}");
+    match (change.deleted, change.number) {
+        (true, _) => by_hand(&description, "The mailbox is deleted, and cannot be changed."),
+        (false, 1) => {
+            with(&description, chain(["remove", "add"].map(|verb| readdress(verb, id, address))))
+        }
+        (false, _) => by_hand(
+            &description,
+            format!(
+                "Remove the addresses that precede it with `dagctl mailbox remove-address {id}`, and \
+                 add them again. An alias loses its forward when it is removed."
+            ),
+        ),
     }
 }
 

@@ -26,6 +26,8 @@ fn a_command_names_mailboxes_by_id_and_quotes_what_users_wrote() {
     for (kind, text, number, expected) in [
         (ChangeKind::AddressRemoval, "$x@b", 0, "mailbox remove-address M '$x@b'"),
         (ChangeKind::Address, "-x@b", 0, "mailbox add-address M -- -x@b"),
+        (ChangeKind::Domain, "b.example", 1, "domain add b.example"),
+        (ChangeKind::Domain, "b.example", 0, "domain remove b.example"),
         (ChangeKind::Hold, "", 0, "mailbox set-quota M --hold false"),
         (ChangeKind::Owner, "", 0, "mailbox set-quota M --owner ''"),
         (ChangeKind::DagSetting, "expunge-trash", 0, "dag set --expunge-trash 0"),
@@ -55,9 +57,15 @@ fn a_command_is_given_only_if_it_works_in_the_present_state() {
         UnmergedChange { deleted: true, ..change(ChangeKind::QuotaBytes, "", 1) },
         UnmergedChange { address: String::new(), ..change(ChangeKind::Undeletion, "", 0) },
         change(ChangeKind::NoAddress, "", 0),
+        change(ChangeKind::PrimaryAddress, "x@b", 2),
     ] {
         assert_eq!(command(impossible), None);
     }
+    let next = change(ChangeKind::PrimaryAddress, "x@b", 1);
+    assert_eq!(
+        command(UnmergedChange { address: "a@b".into(), ..next }).unwrap(),
+        "dagctl mailbox remove-address M a@b && dagctl mailbox add-address M a@b"
+    );
     assert_eq!(
         command(UnmergedChange { on_hold: true, ..change(ChangeKind::Deletion, "", 0) }).unwrap(),
         "dagctl mailbox set-quota M --hold false && dagctl mailbox delete M"

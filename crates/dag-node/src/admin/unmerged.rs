@@ -73,6 +73,8 @@ fn show(
     };
     let other = owner.as_ref().filter(|owner| owner.mailbox != change.mailbox);
     let is_held = stamps::of(&view, &change.mailbox).map_err(unreadable)?.is_held;
+    let is_other = |text: &&str| !text.eq_ignore_ascii_case(&change.text);
+    let preceding = record.as_ref().map_or(0, |it| it.texts().take_while(is_other).count());
     Ok(api::UnmergedChange {
         mailbox_id: id.map(|id| id.to_string()).unwrap_or_default(),
         deleted: record.as_ref().is_some_and(|record| !record.is_live()),
@@ -82,6 +84,7 @@ fn show(
         folder_id: if change.folder == 0 { String::new() } else { text::folder_id(change.folder) },
         number: match kind {
             ChangeKind::Address => u64::from(owner.is_none() && forward.is_some()),
+            ChangeKind::PrimaryAddress => preceding as u64,
             _ => change.number,
         },
         text: change.text,

@@ -1,4 +1,4 @@
-//! The stamps that accounts and forwards have had here. From DAG version 4.
+//! The stamps that mailboxes, accounts, domains and forwards have had here. From DAG version 4.
 //!
 //! A value of an old copy that gives way in a merge was either superseded here or never arrived. Its time cannot tell
 //! which, because the lost site's clock may have been behind. It was superseded only if its stamp is in the history.
@@ -8,13 +8,17 @@ use alloc::vec::Vec;
 use dag_types::StateView;
 use dag_types::change::{Change, Fault, read};
 
-use super::record::{ACCOUNTS, AccountRecord, FORWARDS, Field, ForwardRecord, Stamp, row};
-use crate::table::HISTORIES;
+use super::record::{AccountRecord, DomainRecord, Field, ForwardRecord, Stamp, row};
+use crate::alter::ADDRESSES_MAX;
+use crate::stamps::MailboxStamps;
+use crate::table::{ACCOUNTS, DOMAINS, FORWARDS, HISTORIES, STAMPS};
 
 /// A merge reports a value whose stamp has been dropped, although it was only superseded.
 const STAMPS_MAX: usize = 64;
+/// A mailbox has stamps for its addresses and for as many removed ones. All of them can be replaced twice.
+const MAILBOX_STAMPS_MAX: usize = STAMPS_MAX + 4 * ADDRESSES_MAX;
 
-/// The former stamps of one account or forward.
+/// The former stamps of one mailbox, account, domain or forward.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct History {
     /// A hash of each field and time. The most recently replaced one is last.
@@ -23,7 +27,7 @@ pub struct History {
 }
 
 impl History {
-    pub(super) fn of<V: StateView>(
+    pub(crate) fn of<V: StateView>(
         view: &V,
         table: u8,
         id: &[u8],
@@ -36,18 +40,57 @@ impl History {
     }
 }
 
-/// Two fields can have the same stamp. The era is left out, because the merge of a fork drops it.
+/// Whether an old copy's stamp is that of a change which a mailbox has never had here. A value without a stamp is none.
+pub(crate) fn is_unseen<V: StateView>(
+    view: &V,
+    here: &MailboxStamps,
+    field: Field<'_>,
+    at: Stamp,
+) -> Result<bool, Fault<V::Error>> {
+    Ok(at != Stamp::default()
+        && !stamps_of(here).contains(&(field, at))
+        && !History::of(view, STAMPS, &here.mailbox)?.has(field, at))
+}
+
+fn stamps_of(mailbox: &MailboxStamps) -> Vec<(Field<'_>, Stamp)> {
+    let MailboxStamps {
+        addresses,
+        primary_at,
+        deletion_at,
+        purged_at,
+        mailbox: _,
+        forgotten_at: _,
+        lost_purge: _,
+        is_held: _,
+        was_merged: _,
+    } = mailbox;
+    let fields = [
+        (Field::Primary, *primary_at),
+        (Field::Deletion, *deletion_at),
+        (Field::Purge, *purged_at),
+    ];
+    let addresses = addresses.iter().map(|it| (Field::Address(&it.hash), it.at));
+    addresses.chain(fields).filter(|(_, at)| *at != Stamp::default()).collect()
+}
+
+/// Two fields can have the same stamp. Only a mailbox's hash has the era, because the merge of a fork drops an
+/// account's. It separates two changes that replaced a stamp which was ahead of both sites' clocks.
 fn hash(field: Field<'_>, at: Stamp) -> u64 {
-    let (kind, name) = match field {
-        Field::Row => (0, ""),
-        Field::Password => (1, ""),
-        Field::Source => (2, ""),
-        Field::Disabled => (3, ""),
-        Field::Services => (4, ""),
-        Field::Networks => (5, ""),
-        Field::App(name) => (6, name),
+    let era = at.era.to_be_bytes();
+    let (kind, rest): (u8, &[u8]) = match field {
+        Field::Row => (0, b""),
+        Field::Password => (1, b""),
+        Field::Source => (2, b""),
+        Field::Disabled => (3, b""),
+        Field::Services => (4, b""),
+        Field::Networks => (5, b""),
+        Field::App(name) => (6, name.as_bytes()),
+        Field::Address(hash) => (7, &[&era[..], hash].concat()),
+        Field::Primary => (8, &era),
+        Field::Deletion => (9, &era),
+        Field::Purge => (10, &era),
     };
-    let hash = blake3::hash(&[&[kind], &at.ms.to_be_bytes()[..], name.as_bytes()].concat());
+    let hash = blake3::hash(&[&[kind], &at.ms.to_be_bytes()[..], rest].concat());
     u64::from_be_bytes(core::array::from_fn(|index| hash.as_bytes()[index]))
 }
 
@@ -57,20 +100,53 @@ fn key(table: u8, id: &[u8]) -> Vec<u8> {
 
 /// Records the stamps of whatever a command has replaced.
 pub(crate) fn note<V: StateView>(change: &mut Change<'_, V>) -> Result<(), Fault<V::Error>> {
-    for key in change.written_keys(ACCOUNTS) {
-        let id = &key[1..];
-        let Some(before) = row::<_, AccountRecord>(change.before(), ACCOUNTS, id)? else {
-            continue;
-        };
-        let after: AccountRecord = row(&*change, ACCOUNTS, id)?.unwrap_or_default();
-        let replaced = before.stamps().filter(|it| after.stamps().all(|kept| kept != *it));
-        add(change, (ACCOUNTS, id), replaced.map(|(field, at)| hash(field, at)))?;
-    }
+    note_table(change, STAMPS, stamps_of)?;
+    note_table(change, ACCOUNTS, |it: &AccountRecord| it.stamps().collect())?;
+    note_table(change, DOMAINS, |it: &DomainRecord| [(Field::Row, it.at)].into())?;
     for key in change.written_keys(FORWARDS) {
         let before: Option<ForwardRecord> = row(change.before(), FORWARDS, &key[1..])?;
         add(change, (FORWARDS, &key[1..]), before.map(|it| hash(Field::Row, it.origin())))?;
     }
     Ok(())
+}
+
+fn note_table<V: StateView, M: prost::Message + Default>(
+    change: &mut Change<'_, V>,
+    table: u8,
+    stamps: impl Fn(&M) -> Vec<(Field<'_>, Stamp)>,
+) -> Result<(), Fault<V::Error>> {
+    for key in change.written_keys(table) {
+        let id = &key[1..];
+        let Some(before) = row(change.before(), table, id)? else { continue };
+        let after = row(&*change, table, id)?.unwrap_or_default();
+        let kept = stamps(&after);
+        let replaced = stamps(&before).into_iter().filter(|it| !kept.contains(it));
+        add(change, (table, id), replaced.map(|(field, at)| hash(field, at)))?;
+    }
+    Ok(())
+}
+
+/// Adds what the lost site has superseded of a mailbox, because another of its copies may have lagged behind.
+pub(crate) fn adopt<V: StateView>(
+    change: &mut Change<'_, V>,
+    mailbox: &[u8],
+    old: &History,
+) -> Result<(), Fault<V::Error>> {
+    if old.hashes.is_empty() {
+        return Ok(());
+    }
+    let known = History::of(&*change, STAMPS, mailbox)?.hashes;
+    add(change, (STAMPS, mailbox), old.hashes.iter().copied().filter(|it| !known.contains(it)))
+}
+
+/// Records a stamp of a mailbox that a merge has taken and replaced in one command.
+pub(crate) fn supersede<V: StateView>(
+    change: &mut Change<'_, V>,
+    mailbox: &[u8],
+    field: Field<'_>,
+    at: Stamp,
+) -> Result<(), Fault<V::Error>> {
+    add(change, (STAMPS, mailbox), [hash(field, at)])
 }
 
 /// A forward that moves to another address takes its history along.
@@ -94,7 +170,8 @@ fn add<V: StateView>(
         new.hashes.retain(|known| *known != hash);
         new.hashes.push(hash);
     }
-    new.hashes.drain(..new.hashes.len().saturating_sub(STAMPS_MAX));
+    let most = if table == STAMPS { MAILBOX_STAMPS_MAX } else { STAMPS_MAX };
+    new.hashes.drain(..new.hashes.len().saturating_sub(most));
     if new != old {
         change.put(key(table, id), &new);
     }

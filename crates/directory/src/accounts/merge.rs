@@ -86,7 +86,7 @@ impl Reader {
     }
 }
 
-/// `reports` turns on the rules of DAG version 4, with which a forward that gives way is added to the
+/// `reports` turns on the rules of DAG version 4, with which a domain or a forward that gives way is added to the
 /// [report](crate::report).
 pub(crate) fn merge<V: StateView>(
     change: &mut Change<'_, V>,
@@ -98,6 +98,7 @@ pub(crate) fn merge<V: StateView>(
     for old in &order.domains {
         let at = |record: &DomainRecord| ranked(record.at);
         merged.taken += u64::from(take_later(change, (DOMAINS, &old.id), old, at)?);
+        merged.has_reported |= reports && report_domain(change, old, order)?;
     }
     let departures = Departures::since(&*change, &order.owners)?;
     for old in &order.forwards {
@@ -170,6 +171,24 @@ fn take_forward<V: StateView>(
     }
     let at = |it: &ForwardRecord| (ranked(it.at), ranked(it.origin()), it.rewrites);
     take_later(change, (FORWARDS, &old.id), &old, at)
+}
+
+/// Returns whether a change that this site never saw has given way.
+fn report_domain<V: StateView>(
+    change: &mut Change<'_, V>,
+    old: &DomainRecord,
+    order: &MergeAccounts,
+) -> Result<bool, Fault<V::Error>> {
+    let now: DomainRecord = row(&*change, DOMAINS, &old.id)?.unwrap_or_default();
+    let is_unknown = !History::of(&*change, DOMAINS, &old.id)?.has(Field::Row, old.at);
+    if old.is_present() == now.is_present() || !is_from_lost_site(order, old.at, Some(is_unknown)) {
+        return Ok(false);
+    }
+    // A marker has no name.
+    let text = if old.is_present() { old.name.clone() } else { now.name };
+    let entry = UnmergedChange::new(MailboxId::NIL, ChangeKind::Domain);
+    report::add(change, UnmergedChange { text, number: old.is_present().into(), ..entry })?;
+    Ok(true)
 }
 
 /// The entry belongs to the mailbox that has the source, if any, so that its purge removes it.

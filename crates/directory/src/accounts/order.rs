@@ -313,7 +313,7 @@ pub struct Merged {
     /// The mailboxes that have an account in the old copy, and are not in this directory.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub unlisted: Vec<Bytes>,
-    /// A forward has given way, and is in the [report](crate::report).
+    /// A domain or a forward has given way, and is in the [report](crate::report).
     #[prost(bool, tag = "4")]
     pub has_reported: bool,
 }

@@ -130,8 +130,8 @@ impl AccountRecord {
 
 /// What has a stamp of its own.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Field<'a> {
-    /// A forward, or the existence of an account.
+pub(crate) enum Field<'a> {
+    /// A domain, a forward, or the existence of an account.
     Row,
     Password,
     Source,
@@ -139,6 +139,11 @@ pub(super) enum Field<'a> {
     Services,
     Networks,
     App(&'a str),
+    /// An address of a mailbox, by its hash.
+    Address(&'a [u8]),
+    Primary,
+    Deletion,
+    Purge,
 }
 
 /// An app password, or the marker of a removed one.

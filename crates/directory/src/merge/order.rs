@@ -8,6 +8,7 @@ use dag_types::change::Fault;
 use dag_types::{MailboxId, Stamp, StateView};
 use prost::Message as _;
 
+use crate::accounts::history::History;
 use crate::accounts::page;
 use crate::query;
 use crate::record::MailboxRecord;
@@ -65,6 +66,9 @@ pub struct OldEntry {
     /// The purges of its addresses that the old copy knew.
     #[prost(message, repeated, tag = "5")]
     pub known_purges: Vec<PurgedAddress>,
+    /// The stamps that it had there before.
+    #[prost(message, required, tag = "6")]
+    pub history: History,
 }
 
 /// The result of [`MergeMailboxes`]. Each list has mailbox IDs.
@@ -129,7 +133,9 @@ impl OldEntry {
         let purges = addresses.iter().map(|text| stamps::last_purge(old, &stamps::hash(text)));
         let known_purges = purges.filter_map(Result::transpose).collect::<Result<_, _>>()?;
         let is_deleted = deleted_until_ms != 0;
-        Ok(confirmed.then_some(Self { stamps, addresses, is_deleted, database, known_purges }))
+        let history = History::of(old, STAMPS, &stamps.mailbox)?;
+        let entry = Self { stamps, addresses, is_deleted, database, known_purges, history };
+        Ok(confirmed.then_some(entry))
     }
 }
 
@@ -184,7 +190,10 @@ impl EntryReader {
             let id = MailboxId::from_slice(&stamps.mailbox).unwrap_or_default();
             self.ready.extend(match query::by_id(old, id)? {
                 Some(record) => OldEntry::read(old, record, stamps)?,
-                None => Some(OldEntry { stamps, ..OldEntry::default() }),
+                None => {
+                    let history = History::of(old, STAMPS, &stamps.mailbox)?;
+                    Some(OldEntry { stamps, history, ..OldEntry::default() })
+                }
             });
         }
         Ok(())

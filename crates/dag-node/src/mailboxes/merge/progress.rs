@@ -81,7 +81,7 @@ pub(super) struct Progress {
     pub entry_conflicts: BTreeSet<MailboxId>,
     /// So does each of these.
     pub account_conflicts: BTreeSet<MailboxId>,
-    /// Whether the report has an entry for a forward.
+    /// Whether the report has an entry for a domain or a forward.
     pub has_forward_conflicts: bool,
     /// Whether the report has an entry for the whole DAG. None until the settings have been compared.
     pub has_dag_changes: Option<bool>,
