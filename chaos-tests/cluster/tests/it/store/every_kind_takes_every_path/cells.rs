@@ -102,13 +102,14 @@ pub fn merged(case: &Case) -> Expectation {
         (Merge::Own(_), _) => later,
         other => panic!("the test has no rule for {other:?}"),
     };
-    let code = report_code(case.of.kind).filter(|_| is_lost && value != lost);
-    let named = code.map(|code| vec![case.id.clone(), format!(r#""kind":"{code}""#)]);
+    let code = report_code(case.of.kind, !lost.is_empty()).filter(|_| is_lost && value != lost);
+    let subject = if case.of.kind == Kind::Domain { case.word(1) } else { case.id.clone() };
+    let named = code.map(|code| vec![subject, format!(r#""kind":"{code}""#)]);
     Expectation { value, named: named.unwrap_or_default() }
 }
 
 /// The kind of the entry in `dagctl site unmerged` for a change of the lost site that is not in effect.
-fn report_code(kind: Kind) -> Option<&'static str> {
+fn report_code(kind: Kind, was_set: bool) -> Option<&'static str> {
     Some(match kind {
         Kind::QuotaBytes => "quota-storage",
         Kind::QuotaMessages => "quota-messages",
@@ -126,8 +127,13 @@ fn report_code(kind: Kind) -> Option<&'static str> {
         Kind::Right => "right",
         Kind::Flags | Kind::Place | Kind::Item => "message-change",
         Kind::Account => "account",
+        Kind::Alias if was_set => "address",
+        Kind::Alias => "address-removal",
+        Kind::Deletion if was_set => "deletion",
+        Kind::Deletion => "undeletion",
+        Kind::Domain => "domain",
         // These lose only if the serving site has made the same change and undone it, so nothing is dropped.
-        Kind::Message | Kind::Bodies | Kind::Alias | Kind::Deletion | Kind::Domain => return None,
+        Kind::Message | Kind::Bodies => return None,
         Kind::Forward => "forward",
     })
 }
