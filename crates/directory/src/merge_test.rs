@@ -1030,3 +1030,19 @@ fn no_address_is_reported_when_all_aliases_are_replaced_here() {
     serving.merge_all(&lost, &[]);
     assert_eq!(serving.reported(), []);
 }
+
+#[test]
+fn the_own_forward_follows_a_primary_address_that_one_request_removes_and_adds() {
+    let mut shared = common();
+    shared.readdress(1, &[HR], &[]);
+    shared.forward(ANN, &[ANN, PRIVATE]);
+    let mut lost = shared.clone();
+    lost.readdress(1, &[ANN], &[ANN]);
+    let demoted = lost.clone();
+    lost.readdress(1, &[], &[ANN]);
+    for old in [&lost, &demoted] {
+        assert_eq!(forwards(&merged(shared.clone(), old, &shared)), forwards(old));
+        assert_eq!(old.resolve(HR).targets, [HR, PRIVATE]);
+        assert!(!old.resolve(ANN).is_forwarded);
+    }
+}

@@ -224,8 +224,11 @@ impl MailboxServer {
                 return Err(problem);
             }
         };
-        if !request.remove.is_empty() {
-            self.change(record, change(&[], &request.remove), deadline).await?;
+        // The directory keeps an address that the request both removes and adds.
+        let mut gone = request.remove.clone();
+        gone.retain(|text| !altered.addresses.iter().any(|own| own.eq_ignore_ascii_case(text)));
+        if !gone.is_empty() {
+            self.change(record, change(&[], &gone), deadline).await?;
         }
         Ok(altered.addresses)
     }

@@ -155,8 +155,12 @@ pub(crate) fn apply<V: StateView>(change: &mut Change<'_, V>) -> Result<(), Faul
     for key in change.written_keys(ADDRESSES) {
         let address = String::from_utf8_lossy(&key[1..]);
         let Some(former) = owner(change.before(), &address)? else { continue };
-        if owner(&*change, &address)?.is_none_or(|now| now.mailbox != former.mailbox) {
-            let was_primary = former.address.eq_ignore_ascii_case(&address);
+        let was_primary = former.address.eq_ignore_ascii_case(&address);
+        // A primary address that one order removes and adds has left too, and has returned as an alias.
+        let has_left = |now: MailboxRecord| {
+            now.mailbox != former.mailbox || (was_primary && now.has_alias(&address))
+        };
+        if owner(&*change, &address)?.is_none_or(has_left) {
             departures.add(&*change, &address, former.mailbox, was_primary)?;
         }
     }
