@@ -10,6 +10,7 @@
 //! | a mailbox | It was purged. | It stays purged, unless the old copy has restored it after that purge. |
 //! | a new mailbox | Another with its primary address was purged meanwhile. | It returns as a deleted one. |
 //! | purged a mailbox | It is listed. | It is deleted, and its database decides about the purge. |
+//! | purged a mailbox | It was undeleted or restored later. | It stays, without the addresses that only the lost site has changed. |
 //!
 //! Whatever is not applied is added to the [report](crate::report), unless the [history] shows that it was superseded
 //! by a site that knew it. Accounts are merged afterwards, by [`crate::accounts::merge`].
@@ -188,7 +189,7 @@ impl<V: StateView> Merge<'_, '_, V> {
             if here.record.is_live()
                 && self.is_later(here.stamps.deletion_at, old.stamps.deletion_at)
             {
-                return self.report(UnmergedChange::new(old.id(), ChangeKind::Deletion));
+                return self.overrule_purge(here, old);
             }
             if !self.set_deleted(here, true)? {
                 return Ok(());
@@ -201,7 +202,7 @@ impl<V: StateView> Merge<'_, '_, V> {
         } else if here.record.is_live()
             && self.is_unseen(&here.stamps, Field::Purge, old.stamps.purged_at)?
         {
-            self.report(UnmergedChange::new(old.id(), ChangeKind::Deletion))?;
+            self.overrule_purge(here, old)?;
         }
         match here.stamps.lost_purge() {
             LostPurge::Absent => {}
@@ -209,6 +210,31 @@ impl<V: StateView> Merge<'_, '_, V> {
             LostPurge::Spared => self.report(UnmergedChange::new(old.id(), ChangeKind::Purge))?,
         }
         Ok(())
+    }
+
+    /// Keeps a mailbox that the lost site has purged. The purge has left only hashes of its addresses, so those that
+    /// the lost site added cannot be applied. They count as removed, whether or not a lagging copy has brought them.
+    fn overrule_purge(&mut self, here: &mut Listed, old: &OldEntry) -> Result<(), V> {
+        let (id, mut old) = (old.id(), old.clone());
+        let parked_hash = hash(address::parked(id).as_str());
+        let additions = old.stamps.addresses.iter_mut();
+        for added in additions.filter(|it| !it.is_removed && it.hash != parked_hash) {
+            let (own, text) = (here.stamps.address(&added.hash), here.text_of(&added.hash));
+            if own.is_some_and(|own| own.at == added.at && own.merges > added.merges)
+                || self.is_later(added.at, here.stamps.address_at(&added.hash, text.is_some()))
+            {
+                (added.at, added.is_removed) = (Stamp::default().after(added.at), true);
+                if let Some(text) = text {
+                    self.report_address(id, ChangeKind::Address, &text)?;
+                }
+            }
+        }
+        let had_address = !address::is_parked(&here.record.address);
+        self.release(here, &old)?;
+        if had_address && here.record.texts().all(address::is_parked) {
+            self.report(UnmergedChange::new(id, ChangeKind::NoAddress))?;
+        }
+        self.report(UnmergedChange::new(id, ChangeKind::Deletion))
     }
 
     fn release(&mut self, here: &mut Listed, old: &OldEntry) -> Result<(), V> {
@@ -234,7 +260,8 @@ impl<V: StateView> Merge<'_, '_, V> {
             }
         }
         // Its own forward must not pass to an alias while it waits for its new primary address.
-        let is_final = here.record.address.eq_ignore_ascii_case(&old.addresses[0]);
+        let is_final =
+            old.addresses.first().is_none_or(|it| here.record.address.eq_ignore_ascii_case(it));
         if here.record.address != primary && !is_final && self.owner(parked.as_str())?.is_none() {
             self.change_addresses(&mut here.record, Some(parked.as_str()), parked.as_str())?;
             self.make_primary(&mut here.record, parked.as_str())?;
@@ -252,7 +279,9 @@ impl<V: StateView> Merge<'_, '_, V> {
                 (old.stamps.address_at(&hash, true), here.stamps.address_at(&hash, has));
             if is_new || self.is_later(at, own) {
                 if has || self.add(here, old, text)? {
-                    here.stamps.set_address(AddressStamp { hash, at, is_removed: false });
+                    let merges =
+                        old.stamps.address(&hash).map_or(0, |it| it.merges.saturating_add(1));
+                    here.stamps.set_address(AddressStamp { hash, at, is_removed: false, merges });
                 }
             } else if !has
                 // Without stamps, either site may have made the change.
@@ -405,7 +434,7 @@ impl<V: StateView> Merge<'_, '_, V> {
             return Ok(false);
         }
         let at = Stamp { era: 0, ms: self.now_ms }.after(stamps.address_at(&hash(text), true));
-        stamps.set_address(AddressStamp { hash: hash(text), at, is_removed: true });
+        stamps.set_address(AddressStamp { hash: hash(text), at, is_removed: true, merges: 0 });
         MailboxStamps { was_merged: true, ..stamps }.save(self.change);
         self.result.changed.push(owner.mailbox);
         Ok(true)

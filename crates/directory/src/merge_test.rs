@@ -996,6 +996,60 @@ fn a_purge_that_gives_way_to_a_restore_is_reported() {
 }
 
 #[test]
+fn a_lagging_copy_gives_no_alias_to_a_mailbox_whose_purge_gave_way() {
+    for (is_removed, is_reused) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut serving = common();
+        serving.retire(2, true);
+        let mut lost = serving.clone();
+        lost.readdress(2, &[CAT], &[]);
+        let lagging = lost.clone();
+        if is_removed {
+            lost.readdress(2, &[], &[CAT]);
+        }
+        lost.purge(2);
+        if is_reused {
+            lost.create(3, CAT);
+        }
+        serving.now.ms = PARTED_MS;
+        serving.retire(2, false);
+        for copies in [[&lost, &lagging], [&lagging, &lost]] {
+            let mut site = serving.clone();
+            copies.iter().for_each(|old| site.merge_all(old, &[]));
+            assert!(site.record(2).unwrap().is_live());
+            assert_eq!(site.addresses(2), [BOB]);
+            assert_eq!(site.mailbox(CAT).map(|it| it.id()), is_reused.then_some(id(3)));
+            assert!(site.reported().contains(&(2, ChangeKind::Deletion)));
+            assert_eq!(site.reported().contains(&(2, ChangeKind::Address)), !is_removed);
+        }
+    }
+}
+
+#[test]
+fn a_purge_that_gives_way_takes_no_alias_that_an_earlier_merge_brought() {
+    let (mut serving, mut first) = (common(), common());
+    first.readdress(2, &[CAT], &[]);
+    serving.merge_all(&first, &[]);
+    serving.retire(2, true);
+    let mut lost = serving.clone();
+    lost.purge(2);
+    serving.retire(2, false);
+    serving.merge_all(&lost, &[]);
+    assert_eq!(serving.addresses(2), [BOB, CAT]);
+}
+
+#[test]
+fn a_mailbox_that_a_rename_and_an_overruled_purge_leave_without_an_address_is_reported() {
+    let mut serving = common();
+    serving.retire(2, true);
+    let mut lost = serving.clone();
+    lost.rename(2, BOB, CAT);
+    lost.purge(2);
+    serving.retire(2, false);
+    serving.merge_all(&lost, &[]);
+    assert!(serving.is_parked(2) && serving.reported().contains(&(2, ChangeKind::NoAddress)));
+}
+
+#[test]
 fn a_restore_at_the_lost_site_undeletes_a_mailbox_whose_purge_never_arrived() {
     let mut serving = common();
     serving.retire(1, true);

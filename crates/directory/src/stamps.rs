@@ -14,7 +14,8 @@ use crate::record::MailboxRecord;
 use crate::report;
 use crate::table::{MAILBOXES, PURGED_ADDRESSES, STAMPS};
 
-/// The stamps of a mailbox. After its purge, only the ID and the stamps of the deletion and the purge are left.
+/// The stamps of a mailbox. After its purge, only the ID and the stamps of its addresses, its deletion and the purge
+/// are left.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MailboxStamps {
     /// Sixteen bytes.
@@ -58,6 +59,9 @@ pub struct AddressStamp {
     /// The mailbox has lost it.
     #[prost(bool, tag = "3")]
     pub is_removed: bool,
+    /// How many merges have passed this addition on. It is 0 at the site that made it.
+    #[prost(uint32, tag = "4")]
+    pub merges: u32,
 }
 
 /// What has become of a purge that only a lost site had.
@@ -95,8 +99,12 @@ impl MailboxStamps {
 
     /// When an address last changed. `has` tells whether the mailbox has it now.
     pub(crate) fn address_at(&self, hash: &Bytes, has: bool) -> Stamp {
-        let known = self.addresses.iter().find(|known| known.hash == hash);
-        known.map_or(if has { Stamp::default() } else { self.forgotten_at }, |known| known.at)
+        let unknown = if has { Stamp::default() } else { self.forgotten_at };
+        self.address(hash).map_or(unknown, |known| known.at)
+    }
+
+    pub(crate) fn address(&self, hash: &Bytes) -> Option<&AddressStamp> {
+        self.addresses.iter().find(|known| known.hash == hash)
     }
 
     pub(crate) fn set_address(&mut self, stamp: AddressStamp) {
@@ -112,7 +120,8 @@ impl MailboxStamps {
 
     /// What a purge leaves.
     pub(crate) fn into_marker(self, purged_at: Stamp) -> Self {
-        Self { mailbox: self.mailbox, deletion_at: self.deletion_at, purged_at, ..Self::default() }
+        let Self { mailbox, addresses, deletion_at, .. } = self;
+        Self { mailbox, addresses, deletion_at, purged_at, ..Self::default() }
     }
 
     pub(crate) fn save<V: StateView>(&self, change: &mut Change<'_, V>) {
@@ -122,10 +131,13 @@ impl MailboxStamps {
     fn note_change(&mut self, before: Option<&MailboxRecord>, after: &MailboxRecord, now: Stamp) {
         let had: Vec<Bytes> = before.iter().flat_map(|it| it.texts()).map(hash).collect();
         let has: Vec<Bytes> = after.texts().map(hash).collect();
-        for (these, others, is_removed) in [(&had, &has, true), (&has, &had, false)] {
+        // A restore may leave out addresses that the mailbox had until its purge.
+        let left = self.addresses.iter().filter(|it| before.is_none() && !it.is_removed);
+        let former: Vec<Bytes> = left.map(|it| &it.hash).chain(&had).cloned().collect();
+        for (these, others, is_removed) in [(&former, &has, true), (&has, &had, false)] {
             for hash in these.iter().filter(|hash| !others.contains(hash)) {
                 let at = now.after(self.address_at(hash, is_removed));
-                self.set_address(AddressStamp { hash: hash.clone(), at, is_removed });
+                self.set_address(AddressStamp { hash: hash.clone(), at, is_removed, merges: 0 });
             }
         }
         if had.first() != has.first() {
