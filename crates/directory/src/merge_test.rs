@@ -1073,6 +1073,31 @@ fn a_domain_that_gives_way_is_reported() {
 }
 
 #[test]
+fn a_change_is_reported_although_a_superseded_one_here_had_the_same_time() {
+    let mut shared = common();
+    shared.now.ms = PARTED_MS;
+    shared.set(password(ANN, "shared")).unwrap();
+    shared.forward(LIST, &[PRIVATE]);
+    shared.domain("b.example", false);
+    shared.now.ms = 0;
+    let (mut serving, mut lost) = (shared.clone(), shared);
+    serving.now.era += 1;
+    let change = |site: &mut Site, text: &str, is_removed| {
+        site.set(password(ANN, text)).unwrap();
+        site.forward(LIST, &[text]);
+        site.domain("b.example", is_removed);
+    };
+    change(&mut lost, NEWER, true);
+    change(&mut serving, BOB, true);
+    change(&mut serving, ANN, false);
+    assert_eq!(serving.merge(&lost, PARTED_MS).conflicts, [bytes(1)]);
+    let reported = serving.reported();
+    assert!(
+        [ChangeKind::Forward, ChangeKind::Domain].iter().all(|it| reported.contains(&(0, *it)))
+    );
+}
+
+#[test]
 fn no_address_is_reported_when_all_aliases_are_replaced_here() {
     let [old, new] = ["old", "new"]
         .map(|name| Vec::from_iter((1..ADDRESSES_MAX).map(|it| format!("{name}{it}@a.example"))));

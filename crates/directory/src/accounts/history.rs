@@ -21,7 +21,7 @@ const MAILBOX_STAMPS_MAX: usize = STAMPS_MAX + 4 * ADDRESSES_MAX;
 /// The former stamps of one mailbox, account, domain or forward.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct History {
-    /// A hash of each field and time. The most recently replaced one is last.
+    /// A hash of each field and stamp. The most recently replaced one is last.
     #[prost(fixed64, repeated, tag = "1")]
     pub hashes: Vec<u64>,
 }
@@ -73,10 +73,9 @@ fn stamps_of(mailbox: &MailboxStamps) -> Vec<(Field<'_>, Stamp)> {
     addresses.chain(fields).filter(|(_, at)| *at != Stamp::default()).collect()
 }
 
-/// Two fields can have the same stamp. Only a mailbox's hash has the era, because the merge of a fork drops an
-/// account's. It separates two changes that replaced a stamp which was ahead of both sites' clocks.
+/// Two fields can have the same stamp. The era separates two changes that replaced a stamp which was ahead of both
+/// sites' clocks, because they get the same time.
 fn hash(field: Field<'_>, at: Stamp) -> u64 {
-    let era = at.era.to_be_bytes();
     let (kind, rest): (u8, &[u8]) = match field {
         Field::Row => (0, b""),
         Field::Password => (1, b""),
@@ -85,12 +84,13 @@ fn hash(field: Field<'_>, at: Stamp) -> u64 {
         Field::Services => (4, b""),
         Field::Networks => (5, b""),
         Field::App(name) => (6, name.as_bytes()),
-        Field::Address(hash) => (7, &[&era[..], hash].concat()),
-        Field::Primary => (8, &era),
-        Field::Deletion => (9, &era),
-        Field::Purge => (10, &era),
+        Field::Address(hash) => (7, hash),
+        Field::Primary => (8, b""),
+        Field::Deletion => (9, b""),
+        Field::Purge => (10, b""),
     };
-    let hash = blake3::hash(&[&[kind], &at.ms.to_be_bytes()[..], rest].concat());
+    let (era, ms) = (at.era.to_be_bytes(), at.ms.to_be_bytes());
+    let hash = blake3::hash(&[&[kind], &era[..], &ms[..], rest].concat());
     u64::from_be_bytes(core::array::from_fn(|index| hash.as_bytes()[index]))
 }
 

@@ -159,12 +159,12 @@ fn take_forward<V: StateView>(
     let (there, here) = (ranked(old.origin()), ranked(current.origin()));
     // A move raises `at` above the row at the new address, which must not decide between two operators' changes.
     let mut old = old.clone();
-    if old.set_at.is_some() && there < here && history.has(Field::Row, there) {
+    if old.set_at.is_some() && there < here && history.has(Field::Row, old.origin()) {
         return Ok(false);
     }
     if is_moved
         && there > here
-        && history.has(Field::Row, here)
+        && history.has(Field::Row, current.origin())
         && ranked(current.at) > ranked(old.at)
     {
         old.at = current.at;
@@ -237,14 +237,18 @@ fn merge_account<V: StateView>(
         return Ok(());
     };
     let ranked = |it: AccountRecord| if order.ignores_eras { it.without_eras() } else { it };
-    let old = &ranked(old.clone());
+    let (sent, old) = (old, &ranked(old.clone()));
     let current = row(&*change, ACCOUNTS, &old.mailbox)?.map(ranked);
     let mut new = current.as_ref().map_or_else(|| old.clone(), |current| join(current, old));
     if let Some(current) = current.as_ref().filter(|_| has_version_4) {
         keep_operators_block(&mut new, [current, old]);
     }
     let history = History::of(&*change, ACCOUNTS, &old.mailbox)?;
-    let is_unknown = |field: Field<'_>, at| has_version_4.then(|| !history.has(field, at));
+    // The merge of a fork drops the eras, so the history may have a stamp in either form.
+    let is_unknown = |field: Field<'_>, at| {
+        let has_sent = sent.stamps().any(|(it, at)| it == field && history.has(field, at));
+        has_version_4.then(|| !has_sent && !history.has(field, at))
+    };
     if has_given_way(old, &new, order, is_unknown) {
         merged.conflicts.push(old.mailbox.clone());
     }
