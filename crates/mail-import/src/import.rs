@@ -7,6 +7,7 @@ pub(crate) mod batch;
 pub(crate) mod brought;
 mod changes;
 mod copies;
+pub(crate) mod essences;
 pub mod exclusions;
 pub(crate) mod forms;
 pub(crate) mod keywords;
@@ -37,6 +38,7 @@ use self::batch::{Batches, Goal, Sent, Wanted};
 use self::brought::Brought;
 pub use self::changes::Requested;
 use self::copies::{Copies, Elsewhere};
+use self::essences::Essences;
 use self::known::{Choice, Content, Known, Settled, content_of};
 use self::mailbox::{Target, content};
 pub use self::report::Report;
@@ -98,6 +100,8 @@ struct Work<'a> {
     import: &'a Import<'a>,
     target: Target<'a>,
     known: Known,
+    /// It is read when the first message needs it.
+    essences: Option<Essences>,
     brought: Brought,
     batches: Batches,
     report: Report,
@@ -126,6 +130,7 @@ impl Import<'_> {
             import: self,
             target,
             known: Known::default(),
+            essences: None,
             brought: Brought::of(self.records, self.address, mailbox),
             batches: Batches::new(self.together),
             report: Report::default(),
@@ -297,7 +302,19 @@ impl<'a> Work<'a> {
             }
             tokio::select! {
                 read = reads.recv(), if more && !self.batches.is_waiting() => match read {
-                    Some(Read::Item(item, content)) => self.take(item, content, progress)?,
+                    Some(Read::Item(mut item, mut content)) => {
+                        if let Item::Mail(mail, _) = &mut item
+                            && self.seeks_essence(mail, &mut content)?
+                        {
+                            // Requests that are under way would expire during a long download.
+                            while self.essences.is_none() && let Some(sent) = flying.next().await {
+                                self.account(sent)?;
+                                busy.clear();
+                            }
+                            self.match_essence(mail, &mut content).await?;
+                        }
+                        self.take(item, content, progress)?;
+                    }
                     Some(Read::End(tally)) => {
                         (more, self.report.files) = (false, files(tally));
                         self.batches.close_all();
@@ -328,27 +345,51 @@ impl<'a> Work<'a> {
         Goal { client, address, folder, keeps_uids, turn: self.turn.clone() }
     }
 
-    fn take(
+    /// Gives a message the form in which the mailbox has it, or else the one to store. Returns whether it may still be
+    /// a stored message with other flags in its header.
+    fn seeks_essence(&mut self, mail: &mut Mail, content: &mut Content) -> io::Result<bool> {
+        let has_any = self.known.knows_any();
+        if has_any && self.known.knows(*content)? {
+            return Ok(false);
+        }
+        let known = match has_any {
+            true => forms::find(mail, |form| self.known.knows(content_of(form)))?,
+            false => None,
+        };
+        let Some(form) = known.or_else(|| forms::as_served(mail)) else {
+            return Ok(has_any && mail.is_from_mbox && forms::has_flags(&mail.content));
+        };
+        (*content, mail.content) = (content_of(&form), form);
+        Ok(false)
+    }
+
+    async fn match_essence(
         &mut self,
-        item: Item,
-        mut content: Content,
-        progress: &dyn Fn(Event),
-    ) -> io::Result<()> {
-        let Item::Mail(mut mail, holder) = item else {
+        mail: &mut Mail,
+        content: &mut Content,
+    ) -> anyhow::Result<()> {
+        let Import { client, address, .. } = *self.import;
+        let essences = match &mut self.essences {
+            Some(essences) => essences,
+            unread => unread.insert(Essences::read(client, address).await?),
+        };
+        let form = essences.find(client, address, &mail.content).await?;
+        // Two messages of this run that differ in their flags stay two.
+        if let Some(form) = form
+            && self.known.knows(content_of(&form))?
+        {
+            (*content, mail.content) = (content_of(&form), form);
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, item: Item, content: Content, progress: &dyn Fn(Event)) -> io::Result<()> {
+        let Item::Mail(mail, holder) = item else {
             note(&mut self.report, item);
             return Ok(());
         };
         progress(Event::Read(mail.weight));
         self.report.in_source += 1;
-        if !(self.known.knows_any() && self.known.knows(content)?) {
-            let known = match self.known.knows_any() {
-                true => forms::find(&mail, |form| self.known.knows(content_of(form)))?,
-                false => None,
-            };
-            if let Some(form) = known.or_else(|| forms::as_served(&mail)) {
-                (content, mail.content) = (content_of(&form), form);
-            }
-        }
         self.choose(*mail, content, holder)
     }
 

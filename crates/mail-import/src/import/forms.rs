@@ -10,9 +10,15 @@ use crate::files::{Mail, field_name};
 /// The fields that Dovecot and UW IMAP keep in an mbox file. The first three show that a server wrote them.
 const SERVER_FIELDS: [&str; 7] =
     ["X-UID", "X-IMAP", "X-IMAPbase", "Status", "X-Status", "X-Keywords", "Content-Length"];
-/// Those that Thunderbird and Google Takeout add.
-const OTHER_FIELDS: [&str; 5] =
-    ["X-Mozilla-Status", "X-Mozilla-Status2", "X-Mozilla-Keys", "X-GM-THRID", "X-Gmail-Labels"];
+/// Those that mutt, Thunderbird and Google Takeout add.
+const OTHER_FIELDS: [&str; 6] = [
+    "Lines",
+    "X-Mozilla-Status",
+    "X-Mozilla-Status2",
+    "X-Mozilla-Keys",
+    "X-GM-THRID",
+    "X-Gmail-Labels",
+];
 
 fn lines(content: &[u8]) -> impl Iterator<Item = &[u8]> {
     content.split_inclusive(|byte| *byte == b'\n')
@@ -70,8 +76,9 @@ pub fn find(
     }
     // Two of these forms are equal if they have the same length and the same quoting.
     let mut tried = vec![(mail.content.len(), 0)];
-    for names in [&SERVER_FIELDS[..], &[&SERVER_FIELDS[..], &OTHER_FIELDS].concat()] {
-        let bare = without_fields(&mail.content, names);
+    // A sender can write `Lines` too.
+    for others in [&[][..], &OTHER_FIELDS[1..], &OTHER_FIELDS] {
+        let bare = without_fields(&mail.content, &[&SERVER_FIELDS[..], others].concat());
         let (length, quoted) = (bare.len(), quoted(&bare));
         for form in [bare, quoted] {
             let shape = (length, form.len() - length);
@@ -88,6 +95,11 @@ pub fn find(
         }
     }
     Ok(None)
+}
+
+/// Whether a message has any of the fields that a program adds to its mbox file.
+pub fn has_flags(content: &[u8]) -> bool {
+    without_fields(content, &[&SERVER_FIELDS[..], &OTHER_FIELDS].concat()).len() < content.len()
 }
 
 /// What all forms of a message have in common.

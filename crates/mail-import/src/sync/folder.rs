@@ -14,6 +14,7 @@ use super::record::Record;
 use super::spill::Cursor;
 use super::{Event, Stop, Sync};
 use crate::imap::{Folder, State};
+use crate::import::essences::fetch;
 use crate::import::keywords;
 use crate::import::report::{Mode, Report};
 
@@ -134,11 +135,8 @@ impl Task<'_> {
 
     /// Of a message of the folder; none if it is damaged or has just been removed.
     async fn essence(&self, uid: u32) -> Result<Option<Digest>, Stop> {
-        match self.sync.client.fetch(self.sync.address, &self.here.folder_id, uid).await {
-            Ok(fetched) => Ok(Some(essence_of(&fetched.content))),
-            Err(error) if error.problem().is_some() && !error.is_retryable() => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        let content = fetch(self.sync.client, self.sync.address, &self.here.folder_id, uid).await?;
+        Ok(content.as_deref().map(essence_of))
     }
 
     /// Records that a free message of the mailbox is this message of the server.

@@ -165,3 +165,23 @@ async fn a_folder_has_the_numbers_of_one_server_alone() -> anyhow::Result<()> {
     ensure!(found == (1_672_560_000, vec![11, 12, 30, 200_000]), "{found:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_was_read_between_two_imports_of_its_mbox_lands_once() -> anyhow::Result<()>
+{
+    let cluster = setup::with_database(Scratch::shape("single-node")).await?;
+    let scratch = tempfile::tempdir()?;
+    let file = scratch.path().join("Inbox");
+    let import = format!("mail import {} --to {ANN} --create", file.display());
+    for (status, subjects, stored) in [("0000", &["a", "b"][..], 2), ("0001", &["a", "b", "c"], 1)]
+    {
+        let entry = |subject: &&str| {
+            let from = "From - Tue Mar 12 09:14:02 2024";
+            format!("{from}\r\nX-Mozilla-Status: {status}\r\n{}\r\n", mail(subject))
+        };
+        fs::write(&file, subjects.iter().map(entry).collect::<String>())?;
+        let report = ask::json(&cluster, &import)?;
+        ensure!(report["stored"] == stored, "{report}");
+    }
+    ask::json(&cluster, &format!("{import} --verify")).map(drop)
+}
