@@ -400,7 +400,7 @@ impl S3 {
         match rejection::of(&response) {
             None => xml::retention(&response.body),
             Some(cause) if cause.kind == ErrorKind::Unsupported => Ok(None),
-            // Ceph before release 16 does not say that the bucket has no Object Lock.
+            // SeaweedFS, and Ceph before release 16, do not say that the bucket has no Object Lock.
             Some(_) if rejection::is_bare(&response, &["InvalidRequest"]) => Ok(None),
             Some(cause) => Err(cause),
         }

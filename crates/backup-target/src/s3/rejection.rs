@@ -27,10 +27,10 @@ pub(super) fn is_throttling(response: &Response) -> bool {
         || (!response.status.is_success() && complaint(&response.body).code == "SlowDown")
 }
 
-/// Whether a rejection has one of these codes and no message, as is usual for Ceph.
+/// Whether a rejection has one of these codes and no message beyond the code, as is usual for Ceph and SeaweedFS.
 pub(super) fn is_bare(response: &Response, codes: &[&str]) -> bool {
     let Complaint { code, message, .. } = complaint(&response.body);
-    message.is_empty() && codes.contains(&code.as_str())
+    (message.is_empty() || message.replace(' ', "") == code) && codes.contains(&code.as_str())
 }
 
 /// Why the server did not execute the request, or `None` if it did.

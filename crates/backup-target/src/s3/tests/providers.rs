@@ -23,6 +23,7 @@ async fn every_way_of_reporting_no_lock_is_understood() {
         ("Ceph, Hetzner", 400, "InvalidRequest", "bucket object lock not configured"),
         ("Ceph, Hetzner", 404, "ObjectLockConfigurationNotFoundError", ""),
         ("Ceph 15", 400, "InvalidRequest", ""),
+        ("SeaweedFS", 400, "InvalidRequest", "Invalid Request"),
         ("MinIO", 400, "InvalidRequest", "Bucket is missing ObjectLockConfiguration"),
         ("MinIO", 400, "NoSuchObjectLockConfiguration", unlocked),
         ("R2", 501, "NotImplemented", "GetObjectRetention not implemented"),
