@@ -143,6 +143,7 @@ fn count_marks(context: &Context) -> (usize, u64) {
 async fn needs_of_marks(context: &Context, now_ms: u64) -> anyhow::Result<Vec<Needs>> {
     let repository = &context.repository;
     let marks = repository.marks().await?;
+    repository.set_holds(&marks, backup::timestamp(now_ms));
     if let Some(doubt) = repository.doubt_about(&marks) {
         bail!(
             "nothing is deleted while a hold may be unknown. {doubt} To resume, see `lost_marks`"

@@ -14,6 +14,8 @@ use crate::repository::cannot_use;
 pub struct Visit<'a> {
     /// The point's number.
     pub number: u64,
+    /// The last point that is known to have the state of the previous visit.
+    pub previous: u64,
     /// The point's time.
     pub time: Timestamp,
     /// There are none after a purge.
@@ -45,6 +47,7 @@ pub async fn replay<'a>(
     // The last point at which each state holds. A base may have been written at any point up to it.
     let ends = steps.iter().map(|step| step.number - 1).chain([until]);
     let (mut saved, mut is_behind) = (None::<SavedMailbox>, false);
+    let mut previous = start.number - 1;
     for (step, end) in [None].into_iter().chain(steps.iter().map(Some)).zip(ends) {
         let (number, time, entry) = match step {
             Some(step) => (step.number, step.time, step.entry),
@@ -64,14 +67,24 @@ pub async fn replay<'a>(
         match (read, &saved) {
             (Ok(changes), Some(saved)) => {
                 let (rows, changes) = (Rows { view: &saved.view, id }, changes.as_deref());
-                visit(Visit { number, time, rows, changes }).map_err(inconsistent(id))?;
+                visit(Visit { number, previous, time, rows, changes }).map_err(inconsistent(id))?;
+                let listed = (number..=end).take_while(|it| repository.point_info(*it).is_some());
+                previous = listed.last().unwrap_or(number);
             }
             (Err(error), _) if !is_of_mailbox(&error) => return Err(unreadable()(error)),
-            (Err(error), _) if !was_behind => gaps.push(error),
+            // Segments outlast the bases from which their points were read.
+            (Err(_), _) if repository.is_expired(number, end) => {
+                gaps.extend((!was_behind).then_some(Error::Expired { first: number, last: end }));
+            }
+            (Err(error), _) if !was_behind || !gaps.last().is_some_and(is_loss) => gaps.push(error),
             _ => {}
         }
     }
     Ok(Replayed { saved: saved.map(|mailbox| Saved { repository, mailbox }), gaps })
+}
+
+fn is_loss(gap: &Error) -> bool {
+    !matches!(gap, Error::Expired { .. })
 }
 
 /// Reads a state that holds from the point `number` to the point `end`.

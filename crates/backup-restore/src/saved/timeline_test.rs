@@ -77,7 +77,7 @@ impl Store {
             changes.filter(|change| change.before != change.after).collect::<Vec<_>>()
         });
         let (rows, time) = (Rows { view: &self.view, id: ID }, jiff::Timestamp::UNIX_EPOCH);
-        visit(&Visit { number: 1, time, rows, changes: changes.as_deref() }).unwrap()
+        visit(&Visit { number: 1, previous: 0, time, rows, changes: changes.as_deref() }).unwrap()
     }
 }
 

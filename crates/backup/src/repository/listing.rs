@@ -80,6 +80,8 @@ pub(super) struct Listing {
     pub last_mark: u64,
     pub written_off_marks: u64,
     pub keep: Option<Duration>,
+    /// The holds that have not ended, as far as the caller has read them.
+    pub holds: Vec<crate::Hold>,
     pub erased: BTreeSet<MailboxId>,
     /// What reading has found.
     pub damage: BTreeMap<ObjectName, Damage>,
@@ -247,6 +249,7 @@ impl Listing {
         self.doubtful = earlier.doubtful;
         self.last_mark = self.last_mark.max(earlier.last_mark);
         (self.written_off_marks, self.keep) = (earlier.written_off_marks, earlier.keep);
+        self.holds = earlier.holds;
         for (name, stored) in earlier.objects {
             match matches!(name.kind, Kind::Segment { .. }) && Some(name) > last {
                 true => self.objects.extend([(name, stored)]),

@@ -5,7 +5,7 @@ use std::fmt;
 use jiff::Timestamp;
 
 use super::{PointInfo, Repository};
-use crate::{Damage, Error, Kind, Needs, ObjectName};
+use crate::{Damage, Error, Hold, Kind, Needs, ObjectName};
 
 /// Something that an operator should know. Its text is one or two sentences.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,17 +81,29 @@ impl Repository {
     /// Whether a problem is only a gap that expiry has left.
     pub fn has_expired(&self, problem: &Problem) -> bool {
         let Problem::Gap { first, last, .. } = *problem else { return false };
-        matches!(self.listing().explain(Error::Gap { first, last }), Error::Expired { .. })
+        self.is_expired(first, last)
     }
 
-    /// Forgets that objects are missing if these points do not need them, because they have expired.
-    pub fn excuse_expired(&self, needs: &Needs) {
+    /// Forgets that objects are missing if none of these ranges needs them, because they have expired.
+    pub fn excuse_expired(&self, needs: &[Needs]) {
         let damage = &mut self.listing_mut().damage;
-        damage.retain(|name, damage| *damage != Damage::Missing || needs.contains(name));
+        let is_needed = |name: &ObjectName| needs.iter().any(|it| it.contains(name));
+        damage.retain(|name, damage| *damage != Damage::Missing || is_needed(name));
+    }
+
+    /// Looks for the missing objects of a hold. Returns what it needs, and whether its last point is restorable.
+    pub async fn survey_hold(&self, hold: &Hold) -> Result<(Needs, bool), Error> {
+        let needs = self.needs(hold.first..=hold.last, Some(hold.mailbox)).await?;
+        if !self.listing().is_held(hold.last, hold.last) {
+            return Ok((needs, true));
+        }
+        let entry = *self.point(hold.last).await?.entry(hold.mailbox)?;
+        self.survey(hold.last, &[entry], Some(needs.first_segment())).await?;
+        Ok((needs, self.protection(hold.last).has_objects(&entry)))
     }
 
     /// What the listing shows, and what reading has found so far. Expiry also leaves gaps, around the objects that a
-    /// hold keeps, so those that end before the point `from` are left out. Use [`crate::Needs::first_segment`], or 0.
+    /// hold keeps, so those that end before the point `from` and are not held are left out. Use [`crate::Needs::first_segment`], or 0.
     pub fn problems(&self, from: u64) -> Vec<Problem> {
         let listing = self.listing();
         let mut problems: Vec<_> =
@@ -102,9 +114,11 @@ impl Repository {
         let points = listing.chain(0..=u64::MAX).filter_map(PointInfo::of).map(Some);
         for point in points.chain([None]) {
             let start = if from > 0 { Some(from) } else { point.is_none().then_some(1) };
-            let first = previous.map(|it| it.number + 1).or(start).unwrap_or(u64::MAX);
             let last = point.map_or(listing.last_mentioned, |it| it.number.saturating_sub(1));
-            if first <= last && last >= from {
+            let next = previous.map(|it| it.number + 1);
+            let is_held = next.unwrap_or(1) <= last && listing.is_held(next.unwrap_or(1), last);
+            let first = next.or(is_held.then_some(1)).or(start).unwrap_or(u64::MAX);
+            if first <= last && (last >= from || is_held) {
                 let (after, before) = (previous.map(|it| it.time), point.map(|it| it.time));
                 problems.push(Problem::Gap { first, last, after, before });
             }

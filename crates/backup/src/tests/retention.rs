@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::world::*;
-use crate::Kind;
+use crate::{Hold, Kind, Marks, Problem};
 
 #[tokio::test]
 async fn the_retained_points_are_readable_after_everything_else_is_deleted() {
@@ -44,6 +44,30 @@ async fn a_held_mailbox_is_readable_after_everything_else_is_deleted() {
             world.read(&repository, number, ANN).await.unwrap();
         }
         assert_eq!((repository.bases(BEN.into()), repository.bases(CAT.into())), (vec![], vec![]));
+    }
+}
+
+#[tokio::test]
+async fn a_missing_point_is_lost_if_a_hold_covers_it_and_otherwise_expired() {
+    let mut world = World::with_rounds(3).await;
+    world.base(ANN).await;
+    world.rounds(9).await;
+    let keep = time_of(3).duration_since(time_of(1)).unsigned_abs();
+    let hold = |time| Hold { time, mailbox: ANN, first: 1, last: 5, until: time_of(100) };
+    let marks = |time| Marks { holds: vec![hold(time)], ..Marks::default() };
+    let (repository, placed) = (&world.repository, time_of(5));
+    repository.set_keep(keep);
+    repository.set_holds(&marks(placed), time_of(12));
+    repository.delete(world.segment(7)).await.unwrap();
+    assert_eq!((repository.problems(10), repository.is_expired(7, 7)), (vec![], true));
+    assert!(repository.survey_hold(&hold(placed)).await.unwrap().1);
+
+    repository.delete(world.segment(4)).await.unwrap();
+    assert!(matches!(repository.problems(10)[..], [Problem::Gap { first: 4, last: 4, .. }]));
+    assert!(!repository.is_expired(4, 4));
+    for (placed, now) in [(placed, time_of(100)), (time_of(12), time_of(12))] {
+        repository.set_holds(&marks(placed), now);
+        assert_eq!(repository.problems(10), [], "the hold has ended, or came after the expiry");
     }
 }
 

@@ -108,7 +108,13 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
     }
     let (repository, end) = args.end.open().await?;
     let oldest = repository.oldest().map_or(end.time(), |point| point.time);
-    let start = repository.point_at(Some(args.since.max(oldest).min(end.time()))).await;
+    let marks = repository.marks().await.map_err(cannot_use("read the holds"))?;
+    repository.set_holds(&marks, end.time());
+    let mut start = repository.point_at(Some(args.since.max(oldest).min(end.time()))).await;
+    // From an earlier start, the history says whether the points in between have expired or are lost.
+    if let Err(Error::PointLost { earlier: earlier @ Some(_), .. }) = start {
+        start = repository.point_at(earlier).await;
+    }
     let start = start.map_err(cannot_use("read the start of the history"))?;
     let (then, now) = (whose.one(&start), whose.one(&end));
     let id = match (&whose, now.or(then)) {
@@ -179,7 +185,7 @@ impl Chronicle<'_> {
         if !is_start && event.is_none() && added + moved + removed == 0 {
             return Ok(());
         }
-        let previous = self.repository.point_info(visit.number - 1).map(|it| exact(it.time));
+        let previous = self.repository.point_info(visit.previous).map(|it| exact(it.time));
         if let Some(lines) = &mut self.removed {
             lines.extend(difference.removed.into_iter().map(|Sighting { place, message }| {
                 RemovedLine {

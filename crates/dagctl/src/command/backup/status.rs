@@ -167,18 +167,22 @@ impl Status {
         }
         status.read_lock(repository, settings).await?;
         let marks = repository.marks().await?;
-        status.holds.extend(marks.holds.iter().filter(|hold| hold.until > now).map(|hold| {
-            HoldLine {
-                mailbox: name(latest.as_ref(), hold.mailbox),
-                until: format!("{:.0}", hold.until),
-            }
-        }));
+        repository.set_holds(&marks, now);
+        let mut held = Vec::new();
+        for hold in marks.holds.iter().filter(|hold| hold.until > now) {
+            let mailbox = name(latest.as_ref(), hold.mailbox);
+            held.extend(status.read_hold(repository, hold, &mailbox).await?);
+            status.holds.push(HoldLine { mailbox, until: format!("{:.0}", hold.until) });
+        }
         status.warnings.extend(marks.unfinished_restores().iter().map(|restore| {
             format!("The restore that started at {:.0} has not finished.", restore.time)
         }));
 
         // Expiry leaves gaps before the segments that are needed.
-        needs.iter().for_each(|needs| repository.excuse_expired(needs));
+        if let Some(needs) = needs {
+            held.push(needs);
+            repository.excuse_expired(&held);
+        }
         let from = if status.expired { u64::MAX } else { first_needed.unwrap_or(0) };
         for problem in repository.problems(from) {
             let is_damage = problem.is_loss() || matches!(problem, Problem::Config(_));
@@ -191,6 +195,27 @@ impl Status {
         }
         status.healthy = status.problems.is_empty();
         Ok(status)
+    }
+
+    /// Returns what the hold needs, if that can be determined.
+    async fn read_hold(
+        &mut self,
+        repository: &Repository,
+        hold: &backup::Hold,
+        mailbox: &str,
+    ) -> Result<Option<backup::Needs>, Error> {
+        let (needs, cause) = match repository.survey_hold(hold).await {
+            Ok((needs, true)) => return Ok(Some(needs)),
+            Ok((needs, false)) => (Some(needs), String::new()),
+            Err(error @ Error::Target(_)) => return Err(error),
+            Err(error) => (None, format!(" {error}")),
+        };
+        let loss = format!(
+            "The hold of {mailbox} lacks objects.{cause} See docs/runbooks/backup-failing.md."
+        );
+        self.losses.push(loss.clone());
+        self.problems.push(loss);
+        Ok(needs)
     }
 
     /// Adds what drills and verifications have reported, which the repository has only once the agent has recorded it.
