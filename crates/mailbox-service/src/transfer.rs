@@ -1,7 +1,7 @@
 //! Copy and move: all or none, in one entry.
 
-use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
+use dag_api::{BadMessage, Problem, Reason};
 use dag_node::request::text::need_folder_id;
 use dag_types::DatabaseId;
 use mailbox::command::{CopyMessages, MoveMessages, Transfer, id_bytes};
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::flags::need_uids;
 use super::list::{ranges, uid_set};
-use super::{Carried, MailboxServer, Place, unexpected};
+use super::{Carried, MailboxServer, Place, locate, unexpected};
 
 impl MailboxServer {
     pub(super) async fn copy(
@@ -23,7 +23,8 @@ impl MailboxServer {
         let copy: CopyMessages = way(place, &request)?.into();
         let request_id = &request.request_id;
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, copy, deadline);
-        let (done, Carried { token, replayed, .. }) = transferred(carried.await?, place.database)?;
+        let carried = carried.await.map_err(|it| self.blame_target(place, &request, it))?;
+        let (done, Carried { token, replayed, .. }) = transferred(carried, place.database)?;
         Ok(api::CopyMessagesResponse {
             uid_validity: done.uid_validity,
             source: Some(uid_set(&done.source)),
@@ -54,7 +55,8 @@ impl MailboxServer {
         let operation = Operation::from(transfer);
         let request_id = &request.request_id;
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, operation, deadline);
-        let (done, Carried { token, replayed, .. }) = transferred(carried.await?, place.database)?;
+        let carried = carried.await.map_err(|it| self.blame_target(place, &request, it))?;
+        let (done, Carried { token, replayed, .. }) = transferred(carried, place.database)?;
         Ok(api::MoveMessagesResponse {
             uid_validity: done.uid_validity,
             source: Some(uid_set(&done.source)),
@@ -64,6 +66,26 @@ impl MailboxServer {
             token: Some(token.into()),
             replayed,
         })
+    }
+
+    /// A caller would locate the source again for ever if it is the target that this database lacks.
+    fn blame_target(
+        &self,
+        place: Place,
+        request: &api::CopyMessagesRequest,
+        problem: Problem,
+    ) -> Problem {
+        let is_here = |id| match locate::known_here(&self.node, id) {
+            Ok(database) => Some(database == place.database),
+            Err(problem) => (problem.reason == Reason::MailboxMoved).then_some(false),
+        };
+        let lacks_target = problem.reason == Reason::MailboxMoved
+            && request.to_mailbox_id.parse().is_ok_and(|id| is_here(id) == Some(false))
+            && is_here(place.mailbox) == Some(true);
+        if !lacks_target {
+            return problem;
+        }
+        BadMessage { field: "to_mailbox_id", wanted: "a mailbox in the same database" }.into()
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dag_api::{REASON_HEADER, convert};
-use dag_client::v1::MailboxRef;
+use dag_client::v1::{MailboxRef, ReadConsistency, ReadOptions};
 use dag_client::{Client, Problem, Queue, Reason, Session};
 use dag_types::MailboxId;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -26,6 +26,8 @@ pub struct Api {
     pub deliveries: Queue,
     /// For appends and large deliveries, which wait long on a slow link.
     pub uploads: Queue,
+    /// One call can start a thousand watches, and a failover restarts them all.
+    pub watches: Queue,
     others: Queue,
 }
 
@@ -45,6 +47,7 @@ impl Api {
             session: gateway.client.session(),
             deliveries: Queue::new(256, 128, 32),
             uploads: Queue::new(256, 128, 32),
+            watches: Queue::new(32, 16, 4),
             others: Queue::new(128, 64, 16),
             gateway,
         }
@@ -104,6 +107,11 @@ impl Call {
 /// The mailbox that a request names. Its database is ignored.
 pub fn mailbox_of(reference: Option<&MailboxRef>) -> Result<MailboxId, Status> {
     mailbox_id(&reference.ok_or_else(|| status::invalid("mailbox", "present"))?.mailbox_id)
+}
+
+/// Makes an `AT_LEAST` read linearizable. That is at least as new, and needs no token, which a move would invalidate.
+pub fn drop_token(options: &mut Option<ReadOptions>) {
+    options.take_if(|it| it.consistency() == ReadConsistency::AtLeast);
 }
 
 pub fn mailbox_id(text: &str) -> Result<MailboxId, Status> {

@@ -5,7 +5,7 @@ use dag_client::v1::{BodyChunk, FetchMessageRequest, FetchMessageResponse, Messa
 use dag_client::{Problem, Reason};
 use tonic::Status;
 
-use super::call::{Call, mailbox_of};
+use super::call::{Call, drop_token, mailbox_of};
 use super::outlet::Outlet;
 use super::status;
 
@@ -13,10 +13,11 @@ const PIECE_BYTES: u64 = 1 << 20;
 
 pub async fn fetch(
     call: Call,
-    request: FetchMessageRequest,
+    mut request: FetchMessageRequest,
     outlet: Outlet<FetchMessageResponse>,
 ) -> Result<(), Status> {
     let mailbox = mailbox_of(request.mailbox.as_ref())?;
+    drop_token(&mut request.read);
     let read = |offset, left: u64, view| {
         let length = left.min(PIECE_BYTES);
         let piece = FetchMessageRequest { offset, length, view, ..request.clone() };

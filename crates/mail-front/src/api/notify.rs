@@ -101,6 +101,7 @@ impl Follower {
     /// A change may be a move, which only a read reveals. This read needs the same roles as the notifications.
     async fn subscribe(&mut self) -> Result<Option<CommitToken>, Error> {
         let Call { api, client, .. } = &self.call;
+        let client = client.with_queue(&api.watches);
         loop {
             let place = client.locate_cached(self.mailbox).await?;
             self.subscription = Some(api.gateway.notifications.subscribe(place));

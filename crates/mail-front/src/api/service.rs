@@ -10,7 +10,7 @@ use prost::Message as _;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::call::{Call, mailbox_id, mailbox_of};
+use super::call::{Call, drop_token, mailbox_id, mailbox_of};
 use super::{fetch, notify, outlet, session, status, store, watch};
 
 pub struct Service;
@@ -62,10 +62,19 @@ macro_rules! to_mailbox {
     }};
 }
 
-macro_rules! read {
+/// A read without options.
+macro_rules! plain {
     ($call:ident, $method:ident, $request:ident) => {
         to_mailbox!($call, $method, $request, Route::Read)
     };
+}
+
+macro_rules! read {
+    ($call:ident, $method:ident, $request:ident) => {{
+        let mut request = $request;
+        drop_token(&mut request.read);
+        plain!($call, $method, request)
+    }};
 }
 
 macro_rules! change {
@@ -118,7 +127,7 @@ serve! {
     change set_subscription(SetSubscriptionRequest) -> SetSubscriptionResponse;
     read get_folder_rights(GetFolderRightsRequest) -> GetFolderRightsResponse;
     change set_folder_rights(SetFolderRightsRequest) -> SetFolderRightsResponse;
-    read locate_folder(LocateFolderRequest) -> LocateFolderResponse;
+    plain locate_folder(LocateFolderRequest) -> LocateFolderResponse;
     own deliver_message(DeliverMessageRequest) -> DeliverMessageResponse;
     own append_message(AppendMessageRequest) -> AppendMessageResponse;
     change append_batch(AppendBatchRequest) -> AppendBatchResponse;
@@ -138,7 +147,7 @@ serve! {
     read get_folder_changes(GetFolderChangesRequest) -> GetFolderChangesResponse;
     read list_recoverable_items(ListRecoverableItemsRequest) -> ListRecoverableItemsResponse;
     change restore_recoverable_items(RestoreRecoverableItemsRequest) -> RestoreRecoverableItemsResponse;
-    read plan_item_restore(PlanItemRestoreRequest) -> PlanItemRestoreResponse;
+    plain plan_item_restore(PlanItemRestoreRequest) -> PlanItemRestoreResponse;
     change purge_recoverable_items(PurgeRecoverableItemsRequest) -> PurgeRecoverableItemsResponse;
     own search_message_trace(SearchMessageTraceRequest) -> SearchMessageTraceResponse;
     @ session::deliveries => deliver_messages(Streaming<api::DeliverMessagesRequest>)

@@ -6,6 +6,7 @@ use dag_client::v1::{
     AppendHeader, Appended, DeliverCode, DeliverHeader, DeliverResult, Delivered, Recipient,
 };
 use dag_client::{Error, Problem, Reason, Stored};
+use dag_types::{DatabaseId, MailboxId, probe};
 use prost::Message as _;
 use tonic::{Code, Status};
 
@@ -26,6 +27,10 @@ pub async fn deliver(
     status::check_limit("recipients", recipients.len(), RECIPIENTS_MAX)?;
     if recipients.is_empty() {
         return Err(status::invalid("recipients", "at least one"));
+    }
+    let reserved = probe::mailbox(DatabaseId::DIRECTORY);
+    if recipients.iter().any(|it| it.mailbox_id.parse().is_ok_and(|id: MailboxId| id == reserved)) {
+        return Err(status::invalid("recipients.mailbox_id", "that of a mailbox"));
     }
     if recipients.len() > 1 && header.filing.as_ref().is_some_and(|it| !it.folder_id.is_empty()) {
         return Err(status::invalid("filing.folder_id", "for one recipient"));
@@ -119,8 +124,6 @@ fn is_rejection(reason: Reason) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use dag_types::MailboxId;
-
     use super::*;
 
     /// For recipients that are stored, or fail for these reasons.

@@ -9,7 +9,7 @@ use dag_client::v1::{
     CommitToken, WatchHeartbeat, WatchMailboxesRequest, WatchMailboxesResponse, WatchOverflow,
     WatchedMailbox,
 };
-use dag_client::{Watch, WatchEvent};
+use dag_client::{Error, Watch, WatchEvent};
 use dag_types::MailboxId;
 use futures::future::try_join_all;
 use tokio::sync::Semaphore;
@@ -64,13 +64,21 @@ pub async fn watch(
 impl Watches {
     /// Ends only with an error.
     async fn follow(&self, mailbox: MailboxId, watched: WatchedMailbox) -> Result<(), Status> {
-        let client = self.call.client.acting_as(watched.mailbox.unwrap_or_default().actor);
+        let client = self.call.client.with_queue(&self.call.api.watches);
+        let client = client.acting_as(watched.mailbox.unwrap_or_default().actor);
+        // One call has many mailboxes, so its status names the one that failed.
+        let failed = |mut error: Error| {
+            if let Error::Failed(problem) = &mut error {
+                problem.message = format!("mailbox {mailbox}: {}", problem.message);
+            }
+            status::of_error(error)
+        };
         let mut watch = client.watch(mailbox, watched.since_modseq);
-        watch.begin().await.map_err(status::of_error)?;
+        watch.begin().await.map_err(failed)?;
         self.note_token(&watch);
         self.begun.add_permits(1);
         loop {
-            let event = watch.next().await.map_err(status::of_error)?;
+            let event = watch.next().await.map_err(failed)?;
             let token = self.note_token(&watch);
             let event = match event {
                 WatchEvent::Changed(changed) => Event::Changed(changed),

@@ -177,7 +177,25 @@ async fn a_caller_needs_no_database_and_notices_no_move() -> anyhow::Result<()> 
     let seen = [arrival(&mut events).await?, arrival(&mut events).await?];
     ensure!([&ann, &bob].iter().all(|it| seen.contains(&(it.mailbox_id.clone(), 1))), "{seen:?}");
 
+    for to_mailbox_id in [&bob.mailbox_id, NOBODY] {
+        let copy = api::CopyMessagesRequest {
+            mailbox: Some(ann.clone()),
+            folder_id: stored[0].folder_id.clone(),
+            uids: Some(api::UidSet::range(1, 1)),
+            to_mailbox_id: to_mailbox_id.into(),
+            to_folder_id: stored[0].folder_id.clone(),
+            request_id: format!("to {to_mailbox_id}"),
+            ..Default::default()
+        };
+        expect_final(stub.copy_messages(copy).await, Reason::InvalidRequest)?;
+    }
+    let mut folders = api::ListFoldersRequest { mailbox: Some(ann.clone()), ..Default::default() };
+    let min_token = stub.list_folders(folders.clone()).await?.into_inner().token;
+    folders.read =
+        Some(api::ReadOptions { consistency: api::ReadConsistency::AtLeast.into(), min_token });
+
     ask::json(&stage.cluster, &format!("mailbox move {ANN} --to DB2 --timeout 120"))?;
+    stub.list_folders(folders).await.context("with a token of the former database")?;
     ensure!(codes(&stage.deliver("1", &[ANN], large.clone()).await?) == [DeliverCode::Duplicate]);
     let request = delivery("2", &[ANN], MAIL);
     let token = stub.deliver_message(request).await?.into_inner().delivered.and_then(|it| it.token);
