@@ -86,7 +86,7 @@ pub enum Error {
     #[error("{}", gap(*.first, *.last))]
     Gap { first: u64, last: u64 },
     /// A gap among the points that are older than `keep`, as after those that a hold keeps.
-    #[error("Restore points {first} to {last} have expired.")]
+    #[error("{}", expired(*.first, *.last))]
     Expired { first: u64, last: u64 },
     #[error("{}", no_point(*.at, *.oldest))]
     NoPoint { at: Option<Timestamp>, oldest: Option<Timestamp> },
@@ -204,6 +204,13 @@ fn gap(first: u64, last: u64) -> String {
     match first == last {
         true => format!("Segment {first} is missing."),
         false => format!("Segments {first} to {last} are missing."),
+    }
+}
+
+fn expired(first: u64, last: u64) -> String {
+    match first == last {
+        true => format!("Restore point {first} has expired."),
+        false => format!("Restore points {first} to {last} have expired."),
     }
 }
 

@@ -46,7 +46,7 @@ pub use crate::entry::{DatabaseState, MailboxEntry, MailboxRef, PointHeader};
 pub use crate::error::{Damage, Error};
 pub use crate::findings::{FailedMailbox, Findings};
 pub use crate::key::Key;
-pub use crate::mark::{Erasure, Hold, Mark, Marks, Restore, Scope};
+pub use crate::mark::{Erasure, Hold, HoldContents, Mark, Marks, Restore, Scope};
 pub use crate::mark_directory::MarkDirectory;
 pub use crate::name::{HEAD, Kind, MarkKind, ObjectName};
 pub use crate::repository::{

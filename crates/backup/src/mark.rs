@@ -94,6 +94,18 @@ pub struct Hold {
     /// When the hold ends.
     #[serde(with = "text::string")]
     pub until: Timestamp,
+    /// What was there when the hold was placed. Earlier releases did not record it.
+    #[serde(default)]
+    pub contents: HoldContents,
+}
+
+/// What tells a hold's loss from what had expired before it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HoldContents {
+    /// The numbers of the mailbox's bases.
+    pub bases: Vec<u64>,
+    /// The first and last numbers of each run of segments that was missing.
+    pub gaps: Vec<(u64, u64)>,
 }
 
 /// A mailbox must not be read any more. The mark is kept forever, so it has no address.

@@ -6,6 +6,7 @@ mod copy;
 mod fetch;
 mod findings;
 mod history;
+mod holds;
 mod listing;
 mod loading;
 mod lock;

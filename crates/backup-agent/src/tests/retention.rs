@@ -70,7 +70,14 @@ async fn a_hold_keeps_a_mailbox_without_locks_until_it_ends() -> Result<()> {
     let world = World::new().await?;
     world.once().await?;
     let (held_ms, until) = (world.now(), timestamp(world.now() + millis(150 * DAY)));
-    let hold = Hold { time: timestamp(held_ms), mailbox: id("ann"), first: 1, last: 1, until };
+    let hold = Hold {
+        time: timestamp(held_ms),
+        mailbox: id("ann"),
+        first: 1,
+        last: 1,
+        until,
+        contents: Default::default(),
+    };
     world.repository().await?.write_mark(Mark::Hold(hold)).await?;
     world.dag.expunge("ann", 1);
     for _ in 0..4 {
@@ -161,7 +168,14 @@ async fn the_loss_of_the_newest_mark_stops_expiry_until_an_operator_has_made_up_
         let mut world = World::new().await?;
         world.once().await?;
         let (time, until) = (timestamp(world.now()), timestamp(world.now() + millis(150 * DAY)));
-        let hold = Mark::Hold(Hold { time, mailbox: id("ann"), first: 1, last: 1, until });
+        let hold = Mark::Hold(Hold {
+            time,
+            mailbox: id("ann"),
+            first: 1,
+            last: 1,
+            until,
+            contents: Default::default(),
+        });
         world.repository().await?.write_mark(hold.clone()).await?;
         // Either a segment or the receipt is enough to show the loss.
         if has_round {

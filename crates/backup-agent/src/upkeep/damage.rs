@@ -168,6 +168,7 @@ enum Identity {
     Damaged(ObjectName),
     Harmless(ObjectName),
     GapUntil(u64),
+    HeldBase(dag_types::MailboxId, u64),
     MarksUntil(u64),
     Other,
 }
@@ -180,6 +181,7 @@ impl Identity {
                 Self::Harmless(*object)
             }
             Problem::Gap { last, .. } => Self::GapUntil(*last),
+            Problem::HeldBase { mailbox, number } => Self::HeldBase(*mailbox, *number),
             Problem::MissingMarks { last, .. } => Self::MarksUntil(*last),
             Problem::Config(_) | Problem::Unsigned { .. } => Self::Other,
         }
@@ -203,6 +205,7 @@ fn lost_objects(problems: &[Problem]) -> u64 {
             Problem::Damaged { object, .. } => {
                 u64::from(!matches!(object.kind, Kind::Segment { number, .. } if is_in_gap(number)))
             }
+            Problem::HeldBase { .. } => 1,
             _ => 0,
         };
     }

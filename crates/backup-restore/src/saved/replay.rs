@@ -72,8 +72,8 @@ pub async fn replay<'a>(
                 previous = listed.last().unwrap_or(number);
             }
             (Err(error), _) if !is_of_mailbox(&error) => return Err(unreadable()(error)),
-            // Segments outlast the bases from which their points were read.
-            (Err(_), _) if repository.is_expired(number, end) => {
+            // Segments outlast the bases from which their points were read. The repository knows what a hold has lost.
+            (Err(_), _) if repository.is_old(end) => {
                 gaps.extend((!was_behind).then_some(Error::Expired { first: number, last: end }));
             }
             (Err(error), _) if !was_behind || !gaps.last().is_some_and(is_loss) => gaps.push(error),

@@ -15,7 +15,7 @@ use super::listing::{Link, Listing, Overlap};
 use super::walk::tolerate;
 use crate::text::timestamp;
 use crate::wire::{self, Catalog};
-use crate::{Damage, Error, Hold, Kind, MailboxEntry, MailboxRef, Marks, ObjectName, PointHeader};
+use crate::{Damage, Error, Kind, MailboxEntry, MailboxRef, ObjectName, PointHeader};
 
 /// The table of the directory that has a [`MailboxRecord`] for each mailbox.
 const DIRECTORY_MAILBOXES: u8 = 0x11;
@@ -117,31 +117,21 @@ impl Highest {
 }
 
 impl Listing {
-    /// Calls a gap expired if it is. Any other error stays as it is.
+    /// Calls a gap expired if it is older than `keep` and is not held. Any other error stays as it is.
     pub(super) fn explain(&self, error: Error) -> Error {
         match error {
-            Error::Gap { first, last } if self.is_expired(first, last) => {
+            Error::Gap { first, last } if self.is_old(last) && !self.is_held(first, last) => {
                 Error::Expired { first, last }
             }
             error => error,
         }
     }
 
-    /// When the points up to this one expire: `keep` after the next listed one.
-    fn expiry(&self, last: u64) -> Option<Timestamp> {
-        let next = self.chain(last..=u64::MAX).find_map(PointInfo::of)?;
-        next.time.checked_add(self.keep?).ok()
-    }
-
-    fn is_expired(&self, first: u64, last: u64) -> bool {
-        let now = self.chain(last..=u64::MAX).rev().find_map(PointInfo::of).map(|it| it.time);
-        self.expiry(last).is_some_and(|end| Some(end) <= now) && !self.is_held(first, last)
-    }
-
-    /// Whether a hold covers any of these points. It does not cover those that had expired when it was placed.
-    pub(super) fn is_held(&self, first: u64, last: u64) -> bool {
-        let was_retained = |hold: &Hold| self.expiry(last).is_none_or(|end| end > hold.time);
-        self.holds.iter().any(|it| it.first <= last && first <= it.last && was_retained(it))
+    fn is_old(&self, number: u64) -> bool {
+        let times = || self.chain(number..=u64::MAX).filter_map(PointInfo::of).map(|it| it.time);
+        let end =
+            times().next().zip(self.keep).and_then(|(next, keep)| next.checked_add(keep).ok());
+        end.is_some() && end <= times().next_back()
     }
 }
 
@@ -151,15 +141,9 @@ impl Repository {
         self.listing_mut().keep = Some(keep);
     }
 
-    /// Notes which holds are in force, so that a missing point of theirs counts as lost and not as expired.
-    pub fn set_holds(&self, marks: &Marks, now: Timestamp) {
-        self.listing_mut().holds =
-            marks.holds.iter().filter(|it| it.until > now).cloned().collect();
-    }
-
-    /// Whether these points are older than `keep`, and no hold covers them.
-    pub fn is_expired(&self, first: u64, last: u64) -> bool {
-        self.listing().is_expired(first, last)
+    /// Whether this point, or the next listed one, is older than `keep`.
+    pub fn is_old(&self, number: u64) -> bool {
+        self.listing().is_old(number)
     }
 
     /// Every point whose segment is listed, oldest first. Those older than `keep` may no longer be restorable.

@@ -2,10 +2,11 @@
 
 use std::fmt;
 
+use dag_types::MailboxId;
 use jiff::Timestamp;
 
 use super::{PointInfo, Repository};
-use crate::{Damage, Error, Hold, Kind, Needs, ObjectName};
+use crate::{Damage, Error, Kind, Needs, ObjectName};
 
 /// Something that an operator should know. Its text is one or two sentences.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub enum Problem {
     Config(Error),
     /// The segments `first..=last` are missing. They lay between these times; `before` is `None` at the end.
     Gap { first: u64, last: u64, after: Option<Timestamp>, before: Option<Timestamp> },
+    /// A base that a hold had is missing.
+    HeldBase { mailbox: MailboxId, number: u64 },
     /// Two agents wrote a segment with the same number, and this one is not read.
     Fork { abandoned: ObjectName },
     /// Marks are numbered without gaps, and those in `first..=last` are missing.
@@ -30,7 +33,13 @@ pub enum Problem {
 impl Problem {
     /// Whether data is lost or unreadable. The other problems show interference that had no effect on reading.
     pub fn is_loss(&self) -> bool {
-        matches!(self, Self::Gap { .. } | Self::MissingMarks { .. } | Self::Damaged { .. })
+        matches!(
+            self,
+            Self::Gap { .. }
+                | Self::HeldBase { .. }
+                | Self::MissingMarks { .. }
+                | Self::Damaged { .. }
+        )
     }
 }
 
@@ -52,6 +61,11 @@ impl fmt::Display for Problem {
                     (None, _) => Ok(()),
                 }
             }
+            Self::HeldBase { mailbox, number } => write!(
+                f,
+                "The held base {number} of mailbox {mailbox} is missing. See \
+                 docs/runbooks/backup-failing.md."
+            ),
             Self::Fork { abandoned } => write!(
                 f,
                 "Two agents wrote to this repository, and {abandoned} is ignored. Give each agent \
@@ -81,7 +95,7 @@ impl Repository {
     /// Whether a problem is only a gap that expiry has left.
     pub fn has_expired(&self, problem: &Problem) -> bool {
         let Problem::Gap { first, last, .. } = *problem else { return false };
-        self.is_expired(first, last)
+        matches!(self.listing().explain(Error::Gap { first, last }), Error::Expired { .. })
     }
 
     /// Forgets that objects are missing if none of these ranges needs them, because they have expired.
@@ -89,17 +103,6 @@ impl Repository {
         let damage = &mut self.listing_mut().damage;
         let is_needed = |name: &ObjectName| needs.iter().any(|it| it.contains(name));
         damage.retain(|name, damage| *damage != Damage::Missing || is_needed(name));
-    }
-
-    /// Looks for the missing objects of a hold. Returns what it needs, and whether its last point is restorable.
-    pub async fn survey_hold(&self, hold: &Hold) -> Result<(Needs, bool), Error> {
-        let needs = self.needs(hold.first..=hold.last, Some(hold.mailbox)).await?;
-        if !self.listing().is_held(hold.last, hold.last) {
-            return Ok((needs, true));
-        }
-        let entry = *self.point(hold.last).await?.entry(hold.mailbox)?;
-        self.survey(hold.last, &[entry], Some(needs.first_segment())).await?;
-        Ok((needs, self.protection(hold.last).has_objects(&entry)))
     }
 
     /// What the listing shows, and what reading has found so far. Expiry also leaves gaps, around the objects that a
@@ -124,6 +127,7 @@ impl Repository {
             }
             previous = point;
         }
+        problems.extend(listing.lost_bases());
         problems.extend(listing.abandoned.iter().map(|name| Problem::Fork { abandoned: *name }));
 
         let mut marks: Vec<_> = listing.marks().chain(listing.untrusted.iter().copied()).collect();

@@ -107,7 +107,14 @@ async fn a_restore_finds_its_own_mark_in_spite_of_trust_until() {
 #[tokio::test]
 async fn marks_are_read_back_and_a_lost_or_damaged_one_is_reported() {
     let world = World::with_rounds(1).await;
-    let hold = Hold { time: time_of(1), mailbox: ANN, first: 1, last: 1, until: time_of(99) };
+    let hold = Hold {
+        time: time_of(1),
+        mailbox: ANN,
+        first: 1,
+        last: 1,
+        until: time_of(99),
+        contents: Default::default(),
+    };
     let erasure = Erasure { time: time_of(1), mailbox: BEN };
     let started = restore(5, Scope::Mailboxes(vec![ANN, BEN]), false);
     let mut names = Vec::new();

@@ -52,23 +52,34 @@ async fn a_missing_point_is_lost_if_a_hold_covers_it_and_otherwise_expired() {
     let mut world = World::with_rounds(3).await;
     world.base(ANN).await;
     world.rounds(9).await;
-    let keep = time_of(3).duration_since(time_of(1)).unsigned_abs();
-    let hold = |time| Hold { time, mailbox: ANN, first: 1, last: 5, until: time_of(100) };
-    let marks = |time| Marks { holds: vec![hold(time)], ..Marks::default() };
-    let (repository, placed) = (&world.repository, time_of(5));
-    repository.set_keep(keep);
-    repository.set_holds(&marks(placed), time_of(12));
+    let repository = &world.repository;
+    repository.set_keep(time_of(3).duration_since(time_of(1)).unsigned_abs());
+    repository.delete(world.segment(2)).await.unwrap();
+    let needs = repository.needs(1..=5, Some(ANN)).await.unwrap();
+    let (time, until, contents) = (time_of(12), time_of(100), repository.hold_contents(&needs));
+    let hold = Hold { time, mailbox: ANN, first: 1, last: 5, until, contents };
+    let marks = Marks { holds: vec![hold], ..Marks::default() };
+    repository.set_holds(&marks, time);
     repository.delete(world.segment(7)).await.unwrap();
-    assert_eq!((repository.problems(10), repository.is_expired(7, 7)), (vec![], true));
-    assert!(repository.survey_hold(&hold(placed)).await.unwrap().1);
+    assert_eq!(
+        repository.problems(10),
+        [],
+        "one expired before the hold, and one after its points"
+    );
 
     repository.delete(world.segment(4)).await.unwrap();
-    assert!(matches!(repository.problems(10)[..], [Problem::Gap { first: 4, last: 4, .. }]));
-    assert!(!repository.is_expired(4, 4));
-    for (placed, now) in [(placed, time_of(100)), (time_of(12), time_of(12))] {
-        repository.set_holds(&marks(placed), now);
-        assert_eq!(repository.problems(10), [], "the hold has ended, or came after the expiry");
+    for base in repository.objects(|it| matches!(it.kind, Kind::Base { .. })) {
+        repository.delete(base.name).await.unwrap();
     }
+    let problems = repository.problems(10);
+    let [gap @ Problem::Gap { first: 4, last: 4, .. }, Problem::HeldBase { number: 3, .. }] =
+        &problems[..]
+    else {
+        panic!("{problems:?}")
+    };
+    assert!(!repository.has_expired(gap));
+    repository.set_holds(&marks, until);
+    assert!(repository.problems(10).is_empty() && repository.has_expired(gap));
 }
 
 #[tokio::test]

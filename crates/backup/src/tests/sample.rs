@@ -21,7 +21,14 @@ fn folder(format: u64) -> PathBuf {
 fn marks() -> (Hold, Erasure, Restore) {
     let (time, dag, scope) = (time_of(6), DagId([7; 16]), Scope::Database("DB1".to_owned()));
     (
-        Hold { time, mailbox: ANN, first: 1, last: 6, until: time_of(1_000) },
+        Hold {
+            time,
+            mailbox: ANN,
+            first: 1,
+            last: 6,
+            until: time_of(1_000),
+            contents: Default::default(),
+        },
         Erasure { time, mailbox: CAT },
         Restore {
             time,

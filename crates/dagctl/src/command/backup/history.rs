@@ -1,6 +1,6 @@
 //! `dagctl backup history`: when messages arrived in a mailbox and when they left it.
 
-use backup::{Error, Repository, RowChange};
+use backup::{Error, Problem, Repository, RowChange};
 use backup_restore::repository::cannot_use;
 use backup_restore::saved::replay::{Visit, replay};
 use backup_restore::saved::selection::Whose;
@@ -146,7 +146,19 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
     notes.extend(then.filter(|then| *then != id).map(|then| {
         format!("Earlier, this address belonged to mailbox {then}, which has its own history.")
     }));
-    notes.extend(warnings(&repository));
+    let mut problems: Vec<String> = damage.iter().map(ToString::to_string).collect();
+    // A loss among held points looks like expiry to the replay, or lies before its start.
+    let is_covered = |last: u64| start.number <= last || args.since < oldest;
+    if marks.holds.iter().any(|it| it.mailbox == id && is_covered(it.last)) {
+        let is_own = |it: &Problem| match it {
+            Problem::HeldBase { mailbox, .. } => *mailbox == id,
+            Problem::Gap { .. } => damage.is_empty(),
+            _ => false,
+        };
+        let lost = repository.problems(u64::MAX).into_iter().filter(is_own);
+        problems.extend(lost.map(|it| it.to_string()));
+    }
+    notes.extend(warnings(&repository).into_iter().filter(|it| !problems.contains(it)));
     let history = History {
         address: whose.to_string(),
         mailbox_id: id.to_string(),
@@ -154,7 +166,7 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
         removed: chronicle.removed,
         until: exact(end.time()),
         notes,
-        problems: damage.iter().map(ToString::to_string).collect(),
+        problems,
     };
     form.print(&history, History::page)?;
     if history.problems.is_empty() {
