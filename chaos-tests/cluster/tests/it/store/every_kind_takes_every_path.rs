@@ -382,10 +382,19 @@ async fn purge_and_reuse(run: &mut Run, mut cases: Vec<Case>) -> anyhow::Result<
         }
     }
     run.purge(&cases).await?;
-    insist(&run.cluster, "db erase --apply --timeout 120")?;
-    let left = words(run.cluster.folder())?;
-    for case in cases.iter().filter(|case| !left.is_disjoint(&words_of(case))) {
-        run.failures.push(format!("erasure, {}: a word is left", case.address));
+    // A domain belongs to no mailbox, so the report names it until the operator releases that.
+    let report = insist(&run.cluster, "site unmerged")?.to_string();
+    let (listed, others): (Vec<&Case>, _) =
+        cases.iter().partition(|it| it.of.kind == Kind::Domain && report.contains(&it.word(1)));
+    for (cases, is_released) in [(others, false), (listed, true)] {
+        if is_released {
+            insist(&run.cluster, "site release --apply")?;
+        }
+        insist(&run.cluster, "db erase --apply --timeout 120")?;
+        let left = words(run.cluster.folder())?;
+        for case in cases.iter().filter(|case| !left.is_disjoint(&words_of(case))) {
+            run.failures.push(format!("erasure, {}: a word is left", case.address));
+        }
     }
 
     run.reconnect()?;
