@@ -102,7 +102,7 @@ pub struct Report {
     pub changed: u64,
     /// Mails that were deleted or moved at the server since the last run, and here now.
     pub removed: u64,
-    /// Mails that changed there and stay as they are: somebody changed them here.
+    /// Mails that changed there and stay as they are: somebody changed them here, or no run stored them.
     pub kept: u64,
     /// Folders that do not have the source's UIDVALIDITY, or in which a message did not get the source's UID.
     pub renumbered: BTreeSet<String>,
@@ -282,7 +282,8 @@ impl Report {
         }
         if self.kept > 0 {
             lines.push(format!(
-                "Changed both on the server and here: {}; the local state is kept.",
+                "Changed or deleted on the server, but left as they are here: {}; they were changed \
+                 here, or no import over IMAP stored them.",
                 words::messages(self.kept)
             ));
         }
@@ -320,8 +321,8 @@ impl Report {
         );
         if !self.renumbered.is_empty() {
             lines.push(format!(
-                "Some or all messages have new UIDs in these folders, which clients may have seen \
-                 before: {}. Mail clients will download those messages again.",
+                "In these folders, the UIDVALIDITY or some UIDs differ from those of the source: {}. \
+                 A mail client that has those messages from the source will download them again.",
                 Vec::from_iter(self.renumbered.iter().cloned()).join(", ")
             ));
         }
