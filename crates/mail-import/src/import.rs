@@ -270,7 +270,11 @@ impl<'a> Work<'a> {
             let mut contents = page.items.iter().filter_map(|item| content(&item.blake3));
             contents.try_for_each(|content| self.known.had(content))?;
             if page.next_page_token.is_empty() {
-                return Ok(brought.try_for_each(|content| self.known.came(content))?);
+                brought.try_for_each(|content| self.known.came(content))?;
+                for (essence, content) in self.brought.essences() {
+                    self.known.came_as(essence, content)?;
+                }
+                return Ok(());
             }
             request.page_token = page.next_page_token;
         }
@@ -390,6 +394,12 @@ impl<'a> Work<'a> {
         };
         progress(Event::Read(mail.weight));
         self.report.in_source += 1;
+        if mail.is_from_mbox && self.known.knows_any() && !self.known.knows(content)? {
+            let essence = content_of(&forms::essence(&mail.content));
+            for _ in &mail.folders {
+                self.known.inherit_deletion(essence, content)?;
+            }
+        }
         self.choose(*mail, content, holder)
     }
 
@@ -433,6 +443,7 @@ impl<'a> Work<'a> {
         let folder = self.target.path(sent.folder);
         // Without it, a mail that is deleted later comes back by a repetition: no reason to stop.
         let _ = self.brought.add(sent.stored.iter().map(|(content, _)| *content));
+        let _ = self.brought.add_essences(&sent.essences);
         sent.stored.into_iter().for_each(|(_, size)| self.report.store(&folder, size));
         self.report.renumbered.extend(sent.is_renumbered.then_some(folder));
         self.report.already_there += sent.there;

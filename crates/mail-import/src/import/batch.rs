@@ -11,8 +11,8 @@ use dag_api::limits::SINGLE_FRAME_BYTES_MAX;
 use dag_client::v1::{AppendBatchItem, AppendBatchRequest, Folder, SystemFlag, UidSet};
 use dag_client::{Append, Client, Error, Reason, Timestamp};
 
-use super::keywords;
-use super::known::Content;
+use super::known::{Content, content_of};
+use super::{forms, keywords};
 use crate::files::{Mail, Marks, Numbers};
 
 /// Bytes of mails that wait for their batches to be full; beyond, the oldest goes as it is.
@@ -38,6 +38,8 @@ pub struct Wanted {
     marks: Marks,
     bytes: Bytes,
     content: Content,
+    /// The hash of its essence, if it comes from an mbox file and that is not its content.
+    essence: Option<Content>,
     /// The numbers of its folder where it comes from, and its UID there.
     numbers: Option<(Numbers, u32)>,
     /// Its place among the identical messages of its folder, from 1.
@@ -47,8 +49,10 @@ pub struct Wanted {
 impl Wanted {
     /// A mail of the source.
     pub fn new(mail: Mail, content: Content) -> Self {
-        let Mail { origin, marks, numbers, content: bytes, .. } = mail;
-        Self { origin, marks, bytes: bytes.into(), content, numbers, nth: 1 }
+        let Mail { origin, marks, numbers, content: bytes, is_from_mbox, .. } = mail;
+        let essence = is_from_mbox.then(|| content_of(&forms::essence(&bytes)));
+        let essence = essence.filter(|essence| *essence != content);
+        Self { origin, marks, bytes: bytes.into(), content, essence, numbers, nth: 1 }
     }
 
     /// Marks it as a repetition of an identical message, so that it gets a request of its own.
@@ -146,6 +150,8 @@ pub struct Sent {
     pub folder: u32,
     /// The mails that came in, and their sizes.
     pub stored: Vec<(Content, usize)>,
+    /// The essence and the content of those that can have other forms.
+    pub essences: Vec<(Content, Content)>,
     /// UIDs of mails where they come from, and the ones that they have here.
     pub placed: Vec<(u32, u32)>,
     /// A message did not get the UID that it asked for.
@@ -366,6 +372,7 @@ impl Goal<'_> {
             let mut kept = mails.iter().map(|mail| self.uid(mail)).filter(|uid| *uid != 0);
             sent.is_renumbered |= kept.any(|uid| !placed.contains(&(uid, uid)));
             sent.stored.extend(mails.iter().map(|mail| (mail.content, mail.bytes.len())));
+            sent.essences.extend(mails.iter().filter_map(|it| Some((it.essence?, it.content))));
             sent.placed.append(&mut placed);
             return Ok(());
         }

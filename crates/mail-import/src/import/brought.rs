@@ -1,7 +1,8 @@
 //! Which mails earlier imports of files brought into a mailbox: so it is known what somebody deleted since, also
 //! where the mailbox keeps nothing of deleted mails.
 //!
-//! The file has the mailbox's id, and then a line for each mail.
+//! The file has the mailbox's id, and then a line for each mail. A mail of an mbox file can have a second line,
+//! `ESSENCE=CONTENT`, by which it is recognised after its flags in that file have changed.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -41,9 +42,25 @@ impl Brought {
         self.lines().into_iter().flatten().filter_map(|line| parse(&line))
     }
 
+    /// The essence and the content of each mail for which both were noted.
+    pub fn essences(&self) -> impl Iterator<Item = (Content, Content)> + use<> {
+        self.lines().into_iter().flatten().filter_map(|line| {
+            let (essence, content) = line.split_once('=')?;
+            parse(essence).zip(parse(content))
+        })
+    }
+
     /// These came.
     pub fn add(&mut self, contents: impl Iterator<Item = Content>) -> io::Result<()> {
-        let mut lines: String = contents.map(|content| hex(&content) + "\n").collect();
+        self.append(contents.map(|content| hex(&content) + "\n").collect())
+    }
+
+    /// Notes the essence and the content of mails that came.
+    pub fn add_essences(&mut self, mails: &[(Content, Content)]) -> io::Result<()> {
+        self.append(mails.iter().map(|it| hex(&it.0) + "=" + &hex(&it.1) + "\n").collect())
+    }
+
+    fn append(&mut self, mut lines: String) -> io::Result<()> {
         if lines.is_empty() {
             return Ok(());
         }
@@ -91,6 +108,8 @@ mod tests {
         let path = of("m1").path;
         fs::write(&path, fs::read_to_string(&path).expect("text") + "0303").expect("cut");
         of("m1").add([[1; 16]].into_iter()).expect("written");
+        of("m1").add_essences(&[([5; 16], [1; 16])]).expect("written");
+        assert_eq!(Vec::from_iter(of("m1").essences()), [([5; 16], [1; 16])]);
         assert_eq!(Vec::from_iter(of("m1").read()), [[1; 16], [2; 16], [1; 16]]);
         assert_eq!(of("m2").read().count(), 0);
         of("m2").add([[4; 16]].into_iter()).expect("written");

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use super::table::{Key, Table};
+use super::table::{Key, Table, Value};
 
 /// The first half of a mail's BLAKE3.
 pub type Content = [u8; 16];
@@ -51,6 +51,8 @@ pub struct Known {
     counts: Table,
     /// The contents that the mailbox had at any time before this run.
     earlier: Table,
+    /// By essence: the content of a mail that was deleted.
+    deleted_forms: Table,
     knows_any: bool,
 }
 
@@ -88,6 +90,27 @@ impl Known {
         self.totals.update(content, |[_, deleted, explained, _]| {
             *deleted += u32::from(!take_one(explained));
         })
+    }
+
+    /// Notes the essence of a mail that [came](Self::came), if it was deleted.
+    pub fn came_as(&mut self, essence: Content, content: Content) -> io::Result<()> {
+        if self.totals.update(content, |[_, deleted, ..]| *deleted == 0)? {
+            return Ok(());
+        }
+        let (words, _) = content.as_chunks::<4>();
+        let value: Value = std::array::from_fn(|at| u32::from_ne_bytes(words[at]));
+        self.deleted_forms.update(essence, |it| *it = value)
+    }
+
+    /// If another form of a mail was deleted, lets that deletion count for this content instead.
+    pub fn inherit_deletion(&mut self, essence: Content, content: Content) -> io::Result<()> {
+        let value = self.deleted_forms.update(essence, |it| *it)?;
+        let mut form = Content::default();
+        form.copy_from_slice(value.map(u32::to_ne_bytes).as_flattened());
+        if value != [0; 4] && self.totals.update(form, |[_, deleted, ..]| take_one(deleted))? {
+            self.totals.update(content, |[_, deleted, ..]| *deleted += 1)?;
+        }
+        Ok(())
     }
 
     fn remember(&mut self, content: Content) -> io::Result<()> {

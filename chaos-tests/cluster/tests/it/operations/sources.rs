@@ -185,3 +185,36 @@ async fn a_message_that_was_read_between_two_imports_of_its_mbox_lands_once() ->
     }
     ask::json(&cluster, &format!("{import} --verify")).map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_message_stays_away_when_its_flags_in_an_mbox_change() -> anyhow::Result<()> {
+    let cluster = setup::with_database(Scratch::shape("single-node")).await?;
+    let client = trial::client(&cluster, Duration::from_secs(20))?;
+    let scratch = tempfile::tempdir()?;
+    let (file, records) = (scratch.path().join("Inbox"), scratch.path().join("records"));
+    for (user, before, after) in [
+        (ANN, "X-Mozilla-Status: 0000", "X-Mozilla-Status: 0001"),
+        ("bob@example.org", "Status: O", "Status: RO"),
+    ] {
+        let import = |field: &str, option: &str| -> anyhow::Result<serde_json::Value> {
+            let entry =
+                |it| format!("From - Tue Mar 12 09:14:02 2024\r\n{field}\r\n{}\r\n", mail(it));
+            fs::write(&file, ["a", "b"].map(entry).concat())?;
+            let (file, records) = (file.display(), records.display());
+            ask::json(
+                &cluster,
+                &format!("mail import {file} --to {user} --records {records} {option}"),
+            )
+        };
+        import(before, "--create")?;
+        let folder_id = client.inbox(user).await?.folder_id;
+        let uid = client.list_all(user, &folder_id).await?.first().context("a message")?.uid;
+        let expunge = Expunge { folder_id, uids: UidSet::range(uid, uid), ..Expunge::default() };
+        client.expunge(user, expunge).await?;
+        let report = import(after, "")?;
+        ensure!(report["stored"] == 0 && report["deleted"] == 1, "{report}");
+        let report = import(after, "--again")?;
+        ensure!(report["stored"] == 1 && report["already_there"] == 1, "{report}");
+    }
+    Ok(())
+}
