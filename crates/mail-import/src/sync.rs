@@ -7,6 +7,7 @@
 
 mod body;
 mod folder;
+mod from_files;
 mod holdings;
 mod listing;
 mod merge;
@@ -27,6 +28,7 @@ use dag_admin::failure::{Failure, Result};
 use dag_client::Client;
 use dag_client::v1::SpecialUse;
 
+use self::from_files::FromFiles;
 use self::listing::Sightings;
 use self::record::Record;
 use self::verify::MovedMessages;
@@ -121,6 +123,10 @@ struct Visit {
     books: Report,
     /// The UIDs there of the messages to be deleted here.
     removals: Vec<u32>,
+    /// How many messages stay here although the server no longer has them. The record has forgotten them.
+    left_behind: u64,
+    /// It lacks messages that came from files, whose outcomes depend on all other folders.
+    depends_on_others: bool,
 }
 
 /// A run in progress.
@@ -134,6 +140,7 @@ struct Run<'a> {
     /// Present if the account has views.
     sightings: Option<Sightings>,
     moved: MovedMessages,
+    from_files: FromFiles,
     /// Those of the latest list of folders.
     subscriptions: Subscriptions,
     /// What concerns no visited folder.
@@ -164,6 +171,7 @@ impl Sync<'_> {
             listings: 0,
             sightings: None,
             moved: MovedMessages::default(),
+            from_files: FromFiles::default(),
             subscriptions: Subscriptions::default(),
             report: Report::default(),
         };
@@ -208,9 +216,32 @@ impl Run<'_> {
                 }
             }
             self.moved = MovedMessages::default();
+            self.from_files = FromFiles::read(self.sync)?;
             for (folder, condition) in changed {
                 self.visit(account, folder, condition).await?;
             }
+            self.revisit(account).await?;
+        }
+        Ok(())
+    }
+
+    /// Visits the folders again that had to wait for all others.
+    async fn revisit(&mut self, account: &mut Account<'_>) -> Result<(), Stop> {
+        let waiting = self.visits.values().filter(|visit| visit.depends_on_others);
+        let waiting: Vec<_> = waiting.map(|it| (it.folder.clone(), it.condition.clone())).collect();
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        self.moved = MovedMessages::default();
+        self.from_files.settle(self.sync, &mut self.record).await?;
+        for (folder, condition) in waiting {
+            if let Condition::Present(state) = &condition {
+                (self.sync.progress)(Event::Expected(state.exists.into()));
+            }
+            let name = folder.name.clone();
+            self.visit(account, folder, condition.clone()).await?;
+            // The next round must notice a change between the two visits, since views depend on it.
+            self.visits.entry(name).and_modify(|visit| visit.condition = condition);
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use dag_api::limits::{MESSAGE_BYTES_MAX, MESSAGES_PER_CALL_MAX};
 use dag_client::v1::{self, FlagOperation, UidSet};
 
 use super::body::{is_far_below, too_large};
+use super::from_files::FromFiles;
 use super::holdings::{Digest, Digests, Held, Holdings, essence_of};
 use super::listing::{Entries, Entry};
 use super::merge::{FlagsId, Marking, Pair, Parting};
@@ -38,6 +39,9 @@ pub struct Task<'t> {
     pub books: &'t mut Report,
     /// Messages that are to get other flags, by their flags there and here.
     pub markings: HashMap<(FlagsId, FlagsId), Vec<(u32, Pair)>>,
+    pub from_files: &'t mut FromFiles,
+    /// The folder lacks a message that came from files.
+    pub depends_on_others: &'t mut bool,
 }
 
 impl Task<'_> {
@@ -95,7 +99,8 @@ impl Task<'_> {
 
     /// Whether only its content can tell if the mailbox has a message.
     pub fn may_be_here(&mut self, entry: Entry) -> Result<bool, Stop> {
-        Ok(self.record.get(&self.folder.name, entry.uid)?.is_some() || self.holdings.has_free()?)
+        let has_pair = self.record.get(&self.folder.name, entry.uid)?.is_some();
+        Ok(has_pair || self.from_files.has_any || self.holdings.has_free()?)
     }
 
     /// Counts a message if the record says that the mailbox has it, or had it. An equal UID and size

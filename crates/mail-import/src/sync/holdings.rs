@@ -61,7 +61,7 @@ impl Held {
 pub struct Holdings {
     by_uid: SpillMap<1, 7>,
     /// The UIDs that belong to a message of the server.
-    taken: SpillMap<1, 0>,
+    pub taken: SpillMap<1, 0>,
     /// The free messages by content and UID. It is built when it is first needed.
     free: Option<SpillMap<5, 0>>,
     /// There were some when it was built.

@@ -9,7 +9,7 @@ use super::holdings::{Digests, digests};
 use super::listing::{Entry, flags_there};
 use super::merge::{Flags, Pair};
 use super::spill::Cursor;
-use super::verify::MovedMessages;
+use super::verify::{Fate, MovedMessages};
 use super::{Event, Stop};
 use crate::files::{Mail, Marks, Numbers};
 use crate::imap::{Account, Bodies};
@@ -167,7 +167,7 @@ impl Task<'_> {
         Ok(self.send(&mut new, uuid::Uuid::new_v4().to_string()).await?.or(full))
     }
 
-    /// Counts a message if the folder has its content, or if its user has moved it from there.
+    /// Counts a message if the folder has its content, or if it was imported and then moved or deleted.
     async fn is_held(
         &mut self,
         entry: Entry,
@@ -187,10 +187,22 @@ impl Task<'_> {
         if let Some(held) = self.take_form_of(digests, entry.uid).await? {
             return self.adopt(entry, held).await.map(|()| true);
         }
-        let was_moved =
-            pair.is_some() && paired.is_none() && self.was_moved(digests, moved).await?;
-        self.books.already_there += u64::from(was_moved);
-        Ok(was_moved)
+        let fate = match (pair, paired) {
+            (None, _) => self.fate(digests, moved).await?,
+            (Some(_), None) if self.was_moved(digests, moved).await? => Fate::Moved,
+            _ => Fate::New,
+        };
+        match fate {
+            Fate::Moved => self.books.already_there += 1,
+            Fate::Deleted if !self.sync.again => {
+                // No message has UID 0, so later runs know without a download that it is gone.
+                let gone = Pair { here: 0, flags: None, brought: false, is_fresh: false };
+                self.record.pair(&self.folder.name, entry.uid, gone)?;
+                self.books.deleted += 1;
+            }
+            Fate::Deleted | Fate::New => return Ok(false),
+        }
+        Ok(true)
     }
 
     /// Sends messages, and removes from `new` those that got an outcome.

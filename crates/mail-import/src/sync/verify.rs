@@ -15,6 +15,16 @@ pub struct MovedMessages {
     contents: Option<SpillMap<6, 0>>,
 }
 
+/// What became of a message that has no pair, and that its folder lacks.
+pub enum Fate {
+    /// No import of files brought it.
+    New,
+    /// Another folder has it. Before the second visit, this is only assumed.
+    Moved,
+    /// It came from files and was deleted here.
+    Deleted,
+}
+
 impl Task<'_> {
     /// Counts a message as identical, or names the difference.
     pub async fn verify(
@@ -29,6 +39,11 @@ impl Task<'_> {
             (Some(pair), Some(held)) if self.is_form_of(held, digests).await? => Some((pair, held)),
             _ => self.take_form_of(digests, entry.uid).await?.map(|it| (it.pair(false), it)),
         };
+        // The message found must not stand for one of another folder too. A verification writes no record.
+        if let (None, Some((pair, _))) = (pair, found) {
+            self.record.pair(&self.folder.name, entry.uid, pair)?;
+        }
+        let deleted = "it was imported and then deleted in Holdfast; --again imports it again";
         let difference = match (found, pair, paired) {
             (Some((pair, held)), ..) => self.compare_flags(entry, pair, held).map(str::to_owned),
             (None, _, Some(held)) => Some(format!(
@@ -36,11 +51,13 @@ impl Task<'_> {
                  run the import once with an empty --records directory",
                 held.uid
             )),
-            (None, None, None) => Some("it is missing in the mailbox".to_owned()),
+            (None, None, None) => match self.fate(digests, moved).await? {
+                Fate::New => Some("it is missing in the mailbox".to_owned()),
+                Fate::Moved => None,
+                Fate::Deleted => Some(deleted.to_owned()),
+            },
             (None, Some(_), None) if self.was_moved(digests, moved).await? => None,
-            (None, Some(_), None) => Some(
-                "it was imported and then deleted in Holdfast; --again imports it again".to_owned(),
-            ),
+            (None, Some(_), None) => Some(deleted.to_owned()),
         };
         match difference {
             Some(why) => self.books.skip(self.origin(entry.uid), why),
@@ -65,6 +82,31 @@ impl Task<'_> {
             Marking::Follow | Marking::Unchanged => {}
         }
         None
+    }
+
+    /// Looks for a message among those that came from files. Each of those stands for only one.
+    pub async fn fate(
+        &mut self,
+        digests: Digests,
+        moved: &mut MovedMessages,
+    ) -> Result<Fate, Stop> {
+        let contents = self.from_files.find(digests)?;
+        *self.depends_on_others |= !contents.is_empty();
+        for content in &contents {
+            if !self.from_files.is_settled {
+                return Ok(Fate::Moved);
+            }
+            if self.was_moved([*content; 3], moved).await? {
+                self.from_files.take(*content)?;
+                return Ok(Fate::Moved);
+            }
+        }
+        for content in contents {
+            if self.from_files.take(content)? {
+                return Ok(Fate::Deleted);
+            }
+        }
+        Ok(Fate::New)
     }
 
     /// Takes a message with one of these contents from any folder.

@@ -32,7 +32,16 @@ impl Run<'_> {
             *state = listing.state;
         }
         let (number, books, removals) = (self.listings, Report::default(), Vec::new());
-        let mut visit = Visit { folder, condition, number, books, removals };
+        let left_behind = last.as_ref().map_or(0, |last| last.left_behind);
+        let mut visit = Visit {
+            folder,
+            condition,
+            number,
+            books,
+            removals,
+            left_behind,
+            depends_on_others: false,
+        };
         match (&listing.error, last) {
             (Some(error), Some(last)) if last.books.in_source > 0 => {
                 visit = Visit { condition: visit.condition, ..last };
@@ -153,10 +162,14 @@ impl Run<'_> {
             holdings,
             books: &mut visit.books,
             markings: HashMap::new(),
+            from_files: &mut self.from_files,
+            depends_on_others: &mut visit.depends_on_others,
         };
         if listing.error.is_none() {
             visit.removals = task.removals()?;
         }
+        visit.left_behind += task.books.kept;
+        task.books.kept = visit.left_behind;
         let needed = task.compare().await?;
         task.transfer(account, needed, &mut self.moved).await?;
         task.mark().await

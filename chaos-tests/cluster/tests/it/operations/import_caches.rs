@@ -192,3 +192,45 @@ async fn mbox_files_and_their_server_recognise_each_other() -> anyhow::Result<()
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs dovecot"]
+async fn what_was_moved_or_deleted_after_an_import_of_files_lands_once() -> anyhow::Result<()> {
+    let scratch = tempfile::tempdir()?;
+    let root = scratch.path().join("dovecot");
+    let dovecot = Dovecot::start(&root, &[ANN]).await?;
+    let front = Front::up("").await?;
+    let there = |command: &str| dovecot.doveadm(&command.split(' ').collect::<Vec<_>>());
+    there(&format!("mailbox create -u {ANN} Old Work"))?;
+    for subject in ["a", "b", "c", "d"] {
+        dovecot.save(ANN, "INBOX", &mail(subject))?;
+    }
+    dovecot.save(ANN, "Old", &mail("old"))?;
+    dovecot.save(ANN, "Work", &mail("both"))?;
+    let maildir = root.join("home").join(ANN).join("Maildir");
+    import(&front, &dovecot, Some(maildir.as_path()), &format!("--to {ANN} --create"))?;
+    let import = |options: &str| import(&front, &dovecot, None, &format!("--to {ANN} {options}"));
+
+    let mut imap = front.login(ANN)?;
+    for command in ["SELECT INBOX", "STORE 3 +FLAGS (\\Deleted)", "EXPUNGE", "MOVE 1 Work", "CLOSE"]
+    {
+        imap.ok(command)?;
+    }
+    there(&format!("move -u {ANN} Work mailbox INBOX uid 2"))?;
+    there(&format!("mailbox rename -u {ANN} Old New"))?;
+    dovecot.save(ANN, "INBOX", &mail("both"))?;
+    for stored in [1, 0] {
+        let report = import("")?;
+        ensure!(report["stored"] == stored && report["deleted"] == 1, "{report}");
+        ensure!(subjects_here(&front, ANN)? == "b both d");
+    }
+    ensure!(import("--verify").is_err(), "the deleted message is missing");
+    ensure!(import("--again")?["stored"] == 1);
+    ensure!(import("--verify")?["already_there"] == 7);
+
+    // No import over IMAP stored this message, so it stays.
+    there(&format!("expunge -u {ANN} mailbox INBOX uid 4"))?;
+    let report = import("")?;
+    ensure!(report["kept"] == 1 && report["removed"] == 0 && report["stored"] == 0, "{report}");
+    Ok(())
+}
