@@ -80,6 +80,12 @@ impl Site {
         self.readdress(number, &[to], &[from]);
     }
 
+    /// Removes and adds the primary address, which becomes the last alias.
+    fn demote(&mut self, number: u8) {
+        let primary = self.addresses(number).remove(0);
+        self.readdress(number, &[&primary], &[&primary]);
+    }
+
     fn retire(&mut self, number: u8, is_deleted: bool) {
         let kept_until_ms = u64::from(is_deleted) * KEPT_MS;
         self.order(Order::Retire(Retire {
@@ -335,6 +341,10 @@ fn perform(site: &mut Site, actions: &[Action], first: u8) -> Vec<Site> {
             (0 | 1, _) | (_, None) => site.create(new, name),
             (2, Some((number, _))) => site.readdress(number, &[name], &[]),
             (3, Some((number, _))) => site.readdress(number, &[], &[name]),
+            (5, Some((number, _))) if ms % 2 == 0 => {
+                site.readdress(number, &[name], &[]);
+                site.demote(number);
+            }
             (4 | 5, Some((number, primary))) => site.rename(number, primary, name),
             (6 | 7, Some((number, _))) => site.retire(number, kind == 6),
             (8, Some((number, _))) => site.purge(number),
@@ -462,7 +472,7 @@ proptest! {
     #[test]
     fn a_change_of_a_forward_is_applied_or_reported_whatever_the_lost_sites_clock_says(
         (is_own, has_markers, is_set_back) in any::<(bool, bool, bool)>(),
-        renames_here in any::<bool>(),
+        (renames_here, keeps_names) in any::<(bool, bool)>(),
         steps in prop::collection::vec((any::<bool>(), 0..6_usize), 0..8),
     ) {
         let names = [ANN, CAT, HR];
@@ -486,6 +496,9 @@ proptest! {
                 let to = format!("{number}@far.example");
                 let effect = set(site, Some(&to[..]).filter(|_| kind > names.len()));
                 has_changed[usize::from(is_here)] |= effect != accounts::Effect::Unchanged;
+            } else if is_here == renames_here && keeps_names {
+                site.readdress(1, &[names[kind]], &[]);
+                site.demote(1);
             } else if is_here == renames_here && site.addresses(1) != [names[kind]] {
                 site.rename(1, &site.addresses(1)[0], names[kind]);
             }
@@ -495,6 +508,7 @@ proptest! {
         for old in [&lost, &lost, &shared] {
             site.merge_since(old, &[], PARTED_MS);
             let is_reported = !site.reported().is_empty();
+            prop_assert!(site.addresses(1)[1..].iter().all(|it| !site.resolve(it).is_forwarded));
             match has_changed {
                 [true, true] if outside(&site) != outside(&lost) => {
                     prop_assert_eq!((outside(&site), is_reported), (outside(&serving), true));
@@ -1124,4 +1138,71 @@ fn the_own_forward_follows_a_primary_address_that_one_request_removes_and_adds()
         assert_eq!(old.resolve(HR).targets, [HR, PRIVATE]);
         assert!(!old.resolve(ANN).is_forwarded);
     }
+}
+
+#[test]
+fn the_later_change_of_its_own_forward_wins_wherever_either_site_has_moved_it() {
+    let moves: [fn(&mut Site); 6] = [
+        |_| {},
+        |site| site.demote(1),
+        |site| {
+            site.readdress(1, &[], &[ANN]);
+            site.readdress(1, &[ANN], &[]);
+        },
+        |site| (0..2).for_each(|_| site.demote(1)),
+        |site| (0..3).for_each(|_| site.demote(1)),
+        |site| site.readdress(1, &[], &[ANN]),
+    ];
+    let set = |site: &mut Site, to: Option<&str>| {
+        let own = site.addresses(1).remove(0);
+        site.forward(&own, &to.map_or(vec![], |to| vec![&own[..], to]));
+    };
+    let mut shared = common();
+    shared.readdress(1, &[HR, CAT], &[]);
+    set(&mut shared, Some(PRIVATE));
+    let mut wrong = Vec::new();
+    for ways in (0..moves.len()).flat_map(|one| (0..moves.len()).map(move |other| [one, other])) {
+        for case in 0..40 {
+            let [is_later_here, is_moved_later, is_set_first, has_rival] =
+                [1, 2, 4, 8].map(|bit| case & bit != 0);
+            let wanted = [Some(NEWER), None, Some(PRIVATE)][case / 16];
+            let changes = [wanted, Some(if has_rival { "rival@far.example" } else { PRIVATE })];
+            let [later, other] = [0, 1].map(|side| {
+                let mut site = shared.clone();
+                for is_setting in [is_set_first, !is_set_first] {
+                    let is_late = (side == 0) == (is_setting || is_moved_later);
+                    site.now.ms =
+                        site.now.ms / 10_000 * 10_000 + 10_000 + 1_000 * u64::from(is_late);
+                    match is_setting {
+                        true if changes[side] == Some(PRIVATE) => {}
+                        true => set(&mut site, changes[side]),
+                        false => moves[ways[side]](&mut site),
+                    }
+                }
+                site
+            });
+            let (serving, lost) = if is_later_here { (later, other) } else { (other, later) };
+            let site = merged(serving, &lost, &shared);
+            let own = site.addresses(1).remove(0);
+            let targets = wanted.map(|to| [&own[..], to].map(accounts::scene::target).to_vec());
+            let is_right = forwards(&site) == Vec::from_iter(targets.map(|it| (own.clone(), it)))
+                && site.reported().contains(&(1, ChangeKind::Forward))
+                    == (has_rival && is_later_here);
+            wrong.extend((!is_right).then_some((ways, case)));
+        }
+    }
+    assert!(wrong.is_empty(), "{} cases: {wrong:?}", wrong.len());
+}
+
+#[test]
+fn an_alias_passes_its_forward_to_no_other_address_if_its_promotion_gives_way() {
+    let mut shared = common();
+    shared.readdress(1, &[HR, CAT], &[]);
+    shared.forward(CAT, &[BOB]);
+    let (mut serving, mut lost) = (shared.clone(), shared.clone());
+    (0..2).for_each(|_| lost.demote(1));
+    serving.now.ms += 1_000;
+    serving.demote(1);
+    let before = forwards(&serving);
+    assert_eq!(forwards(&merged(serving, &lost, &shared)), before);
 }

@@ -107,9 +107,13 @@ pub(crate) fn merge<V: StateView>(
         // The lost site did not forward the mail of a mailbox that it never knew.
         let is_known = order.owners.iter().any(|it| it.address == old.source);
         let captures = reports && !is_known && owner(&*change, &old.source)?.is_some();
+        let id = &adopted.as_ref().unwrap_or(old).id;
         let history = History::of(&*change, FORWARDS, &old.id)?;
         let is_here = row(&*change, FORWARDS, &old.id)?.as_ref() == Some(old);
-        let is_unknown = !is_here && !history.has(Field::Row, old.origin());
+        let is_unknown = !is_here
+            && !history.has(Field::Row, old.origin())
+            && (*id == old.id
+                || !History::of(&*change, FORWARDS, id)?.has(Field::Row, old.origin()));
         // A forward that names another person's address is reported even if an earlier pass has taken it.
         let is_foreign = captures || !losers.is_empty();
         let is_reported = reports
@@ -121,7 +125,6 @@ pub(crate) fn merge<V: StateView>(
         }
         // What this site has purged or renamed is no conflict.
         let wanted = adopted.as_ref().map(|it| if losers.is_empty() { it } else { old });
-        let id = &adopted.as_ref().unwrap_or(old).id;
         let now: ForwardRecord = row(&*change, FORWARDS, id)?.unwrap_or_default();
         if let Some(wanted) = wanted.filter(|it| is_reported && it.targets != now.targets) {
             // A marker has no source.

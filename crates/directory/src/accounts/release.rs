@@ -28,7 +28,7 @@ use dag_types::{MailboxId, StateView};
 
 use super::history;
 use super::order::Merged;
-use super::record::{FORWARDS, ForwardRecord, Stamp, Target, key, name_id, page, row};
+use super::record::{FORWARDS, ForwardRecord, Stamp, Target, forward, key, name_id, page, row};
 use crate::address::{self, Address};
 use crate::apply::Verdict;
 use crate::record::MailboxRecord;
@@ -113,6 +113,10 @@ pub(super) struct Departures {
     primaries: BTreeMap<Bytes, String>,
     /// The free addresses of an old copy's mailboxes that are not listed here yet.
     awaited: BTreeSet<String>,
+    /// An old copy's primary addresses that are aliases here, by the IDs of their forwards. Only these forwards move.
+    demoted: BTreeMap<Bytes, Departures>,
+    /// The IDs of an old copy's aliases that are primary addresses here.
+    promoted: BTreeSet<Bytes>,
 }
 
 /// Whether an address has belonged to another mailbox than the one that has it now. A right that names the address may
@@ -255,7 +259,7 @@ fn rewrite_all<V: StateView>(
 
 /// Finds the owners of the addresses that the forwards of an old copy name.
 pub struct OwnerReader {
-    /// The primary addresses whose forwards were removed, by the IDs of their markers.
+    /// The addresses whose forwards were removed, by the IDs of their markers.
     removed: BTreeMap<Bytes, String>,
 }
 
@@ -267,7 +271,7 @@ impl OwnerReader {
         while let Some(after) = next {
             let rows: Vec<MailboxRecord>;
             (rows, next) = page(old, MAILBOXES, &after, usize::MAX)?;
-            for address in rows.iter().map(|it| it.address.to_ascii_lowercase()) {
+            for address in rows.iter().flat_map(MailboxRecord::texts).map(str::to_ascii_lowercase) {
                 let own: Option<ForwardRecord> = row(old, FORWARDS, &name_id(&address))?;
                 removed.extend(own.filter(|it| !it.is_present()).map(|it| (it.id, address)));
             }
@@ -316,6 +320,16 @@ impl Departures {
                 departures.add(view, address, mailbox.clone(), *is_primary)?;
             } else if now.is_none() {
                 departures.awaited.insert(address.clone());
+            } else if now.is_some_and(|it| !it.has_alias(address)) {
+                departures.promoted.extend((!is_primary).then(|| name_id(address)));
+            } else if *is_primary {
+                // A new name that a merge has brought keeps its forward.
+                let stamps = stamps::of(view, mailbox)?;
+                let is_new = stamps.address(&stamps::hash(address)).is_some_and(|it| it.merges > 0);
+                if !is_new || is_decided(view, address, mailbox)? {
+                    let own = departures.demoted.entry(name_id(address)).or_default();
+                    own.add(view, address, mailbox.clone(), true)?;
+                }
             }
         }
         Ok(departures)
@@ -324,6 +338,27 @@ impl Departures {
     /// An old copy's forward as it applies here. It is `None` if the rule removes it, or if it is not known yet whether
     /// its mailbox gets its source. Adds the mailboxes that lose a forward, or a place in one, to `losers`.
     pub(super) fn adopt<V: StateView>(
+        &self,
+        view: &V,
+        old: &ForwardRecord,
+        losers: &mut Vec<Bytes>,
+    ) -> Result<Option<ForwardRecord>, Fault<V::Error>> {
+        // The mailbox's own forward has only left this address there, and is compared where it is now.
+        if !old.is_present() && old.set_at.is_some() && self.promoted.contains(&old.id) {
+            return Ok(None);
+        }
+        let adopted = self.follow(view, old, losers)?;
+        let (Some(own), Some(demoted)) = (&adopted, self.demoted.get(&old.id)) else {
+            return Ok(adopted);
+        };
+        // The forward of an alias does not become that of the mailbox.
+        match forward(view, &old.source)?.is_some_and(|it| it.origin() == old.origin()) {
+            true => Ok(adopted),
+            false => demoted.follow(view, own, losers),
+        }
+    }
+
+    fn follow<V: StateView>(
         &self,
         view: &V,
         old: &ForwardRecord,

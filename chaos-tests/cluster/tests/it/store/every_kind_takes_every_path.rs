@@ -383,7 +383,7 @@ async fn purge_and_reuse(run: &mut Run, mut cases: Vec<Case>) -> anyhow::Result<
     }
     run.purge(&cases).await?;
     // A domain belongs to no mailbox, so the report names it until the operator releases that.
-    let report = insist(&run.cluster, "site unmerged")?.to_string();
+    let report = ask::json(&run.cluster, "site unmerged")?.to_string();
     let (listed, others): (Vec<&Case>, _) =
         cases.iter().partition(|it| it.of.kind == Kind::Domain && report.contains(&it.word(1)));
     for (cases, is_released) in [(others, false), (listed, true)] {
