@@ -272,7 +272,6 @@ impl<V: StateView> Merge<'_, '_, V> {
     /// `is_new` tells that the mailbox has just been entered, and so has made no change that could be the later one.
     fn claim(&mut self, here: &mut Listed, old: &OldEntry, is_new: bool) -> Result<(), V> {
         let (id, reported) = (old.id(), self.result.conflicts.len());
-        let had_primary = here.record.has_alias(&old.addresses[0]);
         for text in old.addresses.iter().filter(|text| !address::is_parked(text)) {
             let hash = hash(text);
             let has = here.text_of(&hash).is_some();
@@ -315,9 +314,8 @@ impl<V: StateView> Merge<'_, '_, V> {
             if self.make_primary(&mut here.record, primary)? {
                 here.stamps.primary_at = at;
             }
-            // It leaves and returns, so that the mailbox's own forward moves, unless each site chose its own new name.
-            let is_shared = old.addresses.iter().any(|it| it.eq_ignore_ascii_case(&former));
-            if here.record.address != former && (had_primary || is_shared) {
+            // It leaves and returns, so that the mailbox's own forward moves.
+            if here.record.address != former {
                 self.change_addresses(&mut here.record, Some(&former), &former)?;
             }
         } else if here.record.has_alias(primary)

@@ -764,14 +764,19 @@ fn an_alias_keeps_its_forward_when_either_site_makes_it_the_primary_address() {
 }
 
 #[test]
-fn two_different_new_addresses_keep_the_forwards_that_their_sites_gave_them() {
+fn of_two_different_new_addresses_only_the_primary_one_has_the_own_forward() {
     let mut shared = common();
     shared.forward(ANN, &[ANN, PRIVATE]);
-    let (mut serving, mut lost) = (shared.clone(), shared.clone());
-    serving.rename(1, ANN, HR);
-    lost.rename(1, ANN, CAT);
-    let site = merged(serving, &lost, &shared);
-    assert_eq!([HR, CAT].map(|it| site.resolve(it).targets), [[HR, PRIVATE], [CAT, PRIVATE]]);
+    for is_lost_later in [false, true] {
+        let (mut serving, mut lost) = (shared.clone(), shared.clone());
+        if is_lost_later { &mut lost } else { &mut serving }.now.ms += 60_000;
+        serving.rename(1, ANN, HR);
+        lost.rename(1, ANN, CAT);
+        let site = merged(serving, &lost, &shared);
+        let [primary, alias] = &site.addresses(1)[..] else { panic!("{:?}", site.addresses(1)) };
+        assert_eq!(site.resolve(primary).targets, [primary.as_str(), PRIVATE]);
+        assert_eq!(site.resolve(alias).targets, [alias.as_str()]);
+    }
 }
 
 /// Both sites have added Cat. The lost site's one is the mailbox 3, which has a forward and is on a list.

@@ -323,13 +323,8 @@ impl Departures {
             } else if now.is_some_and(|it| !it.has_alias(address)) {
                 departures.promoted.extend((!is_primary).then(|| name_id(address)));
             } else if *is_primary {
-                // A new name that a merge has brought keeps its forward.
-                let stamps = stamps::of(view, mailbox)?;
-                let is_new = stamps.address(&stamps::hash(address)).is_some_and(|it| it.merges > 0);
-                if !is_new || is_decided(view, address, mailbox)? {
-                    let own = departures.demoted.entry(name_id(address)).or_default();
-                    own.add(view, address, mailbox.clone(), true)?;
-                }
+                let own = departures.demoted.entry(name_id(address)).or_default();
+                own.add(view, address, mailbox.clone(), true)?;
             }
         }
         Ok(departures)
