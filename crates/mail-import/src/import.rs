@@ -102,6 +102,8 @@ struct Work<'a> {
     known: Known,
     /// It is read when the first message needs it.
     essences: Option<Essences>,
+    /// An earlier import brought messages from an mbox file that can have other forms.
+    had_mbox: bool,
     brought: Brought,
     batches: Batches,
     report: Report,
@@ -131,6 +133,7 @@ impl Import<'_> {
             target,
             known: Known::default(),
             essences: None,
+            had_mbox: false,
             brought: Brought::of(self.records, self.address, mailbox),
             batches: Batches::new(self.together),
             report: Report::default(),
@@ -273,6 +276,7 @@ impl<'a> Work<'a> {
                 brought.try_for_each(|content| self.known.came(content))?;
                 for (essence, content) in self.brought.essences() {
                     self.known.came_as(essence, content)?;
+                    self.had_mbox = true;
                 }
                 return Ok(());
             }
@@ -354,6 +358,15 @@ impl<'a> Work<'a> {
     fn seeks_essence(&mut self, mail: &mut Mail, content: &mut Content) -> io::Result<bool> {
         let has_any = self.known.knows_any();
         if has_any && self.known.knows(*content)? {
+            // An import over IMAP may have given this folder a copy with the other line endings.
+            let Some(path) = mail.folders.first() else { return Ok(false) };
+            let folder = self.target.destination(path);
+            if !self.known.is_in(*content, folder)? {
+                let other = forms::with_other_endings(&mail.content);
+                if self.known.is_in(content_of(&other), folder)? {
+                    (*content, mail.content) = (content_of(&other), other);
+                }
+            }
             return Ok(false);
         }
         let known = match has_any {
@@ -361,7 +374,8 @@ impl<'a> Work<'a> {
             false => None,
         };
         let Some(form) = known.or_else(|| forms::as_served(mail)) else {
-            return Ok(has_any && mail.is_from_mbox && forms::has_flags(&mail.content));
+            let may_differ = || self.had_mbox || forms::has_flags(&mail.content);
+            return Ok(has_any && mail.is_from_mbox && may_differ());
         };
         (*content, mail.content) = (content_of(&form), form);
         Ok(false)

@@ -198,6 +198,7 @@ impl Sync<'_> {
 
 impl Run<'_> {
     async fn rounds(&mut self, account: &mut Account<'_>) -> Result<(), Stop> {
+        self.from_files.is_first_run = self.record.folders().is_empty();
         for round in 0..=ROUNDS_MAX {
             let (changed, error) = self.changed_folders(account).await?;
             if changed.is_empty() || round == ROUNDS_MAX {
@@ -216,7 +217,7 @@ impl Run<'_> {
                 }
             }
             self.moved = MovedMessages::default();
-            self.from_files = FromFiles::read(self.sync)?;
+            self.from_files = std::mem::take(&mut self.from_files).read(self.sync)?;
             for (folder, condition) in changed {
                 self.visit(account, folder, condition).await?;
             }

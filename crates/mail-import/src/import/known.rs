@@ -128,6 +128,11 @@ impl Known {
         self.earlier.update(content, |[is_known, ..]| *is_known == 1)
     }
 
+    /// Whether the folder had this message before this run.
+    pub fn is_in(&mut self, content: Content, folder: u32) -> io::Result<bool> {
+        self.counts.update(key(content, folder), |[there, ..]| *there > 0)
+    }
+
     /// This run stores a mail in a folder, from which it can be copied.
     pub fn stores(&mut self, content: Content, folder: u32) -> io::Result<()> {
         self.totals

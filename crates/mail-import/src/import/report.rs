@@ -289,7 +289,7 @@ impl Report {
         }
         if self.deleted > 0 {
             lines.push(format!(
-                "Deleted in the mailbox: {}; use --again to import them again.",
+                "Deleted or moved in the mailbox: {}; --again imports the deleted ones again.",
                 words::messages(self.deleted)
             ));
         }

@@ -57,8 +57,14 @@ impl Task<'_> {
             if self.entries.get(uid)?.is_some_and(|entry| !entry.is_elsewhere) {
                 continue;
             }
-            match pair.parting(self.holdings.get(pair.here)?.map(|held| held.flags)) {
-                Parting::Remove => removals.push(uid),
+            let held = self.holdings.get(pair.here)?;
+            match pair.parting(held.map(|held| held.flags)) {
+                Parting::Remove => {
+                    removals.push(uid);
+                    if let Some(held) = held.filter(|_| self.from_files.has_any) {
+                        self.from_files.leaving.insert(held.digest, [])?;
+                    }
+                }
                 parting => {
                     self.books.kept += u64::from(parting == Parting::Keep);
                     self.record.forget(name, uid)?;

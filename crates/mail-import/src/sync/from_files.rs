@@ -22,12 +22,18 @@ pub struct FromFiles {
     pub has_any: bool,
     /// Every folder has taken its own messages.
     pub is_settled: bool,
+    /// No run over IMAP came before this one. Otherwise a message that is gone may have had a pair, and so does not
+    /// explain another one that is missing.
+    pub is_first_run: bool,
+    /// The contents that this run will remove from a folder. The server may have moved them, so they are stored again.
+    pub leaving: SpillMap<4, 0>,
 }
 
 impl FromFiles {
-    /// Reads the record.
-    pub fn read(sync: &Sync<'_>) -> io::Result<Self> {
-        let mut all = Self::default();
+    /// Reads the record for another round.
+    pub fn read(self, sync: &Sync<'_>) -> io::Result<Self> {
+        let Self { is_first_run, leaving, .. } = self;
+        let mut all = Self { is_first_run, leaving, ..Self::default() };
         let Some(mailbox) = &sync.mailbox else { return Ok(all) };
         let brought = Brought::of(sync.records, sync.address, mailbox);
         for content in brought.read() {
@@ -61,6 +67,9 @@ impl FromFiles {
     /// The contents with which a message came.
     pub fn find(&mut self, digests: Digests) -> io::Result<Vec<Digest>> {
         let (mut contents, mut cursor) = (Vec::new(), Cursor::new(&digests[2]));
+        if self.leaving.get(digests[0])?.is_some() {
+            return Ok(contents);
+        }
         for digest in digests {
             contents.extend(self.counts.get(digest)?.map(|_| digest));
         }

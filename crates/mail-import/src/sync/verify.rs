@@ -102,7 +102,7 @@ impl Task<'_> {
             }
         }
         for content in contents {
-            if self.from_files.take(content)? {
+            if self.from_files.is_first_run && self.from_files.take(content)? {
                 return Ok(Fate::Deleted);
             }
         }

@@ -232,5 +232,14 @@ async fn what_was_moved_or_deleted_after_an_import_of_files_lands_once() -> anyh
     there(&format!("expunge -u {ANN} mailbox INBOX uid 4"))?;
     let report = import("")?;
     ensure!(report["kept"] == 1 && report["removed"] == 0 && report["stored"] == 0, "{report}");
+
+    // The deletion of the copy from the files must not count for the one that the server moves.
+    let mut imap = front.login(ANN)?;
+    for command in ["SELECT Work", "STORE 1 +FLAGS (\\Deleted)", "CLOSE"] {
+        imap.ok(command)?;
+    }
+    there(&format!("move -u {ANN} New mailbox INBOX subject both"))?;
+    let report = import("")?;
+    ensure!(report["stored"] == 1 && report["removed"] == 1, "{report}");
     Ok(())
 }
