@@ -120,6 +120,7 @@ fn adopt(context: &Context, said: &BackupFindings) {
         mailboxes: ids.map(|mailbox| FailedMailbox { mailbox, base_from }).collect(),
         all_bases_from: said.all_bases_from.min(limit),
         last_mark: 0,
+        expiry: backup::ExpiryBounds::default(),
         verified: (said.verified_ms > 0).then(|| timestamp(said.verified_ms.min(context.now_ms()))),
     };
     for FailedMailbox { mailbox, .. } in &findings.mailboxes {

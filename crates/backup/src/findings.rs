@@ -20,9 +20,20 @@ pub struct Findings {
     pub all_bases_from: u64,
     /// The highest number that a mark has had. Earlier releases write no receipt that would show it.
     pub last_mark: u64,
+    /// How far expiry has gone, which a longer `keep` does not undo.
+    pub expiry: ExpiryBounds,
     /// When the last verification that read all objects started.
     #[serde(with = "text::optional")]
     pub verified: Option<Timestamp>,
+}
+
+/// The numbers below which objects may have been deleted on purpose.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ExpiryBounds {
+    /// The oldest retained point.
+    pub point: u64,
+    /// The oldest segment that the retained points needed.
+    pub segment: u64,
 }
 
 /// A mailbox that could not be restored.

@@ -44,7 +44,7 @@ mod write;
 pub use crate::config::{Config, FORMAT};
 pub use crate::entry::{DatabaseState, MailboxEntry, MailboxRef, PointHeader};
 pub use crate::error::{Damage, Error};
-pub use crate::findings::{FailedMailbox, Findings};
+pub use crate::findings::{ExpiryBounds, FailedMailbox, Findings};
 pub use crate::key::Key;
 pub use crate::mark::{Erasure, Hold, HoldContents, Mark, Marks, Restore, Scope};
 pub use crate::mark_directory::MarkDirectory;

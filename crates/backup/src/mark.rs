@@ -96,7 +96,7 @@ pub struct Hold {
     pub until: Timestamp,
     /// What was there when the hold was placed. Earlier releases did not record it.
     #[serde(default)]
-    pub contents: HoldContents,
+    pub contents: Option<HoldContents>,
 }
 
 /// What tells a hold's loss from what had expired before it.

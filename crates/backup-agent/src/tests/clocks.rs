@@ -165,8 +165,7 @@ async fn a_full_repository_expires_and_then_continues() -> Result<()> {
 async fn a_retired_repository_expires_whole_apart_from_its_holds() -> Result<()> {
     let (mut world, times) = World::with_history().await?;
     let (time, until) = (timestamp(world.now()), timestamp(world.now() + millis(100 * DAY)));
-    let hold =
-        Hold { time, mailbox: id("ann"), first: 1, last: 1, until, contents: Default::default() };
+    let hold = Hold { time, mailbox: id("ann"), first: 1, last: 1, until, contents: None };
     world.repository().await?.write_mark(Mark::Hold(hold)).await?;
     world.settings.retired = true;
     let expire = async |days: u32| {
@@ -195,8 +194,7 @@ async fn a_retired_repository_does_not_end_while_a_segment_shows_that_a_mark_is_
 -> Result<()> {
     let (mut world, _) = World::with_history().await?;
     let (time, until) = (timestamp(world.now()), timestamp(world.now() + millis(100 * DAY)));
-    let hold =
-        Hold { time, mailbox: id("ann"), first: 1, last: 1, until, contents: Default::default() };
+    let hold = Hold { time, mailbox: id("ann"), first: 1, last: 1, until, contents: None };
     world.repository().await?.write_mark(Mark::Hold(hold)).await?;
     world.once().await?;
     for name in [world.names("marks/"), world.names("config.mark-")].concat() {

@@ -76,7 +76,7 @@ async fn a_hold_keeps_a_mailbox_without_locks_until_it_ends() -> Result<()> {
         first: 1,
         last: 1,
         until,
-        contents: Default::default(),
+        contents: None,
     };
     world.repository().await?.write_mark(Mark::Hold(hold)).await?;
     world.dag.expunge("ann", 1);
@@ -168,14 +168,8 @@ async fn the_loss_of_the_newest_mark_stops_expiry_until_an_operator_has_made_up_
         let mut world = World::new().await?;
         world.once().await?;
         let (time, until) = (timestamp(world.now()), timestamp(world.now() + millis(150 * DAY)));
-        let hold = Mark::Hold(Hold {
-            time,
-            mailbox: id("ann"),
-            first: 1,
-            last: 1,
-            until,
-            contents: Default::default(),
-        });
+        let hold =
+            Mark::Hold(Hold { time, mailbox: id("ann"), first: 1, last: 1, until, contents: None });
         world.repository().await?.write_mark(hold.clone()).await?;
         // Either a segment or the receipt is enough to show the loss.
         if has_round {

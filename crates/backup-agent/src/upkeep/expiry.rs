@@ -42,6 +42,7 @@ impl Expiry {
             };
             needs.push(retained);
         }
+        let bounds = needs.first().map(Needs::bounds);
         let marks = count_marks(context);
         needs.extend(needs_of_marks(context, now_ms).await?);
 
@@ -58,6 +59,7 @@ impl Expiry {
             if count_marks(context) != marks {
                 break;
             }
+            repository.note_expiry(bounds.unwrap_or_default());
             for object in objects {
                 self.delete(context, object, now_ms).await?;
             }

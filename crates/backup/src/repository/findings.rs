@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Repository;
 use super::fetch::Source;
 use super::listing::{Link, Loss};
-use crate::{Damage, Error, FailedMailbox, Findings, Kind, Needs, ObjectName};
+use crate::{Damage, Error, ExpiryBounds, FailedMailbox, Findings, Kind, Needs, ObjectName};
 
 /// The objects, and the mailboxes, that are named one by one. Every segment repeats them.
 const NAMED: usize = 256;
@@ -44,6 +44,7 @@ impl Repository {
                 .collect(),
             all_bases_from: listing.failed.of_all,
             last_mark: listing.last_mark,
+            expiry: listing.expiry,
             verified: listing.verified,
         }
     }
@@ -86,15 +87,24 @@ impl Repository {
         Ok(())
     }
 
-    /// Adopts only the highest number of a mark, which shows whether the newest marks are missing.
+    /// Adopts only the highest number of a mark, which shows whether the newest marks are missing, and how far
+    /// expiry has gone.
     pub async fn recall_last_mark(&self) -> Result<(), Error> {
-        let last_mark = self.recorded_last_mark().await?;
+        let Some(segment) = self.newest_readable().await? else { return Ok(()) };
+        let Findings { last_mark, expiry, .. } = segment.index.findings;
+        self.note_expiry(expiry);
         // The mark may have been written between the listings of the marks and of the segments.
         if last_mark > self.listing().last_mark {
             self.list_marks().await?;
         }
         self.expect_marks(last_mark);
         Ok(())
+    }
+
+    /// Notes that objects below these bounds have been deleted on purpose.
+    pub fn note_expiry(&self, bounds: ExpiryBounds) {
+        let mut listing = self.listing_mut();
+        listing.expiry = listing.expiry.max(bounds);
     }
 
     pub(super) async fn recorded_last_mark(&self) -> Result<u64, Error> {

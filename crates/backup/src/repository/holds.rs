@@ -13,8 +13,13 @@ impl Listing {
     /// Whether a hold had any of these missing segments.
     pub(super) fn is_held(&self, first: u64, last: u64) -> bool {
         self.holds.iter().any(|hold| {
-            let (first, last) = (first.max(hold.first), last.min(hold.last));
-            first <= last && !hold.contents.gaps.iter().any(|gap| gap.0 <= first && last <= gap.1)
+            let (from, to) = (first.max(hold.first), last.min(hold.last));
+            let was_missing = match &hold.contents {
+                Some(contents) => contents.gaps.iter().any(|gap| gap.0 <= from && to <= gap.1),
+                // Expiry leaves a gap only after an earlier hold.
+                None => self.hold_ends.iter().any(|end| end + 1 == first),
+            };
+            from <= to && !was_missing
         })
     }
 
@@ -26,7 +31,7 @@ impl Listing {
         let listed: BTreeSet<_> = self.names().filter_map(base).filter(is_held).collect();
         let mut lost = BTreeSet::new();
         for &Hold { mailbox, first, ref contents, .. } in &self.holds {
-            for &number in &contents.bases {
+            for &number in contents.iter().flat_map(|it| &it.bases) {
                 // A later base up to the first held point replaces it.
                 if listed.range((mailbox, number)..=(mailbox, number.max(first))).next().is_none() {
                     lost.insert((mailbox, number));
@@ -47,8 +52,9 @@ fn base(name: ObjectName) -> Option<(MailboxId, u64)> {
 impl Repository {
     /// Notes which holds are in force, so that [`Self::problems`] includes their losses.
     pub fn set_holds(&self, marks: &Marks, now: Timestamp) {
-        self.listing_mut().holds =
-            marks.holds.iter().filter(|it| it.until > now).cloned().collect();
+        let mut listing = self.listing_mut();
+        listing.hold_ends = marks.holds.iter().map(|it| it.last).collect();
+        listing.holds = marks.holds.iter().filter(|it| it.until > now).cloned().collect();
     }
 
     /// What a new hold with these needs has to record.
@@ -66,8 +72,9 @@ impl Repository {
     /// Looks for the missing objects of a hold. Returns what it needs, and whether its last point is restorable.
     pub async fn survey_hold(&self, hold: &Hold) -> Result<(Needs, bool), Error> {
         let needs = self.needs(hold.first..=hold.last, Some(hold.mailbox)).await?;
-        let entry = *self.point(hold.last).await?.entry(hold.mailbox)?;
-        self.survey(hold.last, &[entry], Some(needs.first_segment())).await?;
-        Ok((needs, self.protection(hold.last).has_objects(&entry)))
+        // A purged mailbox is not in the last point.
+        let entry = self.point(hold.last).await?.entry(hold.mailbox).ok().copied();
+        self.survey(hold.last, entry.as_slice(), Some(needs.first_segment())).await?;
+        Ok((needs, entry.is_none_or(|it| self.protection(hold.last).has_objects(&it))))
     }
 }

@@ -82,6 +82,9 @@ pub(super) struct Listing {
     pub keep: Option<Duration>,
     /// The holds that have not ended, as far as the caller has read them.
     pub holds: Vec<crate::Hold>,
+    /// The last point of every hold, also of those that have ended.
+    pub hold_ends: Vec<u64>,
+    pub expiry: crate::ExpiryBounds,
     pub erased: BTreeSet<MailboxId>,
     /// What reading has found.
     pub damage: BTreeMap<ObjectName, Damage>,
@@ -249,7 +252,8 @@ impl Listing {
         self.doubtful = earlier.doubtful;
         self.last_mark = self.last_mark.max(earlier.last_mark);
         (self.written_off_marks, self.keep) = (earlier.written_off_marks, earlier.keep);
-        self.holds = earlier.holds;
+        (self.holds, self.hold_ends, self.expiry) =
+            (earlier.holds, earlier.hold_ends, earlier.expiry);
         for (name, stored) in earlier.objects {
             match matches!(name.kind, Kind::Segment { .. }) && Some(name) > last {
                 true => self.objects.extend([(name, stored)]),

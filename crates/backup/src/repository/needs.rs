@@ -46,6 +46,11 @@ impl Needs {
         }
     }
 
+    /// Where expiry stops if these are the retained points.
+    pub fn bounds(&self) -> crate::ExpiryBounds {
+        crate::ExpiryBounds { point: self.first, segment: self.first_segment }
+    }
+
     /// The number of the oldest needed segment.
     pub fn first_segment(&self) -> u64 {
         self.first_segment

@@ -131,7 +131,7 @@ impl Listing {
         let times = || self.chain(number..=u64::MAX).filter_map(PointInfo::of).map(|it| it.time);
         let end =
             times().next().zip(self.keep).and_then(|(next, keep)| next.checked_add(keep).ok());
-        end.is_some() && end <= times().next_back()
+        number < self.expiry.point || (end.is_some() && end <= times().next_back())
     }
 }
 
@@ -141,7 +141,7 @@ impl Repository {
         self.listing_mut().keep = Some(keep);
     }
 
-    /// Whether this point, or the next listed one, is older than `keep`.
+    /// Whether this point, or the next listed one, is older than `keep`, or was before `keep` was raised.
     pub fn is_old(&self, number: u64) -> bool {
         self.listing().is_old(number)
     }

@@ -109,6 +109,7 @@ impl Repository {
     /// hold keeps, so those that end before the point `from` and are not held are left out. Use [`crate::Needs::first_segment`], or 0.
     pub fn problems(&self, from: u64) -> Vec<Problem> {
         let listing = self.listing();
+        let from = if from > 0 { from.max(listing.expiry.segment) } else { 0 };
         let mut problems: Vec<_> =
             listing.config_error.clone().map(Problem::Config).into_iter().collect();
 

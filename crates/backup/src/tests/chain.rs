@@ -113,7 +113,7 @@ async fn marks_are_read_back_and_a_lost_or_damaged_one_is_reported() {
         first: 1,
         last: 1,
         until: time_of(99),
-        contents: Default::default(),
+        contents: None,
     };
     let erasure = Erasure { time: time_of(1), mailbox: BEN };
     let started = restore(5, Scope::Mailboxes(vec![ANN, BEN]), false);

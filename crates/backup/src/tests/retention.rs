@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::world::*;
-use crate::{Hold, Kind, Marks, Problem};
+use crate::{ExpiryBounds, Hold, Kind, Marks, Problem};
 
 #[tokio::test]
 async fn the_retained_points_are_readable_after_everything_else_is_deleted() {
@@ -57,7 +57,7 @@ async fn a_missing_point_is_lost_if_a_hold_covers_it_and_otherwise_expired() {
     repository.delete(world.segment(2)).await.unwrap();
     let needs = repository.needs(1..=5, Some(ANN)).await.unwrap();
     let (time, until, contents) = (time_of(12), time_of(100), repository.hold_contents(&needs));
-    let hold = Hold { time, mailbox: ANN, first: 1, last: 5, until, contents };
+    let hold = Hold { time, mailbox: ANN, first: 1, last: 5, until, contents: Some(contents) };
     let marks = Marks { holds: vec![hold], ..Marks::default() };
     repository.set_holds(&marks, time);
     repository.delete(world.segment(7)).await.unwrap();
@@ -67,6 +67,9 @@ async fn a_missing_point_is_lost_if_a_hold_covers_it_and_otherwise_expired() {
         "one expired before the hold, and one after its points"
     );
 
+    repository.note_expiry(ExpiryBounds { point: 10, segment: 8 });
+    repository.set_keep(std::time::Duration::from_secs(86_400));
+    assert_eq!(repository.problems(1), [], "a longer `keep` does not turn expiry into a loss");
     repository.delete(world.segment(4)).await.unwrap();
     for base in repository.objects(|it| matches!(it.kind, Kind::Base { .. })) {
         repository.delete(base.name).await.unwrap();

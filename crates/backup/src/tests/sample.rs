@@ -21,14 +21,7 @@ fn folder(format: u64) -> PathBuf {
 fn marks() -> (Hold, Erasure, Restore) {
     let (time, dag, scope) = (time_of(6), DagId([7; 16]), Scope::Database("DB1".to_owned()));
     (
-        Hold {
-            time,
-            mailbox: ANN,
-            first: 1,
-            last: 6,
-            until: time_of(1_000),
-            contents: Default::default(),
-        },
+        Hold { time, mailbox: ANN, first: 1, last: 6, until: time_of(1_000), contents: None },
         Erasure { time, mailbox: CAT },
         Restore {
             time,

@@ -109,6 +109,7 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
     let (repository, end) = args.end.open().await?;
     let oldest = repository.oldest().map_or(end.time(), |point| point.time);
     let marks = repository.marks().await.map_err(cannot_use("read the holds"))?;
+    repository.recall_last_mark().await.map_err(cannot_use("read the latest point"))?;
     repository.set_holds(&marks, end.time());
     let mut start = repository.point_at(Some(args.since.max(oldest).min(end.time()))).await;
     // From an earlier start, the history says whether the points in between have expired or are lost.

@@ -83,7 +83,7 @@ pub async fn run(args: &HoldArgs, form: Form) -> Result {
     }
 
     let (first, last) = points.into_inner();
-    let contents = repository.hold_contents(&needs);
+    let contents = Some(repository.hold_contents(&needs));
     let hold = Hold { time: now, mailbox, first, last, until: *until, contents };
     let covers = |it: &Hold| {
         it.mailbox == mailbox && it.first <= first && it.last >= last && it.until >= *until
