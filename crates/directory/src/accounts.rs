@@ -37,11 +37,11 @@ pub use order::{
     ItemResults, MergeAccounts, Merged, NewAppPassword, Refusal, SetAccounts, SetDomains,
     SetForwards, TextList,
 };
-pub(super) use record::Field;
 pub use record::{
     ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp,
     Target, account, forward, is_hosted, page,
 };
+pub(super) use record::{Field, name_id};
 
 #[cfg(test)]
 mod merge_test;

@@ -31,7 +31,7 @@ pub fn apply<V: StateView>(
     if command.stamp.is_some() {
         mark_orphans(&mut change, Generation::of_term(at.term))?;
     }
-    let verdict = match order {
+    let mut verdict = match order {
         Order::Reserve(order) => reserve(&mut change, command.at_ms, order)?,
         Order::Confirm(order) => confirm(&mut change, order)?,
         Order::Retire(order) => alter::retire(&mut change, order)?,
@@ -59,13 +59,17 @@ pub fn apply<V: StateView>(
         Order::RestoreReleases(order) => accounts::release::restore(&mut change, order)?,
     };
     if command.stamp.is_some() && verdict.is_ok() {
-        accounts::release::apply(&mut change)?;
+        let conflicts = match &mut verdict {
+            Ok(Outcome::MergedMailboxes(merged)) => Some(&mut merged.conflicts),
+            _ => None,
+        };
+        accounts::release::apply(&mut change, conflicts)?;
     }
     if let Some(stamp) = command.stamp.filter(|_| !matches!(order, Order::MergeMailboxes(_))) {
         stamps::note(&mut change, stamp)?;
     }
     if command.stamp.is_some() {
-        accounts::history::note(&mut change)?;
+        accounts::history::note(&mut change, matches!(order, Order::MergeMailboxes(_)))?;
     }
     match verdict {
         Ok(outcome) => change.finish(outcome.into()),

@@ -77,6 +77,7 @@ impl<V: StateView> Merge<'_, '_, V> {
         let Some(record) = query::by_id(&*self.change, id)?.filter(|it| it.confirmed) else {
             return self.unlisted(old, stamps);
         };
+        crate::accounts::release::end_forwards(self.change, &id.0, &old.ended_forwards)?;
         let mut here = Listed { record: record.clone(), stamps: stamps.clone() };
         match self.order.step() {
             Step::Release if is_purged => self.purge(&mut here, old)?,

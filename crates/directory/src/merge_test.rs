@@ -1211,3 +1211,126 @@ fn an_alias_passes_its_forward_to_no_other_address_if_its_promotion_gives_way() 
     let before = forwards(&serving);
     assert_eq!(forwards(&merged(serving, &lost, &shared)), before);
 }
+
+/// Every history of up to two steps that change something, each with the addresses whose forwards it has set or removed.
+fn forward_histories(start: &Site, side: &str) -> Vec<(String, Site, BTreeSet<String>)> {
+    let mut all = vec![(String::new(), start.clone(), BTreeSet::new())];
+    for depth in 0..2 {
+        for (name, before, touched) in all.clone().into_iter().skip(depth) {
+            for step in ["readd", "rename", "-u", "x", "Fu", "Ru", "Fx", "Rx"] {
+                let (mut site, mut touched) = (before.clone(), touched.clone());
+                let (own, has_alias) =
+                    (site.addresses(1).remove(0), site.addresses(1).contains(&HR.into()));
+                let (source, to) = (
+                    if step.ends_with('u') { &own[..] } else { HR },
+                    format!("{side}{depth}@far.example"),
+                );
+                match step {
+                    "readd" => site.demote(1),
+                    "rename" => site.rename(1, &own, &format!("{side}{depth}@a.example")),
+                    "-u" => site.readdress(1, &[], &[&own]),
+                    "x" if has_alias => site.readdress(1, &[], &[HR]),
+                    "x" => site.readdress(1, &[HR], &[]),
+                    _ if source == HR && (!has_alias || own == HR) => {}
+                    _ => {
+                        site.forward(
+                            source,
+                            &[source, &to][..if step.starts_with('F') { 2 } else { 0 }],
+                        );
+                        touched.insert(source.into());
+                        touched.extend((source == own).then(|| "own".into()));
+                    }
+                }
+                if site.addresses(1) != before.addresses(1) || forwards(&site) != forwards(&before)
+                {
+                    all.push((format!("{name} {step}"), site, touched));
+                }
+            }
+        }
+    }
+    all
+}
+
+#[test]
+fn no_forward_is_dropped_unlisted_and_no_removed_one_is_kept() {
+    // Each forward has an outside target of its own.
+    let live = |site: &Site| -> BTreeMap<String, String> {
+        forwards(site)
+            .into_iter()
+            .map(|(source, to)| (to.last().unwrap().address.clone(), source))
+            .collect()
+    };
+    let mut wrong = Vec::new();
+    for (has_second, is_lost_later) in [(false, false), (false, true), (true, false), (true, true)]
+    {
+        let mut shared = Site { has_stamps: true, ..Site::with(&[]) };
+        shared.create(1, ANN);
+        shared.readdress(1, &[HR], &[]);
+        shared.forward(ANN, &[ANN, PRIVATE]);
+        shared.forward(HR, &[HR, NEWER][..2 * usize::from(has_second)]);
+        let first = live(&shared);
+        let [servings, losts] =
+            [("s", !is_lost_later), ("l", is_lost_later)].map(|(side, is_later)| {
+                let now = Stamp { ms: 10_000 + 10_000 * u64::from(is_later), ..shared.now };
+                let all = forward_histories(&Site { now, ..shared.clone() }, side).into_iter();
+                Vec::from_iter(
+                    all.map(|(name, site, touched)| (name, site.clone(), touched, live(&site))),
+                )
+            });
+        for (here, there) in servings.iter().flat_map(|one| losts.iter().map(move |it| (one, it))) {
+            let mut site = here.1.clone();
+            site.merge_all(&there.1, &[]);
+            let (now, listed) = (live(&site), report::page(&site.state, &[], 99).unwrap().changes);
+            let mut fail = |what: &str, to: &str| {
+                wrong.push(format!(
+                    "{what} {to} x={has_second} late={is_lost_later} S:{} L:{}",
+                    here.0, there.0
+                ));
+            };
+            // Changes of only one site are no conflict.
+            for (one, other) in [(here, there), (there, here)] {
+                if other.0.is_empty() && (now != one.3 || !listed.is_empty()) {
+                    fail("changed", "");
+                }
+            }
+            for (one, other, may_yield) in [(here, there, is_lost_later), (there, here, false)] {
+                for (to, source) in one.3.clone() {
+                    let is_own = one.1.addresses(1)[0] == source;
+                    if first.contains_key(&to) && !other.3.contains_key(&to) {
+                        if now.contains_key(&to) || listed.iter().any(|it| it.text.ends_with(&to)) {
+                            fail("kept", &to);
+                        }
+                        continue;
+                    }
+                    let is_replaced =
+                        other.2.contains(&source) || (is_own && other.2.contains("own"));
+                    let is_explained = (may_yield && is_replaced && !first.contains_key(&to))
+                        || (!is_own && !site.addresses(1).contains(&source));
+                    if !is_explained
+                        && !now.contains_key(&to)
+                        && !listed.iter().any(|it| it.text.ends_with(&to))
+                    {
+                        fail("dropped", &to);
+                    }
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{} cases:\n{}", wrong.len(), wrong.join("\n"));
+}
+
+#[test]
+fn a_repeated_forward_stays_settled_when_it_moves_to_the_listed_primary_address() {
+    let shared = common();
+    let (mut serving, mut lost) = (shared.clone(), shared.clone());
+    serving.now.ms += 1_000;
+    for (site, own, to) in [(&mut lost, CAT, PRIVATE), (&mut serving, HR, NEWER)] {
+        site.rename(1, ANN, own);
+        site.forward(own, &[own, to]);
+    }
+    serving.merge_all(&lost, &[]);
+    assert_eq!(serving.reported(), [(1, ChangeKind::Forward), (1, ChangeKind::PrimaryAddress)]);
+    serving.forward(HR, &[HR, PRIVATE]);
+    serving.demote(1);
+    assert_eq!(serving.reported(), []);
+}

@@ -10,11 +10,13 @@ use bytes::Bytes;
 use dag_types::change::{Change, Fault, decode, read};
 use dag_types::{MailboxId, StateView};
 
+use crate::accounts::Field;
+use crate::accounts::history::History;
 use crate::apply::Verdict;
 use crate::record::MailboxRecord;
 use crate::response::Outcome;
 use crate::stamps::{self, LostPurge};
-use crate::table::REPORT;
+use crate::table::{FORWARDS, REPORT};
 use crate::{accounts, address, query};
 
 const REMOVED_AT_ONCE: usize = 5_000;
@@ -127,7 +129,7 @@ change_kinds! {
     Domain = 36, "domain";
 }
 
-/// One entry of the report. Its values are those of the lost site.
+/// One entry of the report. Its values are those of the lost site, or of a forward that the merge has displaced.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct UnmergedChange {
     /// Sixteen bytes, all zero for a change of the whole DAG.
@@ -258,6 +260,21 @@ pub(crate) fn add<V: StateView>(
     Ok(())
 }
 
+/// The entry belongs to the mailbox that has the source, if any, so that its purge removes it.
+pub(crate) fn add_forward<V: StateView>(
+    change: &mut Change<'_, V>,
+    source: &str,
+    old: &accounts::ForwardRecord,
+    is_foreign: bool,
+) -> Result<(), Fault<V::Error>> {
+    let owner = accounts::release::owner(&*change, source)?;
+    let entry =
+        UnmergedChange::new(owner.map_or(MailboxId::NIL, |it| it.id()), ChangeKind::Forward);
+    let lines: Vec<&str> =
+        [source].into_iter().chain(old.targets.iter().map(|it| &it.address[..])).collect();
+    add(change, UnmergedChange { text: lines.join("\n"), number: is_foreign.into(), ..entry })
+}
+
 pub(crate) fn dismiss<V: StateView>(
     change: &mut Change<'_, V>,
     order: &DismissReport,
@@ -287,8 +304,19 @@ fn is_in_effect<V: StateView>(view: &V, entry: &UnmergedChange) -> Result<bool, 
     let Some(source) = lines.next().filter(|_| entry.kind() == ChangeKind::Forward) else {
         return Ok(false);
     };
-    let targets = accounts::forward(view, source)?.unwrap_or_default().targets;
-    Ok(lines.eq(targets.iter().map(|target| &target.address[..])))
+    let mut now = accounts::forward(view, source)?.unwrap_or_default();
+    // The forward that repeated it may have moved on to a new primary address.
+    if !now.is_present()
+        && lines.clone().next().is_some()
+        && let Some(owner) = accounts::release::owner(view, source)?
+        && let Some(own) = accounts::forward(view, &owner.address.to_ascii_lowercase())?
+        && History::of(view, FORWARDS, &accounts::name_id(source))?.has(Field::Row, own.origin())
+    {
+        now = own;
+    }
+    let moved = |line| if str::eq_ignore_ascii_case(line, source) { &now.source[..] } else { line };
+    let targets = now.targets.iter().map(|target| &target.address[..]);
+    Ok(lines.clone().eq(targets.clone()) || (now.source != source && lines.map(moved).eq(targets)))
 }
 
 /// A part of the report.

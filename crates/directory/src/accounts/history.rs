@@ -5,13 +5,15 @@
 
 use alloc::vec::Vec;
 
-use dag_types::StateView;
 use dag_types::change::{Change, Fault, read};
+use dag_types::{MailboxId, StateView};
 
-use super::record::{AccountRecord, DomainRecord, Field, ForwardRecord, Stamp, row};
+use super::record::{AccountRecord, DomainRecord, Field, ForwardRecord, Stamp, forward, row};
+use super::release::owner;
 use crate::alter::ADDRESSES_MAX;
+use crate::query;
 use crate::stamps::MailboxStamps;
-use crate::table::{ACCOUNTS, DOMAINS, FORWARDS, HISTORIES, STAMPS};
+use crate::table::{ACCOUNTS, DOMAINS, FORWARDS, HISTORIES, MAILBOXES, STAMPS};
 
 /// A merge reports a value whose stamp has been dropped, although it was only superseded.
 const STAMPS_MAX: usize = 64;
@@ -35,9 +37,42 @@ impl History {
         Ok(read(view, &key(table, id), "former stamps")?.unwrap_or_default())
     }
 
-    pub(super) fn has(&self, field: Field<'_>, at: Stamp) -> bool {
+    /// The forwards that the addresses of a mailbox have, by the stamps with which they were set.
+    pub(super) fn live_forwards<V: StateView>(
+        view: &V,
+        mailbox: &[u8],
+    ) -> Result<Self, Fault<V::Error>> {
+        let hashes =
+            forwards_of(view, mailbox)?.iter().map(|it| hash(Field::Row, it.origin())).collect();
+        Ok(Self { hashes })
+    }
+
+    /// The forwards that a mailbox has had, and has at none of its addresses now.
+    pub(crate) fn ended_forwards<V: StateView>(
+        view: &V,
+        mailbox: &[u8],
+    ) -> Result<Self, Fault<V::Error>> {
+        let mut ended = Self::of(view, MAILBOXES, mailbox)?;
+        if !ended.hashes.is_empty() {
+            let live = Self::live_forwards(view, mailbox)?;
+            ended.hashes.retain(|it| !live.hashes.contains(it));
+        }
+        Ok(ended)
+    }
+
+    pub(crate) fn has(&self, field: Field<'_>, at: Stamp) -> bool {
         self.hashes.contains(&hash(field, at))
     }
+}
+
+/// The forwards of a mailbox's addresses.
+pub(super) fn forwards_of<V: StateView>(
+    view: &V,
+    mailbox: &[u8],
+) -> Result<Vec<ForwardRecord>, Fault<V::Error>> {
+    let record = query::by_id(view, MailboxId::from_slice(mailbox).unwrap_or_default())?;
+    let texts = record.iter().flat_map(|it| it.texts());
+    texts.filter_map(|it| forward(view, &it.to_ascii_lowercase()).transpose()).collect()
 }
 
 /// Whether an old copy's stamp is that of a change which a mailbox has never had here. A value without a stamp is none.
@@ -98,14 +133,23 @@ fn key(table: u8, id: &[u8]) -> Vec<u8> {
     [&[HISTORIES, table], id].concat()
 }
 
-/// Records the stamps of whatever a command has replaced.
-pub(crate) fn note<V: StateView>(change: &mut Change<'_, V>) -> Result<(), Fault<V::Error>> {
+/// Records the stamps of whatever a command has replaced. A forward does not count as ended if the command
+/// `merges_mailboxes`, because the lost site may have it at another address.
+pub(crate) fn note<V: StateView>(
+    change: &mut Change<'_, V>,
+    merges_mailboxes: bool,
+) -> Result<(), Fault<V::Error>> {
     note_table(change, STAMPS, stamps_of)?;
     note_table(change, ACCOUNTS, |it: &AccountRecord| it.stamps().collect())?;
     note_table(change, DOMAINS, |it: &DomainRecord| [(Field::Row, it.at)].into())?;
     for key in change.written_keys(FORWARDS) {
         let before: Option<ForwardRecord> = row(change.before(), FORWARDS, &key[1..])?;
-        add(change, (FORWARDS, &key[1..]), before.map(|it| hash(Field::Row, it.origin())))?;
+        let Some(before) = before else { continue };
+        let replaced = [hash(Field::Row, before.origin())];
+        add(change, (FORWARDS, &key[1..]), replaced)?;
+        if !merges_mailboxes && let Some(owner) = owner(change.before(), &before.source)? {
+            add(change, (MAILBOXES, &owner.mailbox), replaced)?;
+        }
     }
     Ok(())
 }
@@ -147,6 +191,15 @@ pub(crate) fn supersede<V: StateView>(
     at: Stamp,
 ) -> Result<(), Fault<V::Error>> {
     add(change, (STAMPS, mailbox), [hash(field, at)])
+}
+
+/// Records a forward of a mailbox that a lost site has removed or replaced.
+pub(super) fn end<V: StateView>(
+    change: &mut Change<'_, V>,
+    mailbox: &[u8],
+    at: Stamp,
+) -> Result<(), Fault<V::Error>> {
+    add(change, (MAILBOXES, mailbox), [hash(Field::Row, at)])
 }
 
 /// A forward that moves to another address takes its history along.

@@ -105,12 +105,15 @@ pub(crate) fn merge<V: StateView>(
         let mut losers = Vec::new();
         let adopted = departures.adopt(&*change, old, &mut losers)?;
         // The lost site did not forward the mail of a mailbox that it never knew.
-        let is_known = order.owners.iter().any(|it| it.address == old.source);
-        let captures = reports && !is_known && owner(&*change, &old.source)?.is_some();
+        let known = order.owners.iter().find(|it| it.address == old.source);
+        let captures = reports && known.is_none() && owner(&*change, &old.source)?.is_some();
         let id = &adopted.as_ref().unwrap_or(old).id;
         let history = History::of(&*change, FORWARDS, &old.id)?;
         let is_here = row(&*change, FORWARDS, &old.id)?.as_ref() == Some(old);
+        let ended = known.map(|it| History::ended_forwards(&*change, &it.mailbox)).transpose()?;
+        let is_ended = ended.is_some_and(|it| it.has(Field::Row, old.origin()));
         let is_unknown = !is_here
+            && !is_ended
             && !history.has(Field::Row, old.origin())
             && (*id == old.id
                 || !History::of(&*change, FORWARDS, id)?.has(Field::Row, old.origin()));
@@ -119,9 +122,25 @@ pub(crate) fn merge<V: StateView>(
         let is_reported = reports
             && (is_from_lost_site(order, old.at, Some(is_unknown))
                 || (is_foreign && is_from_lost_site(order, old.at, None)));
-        if let Some(adopted) = adopted.as_ref().filter(|_| !captures) {
+        if let Some(adopted) = adopted.as_ref().filter(|_| !captures && !is_ended) {
             let is_moved = adopted.id != old.id;
-            merged.taken += u64::from(take_forward(change, (adopted, is_moved), &history, ranked)?);
+            let current: ForwardRecord = row(&*change, FORWARDS, id)?.unwrap_or_default();
+            // The old row did not replace a forward that the lost site still had.
+            let is_live_there = owner(&*change, &current.source)?.is_some_and(|here| {
+                let mut owners = order.owners.iter().filter(|it| it.mailbox == here.mailbox);
+                owners.any(|it| it.forwards.has(Field::Row, current.origin()))
+            });
+            if is_live_there && is_moved && current.was_promoted && !old.is_present() {
+                continue;
+            }
+            if take_forward(change, (adopted, is_moved), &history, ranked)? {
+                merged.taken += 1;
+                let is_other = is_live_there || current.was_promoted != adopted.was_promoted;
+                if reports && is_other && current.is_present() && current.origin() != old.origin() {
+                    report::add_forward(change, &current.source, &current, false)?;
+                    merged.has_reported = true;
+                }
+            }
         }
         // What this site has purged or renamed is no conflict.
         let wanted = adopted.as_ref().map(|it| if losers.is_empty() { it } else { old });
@@ -130,7 +149,7 @@ pub(crate) fn merge<V: StateView>(
             // A marker has no source.
             let mut named = adopted.iter().chain([&now]).map(|it| &it.source);
             let source = named.find(|it| !it.is_empty()).unwrap_or(&old.source);
-            report_forward(change, source, wanted, wanted.is_present() && is_foreign)?;
+            report::add_forward(change, source, wanted, wanted.is_present() && is_foreign)?;
             merged.has_reported = true;
         } else {
             losers.retain(|it| !merged.conflicts.contains(it));
@@ -192,24 +211,6 @@ fn report_domain<V: StateView>(
     let entry = UnmergedChange::new(MailboxId::NIL, ChangeKind::Domain);
     report::add(change, UnmergedChange { text, number: old.is_present().into(), ..entry })?;
     Ok(true)
-}
-
-/// The entry belongs to the mailbox that has the source, if any, so that its purge removes it.
-fn report_forward<V: StateView>(
-    change: &mut Change<'_, V>,
-    source: &str,
-    old: &ForwardRecord,
-    is_foreign: bool,
-) -> Result<(), Fault<V::Error>> {
-    let owner = owner(&*change, source)?;
-    let entry =
-        UnmergedChange::new(owner.map_or(MailboxId::NIL, |it| it.id()), ChangeKind::Forward);
-    let lines: Vec<&str> =
-        [source].into_iter().chain(old.targets.iter().map(|it| &it.address[..])).collect();
-    report::add(
-        change,
-        UnmergedChange { text: lines.join("\n"), number: is_foreign.into(), ..entry },
-    )
 }
 
 /// Returns whether the old row was taken.

@@ -213,6 +213,9 @@ pub struct ForwardRecord {
     /// version 4.
     #[prost(uint64, tag = "6")]
     pub rewrites: u64,
+    /// It was set for an alias, which has become the primary address since. From DAG version 4.
+    #[prost(bool, tag = "7")]
+    pub was_promoted: bool,
 }
 
 impl ForwardRecord {
@@ -242,7 +245,7 @@ pub(super) fn key(table: u8, id: &[u8]) -> Vec<u8> {
     [&[table], id].concat()
 }
 
-pub(super) fn name_id(name: &str) -> Bytes {
+pub(crate) fn name_id(name: &str) -> Bytes {
     Bytes::copy_from_slice(&blake3::hash(name.as_bytes()).as_bytes()[..16])
 }
 

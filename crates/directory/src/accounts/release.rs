@@ -26,15 +26,17 @@ use bytes::Bytes;
 use dag_types::change::{Change, Fault, read};
 use dag_types::{MailboxId, StateView};
 
-use super::history;
+use super::history::{self, History};
 use super::order::Merged;
-use super::record::{FORWARDS, ForwardRecord, Stamp, Target, forward, key, name_id, page, row};
+use super::record::{
+    FORWARDS, Field, ForwardRecord, Stamp, Target, forward, key, name_id, page, row,
+};
 use crate::address::{self, Address};
 use crate::apply::Verdict;
 use crate::record::MailboxRecord;
 use crate::response::{Altered, NoMailbox, Outcome, Rejection};
 use crate::table::{ADDRESSES, MAILBOXES, RELEASES};
-use crate::{query, stamps};
+use crate::{query, report, stamps};
 
 /// The mailboxes that an address has left.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -59,6 +61,9 @@ pub struct Owner {
     /// It was the mailbox's primary address.
     #[prost(bool, tag = "3")]
     pub is_primary: bool,
+    /// The forwards that the mailbox had at any of its addresses.
+    #[prost(message, required, tag = "4")]
+    pub forwards: History,
 }
 
 /// An operator has joined two mailboxes, so the forwards that list the first one list the second instead.
@@ -153,8 +158,13 @@ pub(crate) fn restore<V: StateView>(
     Ok(Ok(Outcome::Merged(Merged::default())))
 }
 
-/// Applies the rule to every address that the command has taken from a mailbox.
-pub(crate) fn apply<V: StateView>(change: &mut Change<'_, V>) -> Result<(), Fault<V::Error>> {
+/// Applies the rule to every address that the command has taken from a mailbox. A merge reports a forward that
+/// gives way to that of an alias, because no operator has seen the two together. Its mailbox is then added to
+/// the merge's `conflicts`.
+pub(crate) fn apply<V: StateView>(
+    change: &mut Change<'_, V>,
+    conflicts: Option<&mut Vec<Bytes>>,
+) -> Result<(), Fault<V::Error>> {
     let mut departures = Departures::default();
     for key in change.written_keys(ADDRESSES) {
         let address = String::from_utf8_lossy(&key[1..]);
@@ -177,7 +187,24 @@ pub(crate) fn apply<V: StateView>(change: &mut Change<'_, V>) -> Result<(), Faul
         let record = ReleaseRecord { mailbox: mailbox.clone(), had_others };
         change.put(key(RELEASES, &name_id(address)), &record);
     }
-    rewrite_forwards(change, &departures)
+    rewrite_forwards(change, &departures, conflicts)
+}
+
+/// Removes the forwards of a mailbox that a lost site has removed or replaced, at whichever address they are here.
+pub(crate) fn end_forwards<V: StateView>(
+    change: &mut Change<'_, V>,
+    mailbox: &[u8],
+    ended: &History,
+) -> Result<(), Fault<V::Error>> {
+    if !ended.hashes.is_empty() {
+        for own in history::forwards_of(&*change, mailbox)? {
+            if ended.has(Field::Row, own.origin()) {
+                history::end(change, mailbox, own.origin())?;
+                change.put(key(FORWARDS, &own.id), &derived(&own, &own.source, Vec::new(), 1));
+            }
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn join<V: StateView>(change: &mut Change<'_, V>, order: &Join) -> Verdict<V::Error> {
@@ -199,11 +226,13 @@ pub(crate) fn join<V: StateView>(change: &mut Change<'_, V>, order: &Join) -> Ve
 fn rewrite_forwards<V: StateView>(
     change: &mut Change<'_, V>,
     departures: &Departures,
+    mut conflicts: Option<&mut Vec<Bytes>>,
 ) -> Result<(), Fault<V::Error>> {
     let mut moved = Vec::new();
     for (id, address) in &departures.primaries {
         if let Some(successor) = &departures.all[address].successor
-            && let Some(own) = row(&*change, FORWARDS, id)?
+            && let empty = forward(&*change, &successor.folded)?.map(|_| ForwardRecord::default())
+            && let Some(own) = row(&*change, FORWARDS, id)?.or(empty)
         {
             let targets = departures.targets(&*change, &own)?;
             moved.push((id, derived(&own, &successor.folded, targets, 0)));
@@ -218,8 +247,12 @@ fn rewrite_forwards<V: StateView>(
         let kept = match known.is_present() {
             // It replaces the mailbox's forward, which an old copy may still have.
             true => {
+                if let Some(conflicts) = conflicts.as_mut().filter(|_| own.is_present()) {
+                    conflicts.push(departures.all[&departures.primaries[from]].mailbox.clone());
+                    report::add_forward(change, &own.source, &own, false)?;
+                }
                 let at = known.at.max(Stamp::default().after(own.at));
-                ForwardRecord { at, set_at: Some(known.origin()), ..known }
+                ForwardRecord { at, set_at: Some(known.origin()), was_promoted: true, ..known }
             }
             // It returns to the marker that it left.
             false if known.origin() == own.origin() => {
@@ -294,7 +327,8 @@ impl OwnerReader {
         for address in named.flatten().collect::<BTreeSet<_>>() {
             if let Some(record) = owner(old, &address)? {
                 let is_primary = record.address.eq_ignore_ascii_case(&address);
-                owners.push(Owner { address, mailbox: record.mailbox, is_primary });
+                let forwards = History::live_forwards(old, &record.mailbox)?;
+                owners.push(Owner { address, mailbox: record.mailbox, is_primary, forwards });
             }
         }
         Ok(owners)
@@ -306,7 +340,7 @@ impl Departures {
     /// still list its owner.
     pub(super) fn since<V: StateView>(view: &V, owners: &[Owner]) -> Result<Self, Fault<V::Error>> {
         let mut departures = Self::default();
-        for Owner { address, mailbox, is_primary } in owners {
+        for Owner { address, mailbox, is_primary, .. } in owners {
             let id = MailboxId::from_slice(mailbox).unwrap_or_default();
             let now = owner(view, address)?;
             let has_left = match &now {
@@ -465,7 +499,7 @@ fn derived(
     if targets.iter().all(|target| target.folded == source) {
         return marker;
     }
-    ForwardRecord { source: source.into(), targets, ..marker }
+    ForwardRecord { source: source.into(), targets, was_promoted: old.was_promoted, ..marker }
 }
 
 /// Whether an operator has taken an address from a mailbox here, or has purged that mailbox.
@@ -486,7 +520,7 @@ pub fn without_detail(address: &str) -> Option<String> {
 }
 
 /// The mailbox of an address. A deleted one counts, and a reservation does not.
-pub(super) fn owner<V: StateView>(
+pub(crate) fn owner<V: StateView>(
     view: &V,
     folded: &str,
 ) -> Result<Option<MailboxRecord>, Fault<V::Error>> {

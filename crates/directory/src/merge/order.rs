@@ -69,6 +69,9 @@ pub struct OldEntry {
     /// The stamps that it had there before.
     #[prost(message, required, tag = "6")]
     pub history: History,
+    /// The forwards of its addresses that were removed or replaced there.
+    #[prost(message, required, tag = "7")]
+    pub ended_forwards: History,
 }
 
 /// The result of [`MergeMailboxes`]. Each list has mailbox IDs.
@@ -134,7 +137,9 @@ impl OldEntry {
         let known_purges = purges.filter_map(Result::transpose).collect::<Result<_, _>>()?;
         let is_deleted = deleted_until_ms != 0;
         let history = History::of(old, STAMPS, &stamps.mailbox)?;
-        let entry = Self { stamps, addresses, is_deleted, database, known_purges, history };
+        let ended_forwards = History::ended_forwards(old, &stamps.mailbox)?;
+        let entry =
+            Self { stamps, addresses, is_deleted, database, known_purges, history, ended_forwards };
         Ok(confirmed.then_some(entry))
     }
 }
