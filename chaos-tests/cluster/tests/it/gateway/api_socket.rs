@@ -205,7 +205,7 @@ async fn a_caller_needs_no_database_and_notices_no_move() -> anyhow::Result<()> 
         let notice = timeout(CALM, notices.message()).await??.context("the notices have ended")?;
         let position = notice.token.filter(|it| it.database_id == token.database_id);
         if position.is_some_and(|it| it.log_index >= token.log_index) {
-            ensure!(notice.changed == [ann.mailbox_id.clone()]);
+            ensure!(notice.changed == std::slice::from_ref(&ann.mailbox_id));
             break;
         }
     }
