@@ -67,7 +67,7 @@ impl Housekeeping {
         let (context, started_ms) = (&*self.context, self.context.now_ms());
         let inspected = damage::inspect(context).await;
         context.health.note(Job::Verification, "", &inspected);
-        let expired = self.expiry.run(context).await;
+        let expired = self.expiry.run(context, true).await;
         let retained = expired.and(self.locks.maintain(context).await);
         context.health.note(Job::Expiry, "", &retained);
         damage::review(context);
@@ -88,7 +88,7 @@ impl Housekeeping {
             return;
         }
         self.made_room = Some(Instant::now());
-        let expired = self.expiry.run(&self.context).await;
+        let expired = self.expiry.run(&self.context, false).await;
         self.context.health.note(Job::Expiry, "", &expired);
         // The next point ends the report of this failure.
         if expired.is_err() {

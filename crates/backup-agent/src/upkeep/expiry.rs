@@ -23,8 +23,8 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    /// In any doubt, it fails and deletes nothing.
-    pub async fn run(&mut self, context: &Context) -> anyhow::Result<()> {
+    /// In any doubt, it fails and deletes nothing. `can_announce`: further segments are being written.
+    pub async fn run(&mut self, context: &Context, can_announce: bool) -> anyhow::Result<()> {
         let repository = &context.repository;
         repository.refresh().await?;
         let now_ms = calendar::horizon_ms(context).await?;
@@ -44,7 +44,17 @@ impl Expiry {
         }
         let bounds = needs.first().map(Needs::bounds);
         let marks = count_marks(context);
-        needs.extend(needs_of_marks(context, now_ms).await?);
+        let of_marks = needs_of_marks(context, now_ms).await?;
+        // Behind held points, expiry leaves a gap. A segment announces it first, or a longer `keep` would make it a loss.
+        if let Some(bounds) = bounds.filter(|_| can_announce && !of_marks.is_empty()) {
+            repository.note_expiry(bounds);
+            let announced = lock(&context.damage).recorded.expiry.point;
+            let first = announced.max(repository.oldest().map_or(0, |point| point.number));
+            if first < bounds.point {
+                needs.push(repository.needs(first..=u64::MAX, None).await?);
+            }
+        }
+        needs.extend(of_marks);
 
         let is_needed = |name: &ObjectName| {
             needs.iter().any(|needs| needs.contains(name))

@@ -53,6 +53,12 @@ pub async fn replay<'a>(
             Some(step) => (step.number, step.time, step.entry),
             None => (start.number, start.time(), start.entry(id).ok().copied()),
         };
+        // The mailbox may have changed at points that have expired.
+        let expiry = gaps.iter().filter_map(|gap| match gap {
+            Error::Expired { first, .. } if *first > number => Some(first - 1),
+            _ => None,
+        });
+        let end = expiry.fold(end, u64::min);
         let read = match (&mut saved, step, entry) {
             (Some(saved), Some(step), _) => {
                 advance(repository, saved, step, end, is_behind).await.map(Some)
