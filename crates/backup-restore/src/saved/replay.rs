@@ -58,7 +58,7 @@ pub async fn replay<'a>(
             Error::Expired { first, .. } if *first > number => Some(first - 1),
             _ => None,
         });
-        let end = expiry.fold(end, u64::min);
+        let last = expiry.fold(end, u64::min);
         let read = match (&mut saved, step, entry) {
             (Some(saved), Some(step), _) => {
                 advance(repository, saved, step, end, is_behind).await.map(Some)
@@ -79,8 +79,8 @@ pub async fn replay<'a>(
             }
             (Err(error), _) if !is_of_mailbox(&error) => return Err(unreadable()(error)),
             // Segments outlast the bases from which their points were read. The repository knows what a hold has lost.
-            (Err(_), _) if repository.is_old(end) => {
-                gaps.extend((!was_behind).then_some(Error::Expired { first: number, last: end }));
+            (Err(_), _) if repository.is_old(last) => {
+                gaps.extend((!was_behind).then_some(Error::Expired { first: number, last }));
             }
             (Err(error), _) if !was_behind || !gaps.last().is_some_and(is_loss) => gaps.push(error),
             _ => {}

@@ -125,14 +125,26 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
             purged.ok_or_else(|| whose.not_found(&start))?.id
         }
     };
-    let mut chronicle = Chronicle {
-        repository: &repository,
-        timeline: Timeline::default(),
-        was_deleted: start.entry(id).is_ok().then_some(false),
-        points: Vec::new(),
-        removed: args.removed.then(Vec::new),
+    let (first_point, mut start) = (start.number, start);
+    let (chronicle, gaps) = loop {
+        let mut chronicle = Chronicle {
+            repository: &repository,
+            timeline: Timeline::default(),
+            was_deleted: start.entry(id).is_ok().then_some(false),
+            points: Vec::new(),
+            removed: args.removed.then(Vec::new),
+        };
+        let gaps = replay(&repository, id, &start, end.number, |it| chronicle.add(&it)).await?.gaps;
+        // Another mailbox's hold may keep a point at which this one has expired.
+        let has_begun = chronicle.points.first().is_some_and(|it| it.point == start.number);
+        if has_begun || start.entry(id).is_err() {
+            break (chronicle, gaps);
+        }
+        match after_expiry(&repository, &gaps, start.number..end.number).await? {
+            Some(later) => start = later,
+            None => break (chronicle, gaps),
+        }
     };
-    let gaps = replay(&repository, id, &start, end.number, |it| chronicle.add(&it)).await?.gaps;
     if chronicle.points.is_empty() {
         let what = format!("read mailbox {whose} from the backup");
         return Err(gaps
@@ -149,7 +161,7 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
     }));
     let mut problems: Vec<String> = damage.iter().map(ToString::to_string).collect();
     // A loss among held points looks like expiry to the replay, or lies before its start.
-    let is_covered = |last: u64| start.number <= last || args.since < oldest;
+    let is_covered = |last: u64| first_point <= last || args.since < oldest;
     if marks.holds.iter().any(|it| it.mailbox == id && is_covered(it.last)) {
         let is_own = |it: &Problem| match it {
             Problem::HeldBase { mailbox, .. } => *mailbox == id,
@@ -175,6 +187,26 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
     }
     let failure = Failure::new(Exit::Failed, "The history is incomplete.");
     Err(Failure { why: history.problems, ..failure.next("dagctl backup status") })
+}
+
+/// The first readable point after the earliest expired ones within a range.
+async fn after_expiry(
+    repository: &Repository,
+    gaps: &[Error],
+    within: std::ops::Range<u64>,
+) -> Result<Option<backup::Point>> {
+    let ends = gaps.iter().filter_map(|gap| match gap {
+        Error::Expired { last, .. } if within.contains(last) => Some(*last),
+        _ => None,
+    });
+    let Some(last) = ends.min() else { return Ok(None) };
+    for number in (last + 1..=within.end).filter(|it| repository.point_info(*it).is_some()) {
+        match repository.point(number).await {
+            Err(error) if error.is_damage() && repository.is_old(number) => {}
+            read => return read.map(Some).map_err(cannot_use("read the start of the history")),
+        }
+    }
+    Ok(None)
 }
 
 impl Chronicle<'_> {
