@@ -191,6 +191,9 @@ async fn the_loss_of_the_newest_mark_stops_expiry_until_an_operator_has_made_up_
         world.fails("a hold may be unknown").await?;
         assert_eq!(world.target.calls(Operation::Delete), deletes);
         world.settings.lost_marks = Some(1);
+        // Behind a hold, one pass announces the expiry and the next one deletes.
+        world.once().await?;
+        assert_eq!(world.target.calls(Operation::Delete), deletes);
         world.once().await?;
         ensure!(world.target.calls(Operation::Delete) > deletes);
         let held = world.restored(id("ann").into(), Some(backup::millis(time))).await?;
