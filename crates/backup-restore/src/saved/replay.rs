@@ -61,12 +61,18 @@ pub async fn replay<'a>(
         let last = expiry.fold(end, u64::min);
         let read = match (&mut saved, step, entry) {
             (Some(saved), Some(step), _) => {
-                advance(repository, saved, step, end, is_behind).await.map(Some)
+                let mut read = advance(repository, saved, step, last, is_behind).await;
+                if read.is_err() && last < end {
+                    read = advance(repository, saved, step, end, is_behind).await;
+                }
+                read.map(Some)
             }
-            (None, _, Some(entry)) => first(repository, &entry, number, end).await.map(|first| {
-                saved = Some(first);
-                None
-            }),
+            (None, _, Some(entry)) => {
+                first(repository, &entry, [number, last, end]).await.map(|first| {
+                    saved = Some(first);
+                    None
+                })
+            }
             _ => continue,
         };
         let was_behind = std::mem::replace(&mut is_behind, read.is_err());
@@ -93,19 +99,19 @@ fn is_loss(gap: &Error) -> bool {
     !matches!(gap, Error::Expired { .. })
 }
 
-/// Reads a state that holds from the point `number` to the point `end`.
+/// Reads a state at the first of these points at which that is possible.
 async fn first(
     repository: &Repository,
     entry: &MailboxEntry,
-    number: u64,
-    end: u64,
+    [number, later @ ..]: [u64; 3],
 ) -> Result<SavedMailbox, Error> {
-    match repository.mailbox_of(number, entry).await {
-        Err(error) if is_of_mailbox(&error) && end > number => {
-            repository.mailbox_of(end, entry).await.map_err(|_| error)
+    let mut read = repository.mailbox_of(number, entry).await;
+    for point in later.into_iter().filter(|point| *point > number) {
+        if read.as_ref().is_err_and(is_of_mailbox) {
+            read = repository.mailbox_of(point, entry).await.or(read);
         }
-        read => read,
     }
+    read
 }
 
 /// Applies a step, or else reads its state from a later base.
