@@ -129,7 +129,7 @@ impl<V: StateView> Merge<'_, '_, V> {
         }
         if stamps.was_purged() && !is_restored {
             if !old.is_deleted
-                && self.is_unseen(&stamps, Field::Deletion, old.stamps.deletion_at)?
+                && self.is_unseen(&stamps, Field::Deleted(false), old.stamps.deletion_at)?
             {
                 self.report(UnmergedChange::new(old.id(), ChangeKind::Undeletion))?;
             }
@@ -176,7 +176,7 @@ impl<V: StateView> Merge<'_, '_, V> {
             here.stamps.was_merged = self.set_deleted(&mut here, true)?;
         }
         if is_superseded {
-            history::supersede(self.change, &id.0, Field::Deletion, old.stamps.deletion_at)?;
+            history::supersede(self.change, &id.0, Field::Deleted(false), old.stamps.deletion_at)?;
             here.stamps.deletion_at =
                 Stamp { era: 0, ms: self.now_ms }.after(old.stamps.deletion_at);
             self.report_address(id, ChangeKind::PurgedAddress, &old.addresses[0])?;
@@ -200,6 +200,8 @@ impl<V: StateView> Merge<'_, '_, V> {
             }
             here.stamps.purged_at = old.stamps.purged_at;
             here.stamps.set_lost_purge(LostPurge::Pending);
+            // It may be spared, and a lagging copy may still have these addresses.
+            self.release(here, old)?;
         } else if here.record.is_live()
             && self.is_unseen(&here.stamps, Field::Purge, old.stamps.purged_at)?
         {
@@ -247,7 +249,11 @@ impl<V: StateView> Merge<'_, '_, V> {
             let text = here.text_of(&removal.hash);
             if !self.is_later(removal.at, here.stamps.address_at(&removal.hash, text.is_some())) {
                 if let Some(text) = text
-                    && self.is_unseen(&here.stamps, Field::Address(&removal.hash), removal.at)?
+                    && self.is_unseen(
+                        &here.stamps,
+                        Field::AddressRemoval(&removal.hash),
+                        removal.at,
+                    )?
                 {
                     self.report_address(old.id(), ChangeKind::AddressRemoval, &text)?;
                 }
@@ -320,7 +326,7 @@ impl<V: StateView> Merge<'_, '_, V> {
                 self.change_addresses(&mut here.record, Some(&former), &former)?;
             }
         } else if here.record.has_alias(primary)
-            && self.is_unseen(&here.stamps, Field::Primary, at)?
+            && self.is_unseen(&here.stamps, Field::Primary(primary), at)?
         {
             self.report_address(id, ChangeKind::PrimaryAddress, primary)?;
         }
@@ -353,7 +359,8 @@ impl<V: StateView> Merge<'_, '_, V> {
         let gives_way = match is_later {
             true => is_gone(&here.record, self.now_ms),
             false => {
-                differs && self.is_unseen(&here.stamps, Field::Deletion, old.stamps.deletion_at)?
+                let field = Field::Deleted(old.is_deleted);
+                differs && self.is_unseen(&here.stamps, field, old.stamps.deletion_at)?
             }
         };
         if differs && (is_unstamped || gives_way) {

@@ -1116,6 +1116,62 @@ fn a_change_is_reported_although_a_superseded_one_here_had_the_same_time() {
     );
 }
 
+/// Both clocks are behind the shared stamps, so the first change at either site gets the same stamp.
+#[test]
+fn a_change_is_reported_although_another_one_here_had_the_same_stamp() {
+    use accounts::scene::{app, user};
+    fn list(text: &str) -> Option<accounts::TextList> {
+        Some(accounts::TextList { items: vec![text.into()] })
+    }
+    let changes: [fn(&mut Site, &str); 6] = [
+        |site, text| _ = site.set(password(ANN, text)),
+        |site, text| _ = site.set(app(ANN, "phone", text)),
+        |site, text| _ = site.set(AccountChange { services: list(text), ..user(ANN) }),
+        |site, text| _ = site.set(AccountChange { networks: list(text), ..user(ANN) }),
+        |site, text| _ = site.forward(LIST, &[text]),
+        |site, text| site.rename(2, &site.addresses(2)[0], text),
+    ];
+    let mut hidden = Vec::new();
+    for (kind, change) in changes.into_iter().enumerate() {
+        for here in [&["v@a.example"][..], &["y@a.example"], &["y@a.example", "z@a.example"]] {
+            let mut shared = common();
+            shared.now.ms = PARTED_MS;
+            change(&mut shared, "w@a.example");
+            shared.now.ms = 0;
+            let (mut serving, mut lost) = (shared.clone(), shared);
+            change(&mut lost, "x@a.example");
+            here.iter().for_each(|text| change(&mut serving, text));
+            let values = |it: &Site| (it.account(ANN), forwards(it), it.addresses(2).remove(0));
+            let (before, merged) = (values(&serving), serving.clone().merge(&lost, PARTED_MS));
+            serving.merge_since(&lost, &[], PARTED_MS);
+            let is_reported = !merged.conflicts.is_empty() || !serving.reported().is_empty();
+            if values(&serving) == before && !is_reported {
+                hidden.push((kind, here));
+            }
+        }
+    }
+    assert_eq!(hidden, []);
+}
+
+#[test]
+fn a_mailbox_whose_purge_was_spared_keeps_no_alias_that_the_lost_site_had_removed() {
+    let mut serving = common();
+    serving.readdress(2, &[HR], &[]);
+    let mut lost = serving.clone();
+    lost.readdress(2, &[CAT], &[]);
+    let lagging = lost.clone();
+    lost.readdress(2, &[], &[CAT, HR]);
+    lost.purge(2);
+    for copies in [[&lost, &lagging], [&lagging, &lost]] {
+        let mut site = serving.clone();
+        copies.iter().for_each(|old| site.merge_all(old, &[2]));
+        assert_eq!(
+            (site.addresses(2), site.reported()),
+            (vec![BOB.into()], vec![(2, ChangeKind::Purge)])
+        );
+    }
+}
+
 #[test]
 fn no_address_is_reported_when_all_aliases_are_replaced_here() {
     let [old, new] = ["old", "new"]
@@ -1212,11 +1268,16 @@ fn an_alias_passes_its_forward_to_no_other_address_if_its_promotion_gives_way() 
     assert_eq!(forwards(&merged(serving, &lost, &shared)), before);
 }
 
-/// Every history of up to two steps that change something, each with the addresses whose forwards it has set or removed.
-fn forward_histories(start: &Site, side: &str) -> Vec<(String, Site, BTreeSet<String>)> {
-    let mut all = vec![(String::new(), start.clone(), BTreeSet::new())];
-    for depth in 0..2 {
-        for (name, before, touched) in all.clone().into_iter().skip(depth) {
+/// Every history of up to so many steps that change something, each with the addresses whose forwards it has set or removed.
+fn forward_histories(
+    start: &Site,
+    side: &str,
+    steps: usize,
+) -> Vec<(String, Site, BTreeSet<String>)> {
+    let (mut all, mut done) = (vec![(String::new(), start.clone(), BTreeSet::new())], 0);
+    for depth in 0..steps {
+        let skipped = core::mem::replace(&mut done, all.len());
+        for (name, before, touched) in all.clone().into_iter().skip(skipped) {
             for step in ["readd", "rename", "-u", "x", "Fu", "Ru", "Fx", "Rx"] {
                 let (mut site, mut touched) = (before.clone(), touched.clone());
                 let (own, has_alias) =
@@ -1261,18 +1322,23 @@ fn no_forward_is_dropped_unlisted_and_no_removed_one_is_kept() {
             .collect()
     };
     let mut wrong = Vec::new();
-    for (has_second, is_lost_later) in [(false, false), (false, true), (true, false), (true, true)]
-    {
+    // The alias may have a forward, which was set before the mailbox's own, in the same batch or later.
+    let seconds = [None, Some(4_000), Some(5_000), Some(6_000)];
+    for (second, is_lost_later) in seconds.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let mut shared = Site { has_stamps: true, ..Site::with(&[]) };
         shared.create(1, ANN);
         shared.readdress(1, &[HR], &[]);
+        shared.now.ms = 5_000;
         shared.forward(ANN, &[ANN, PRIVATE]);
-        shared.forward(HR, &[HR, NEWER][..2 * usize::from(has_second)]);
+        if let Some(ms) = second {
+            shared.now.ms = ms;
+            shared.forward(HR, &[HR, NEWER]);
+        }
         let first = live(&shared);
         let [servings, losts] =
             [("s", !is_lost_later), ("l", is_lost_later)].map(|(side, is_later)| {
                 let now = Stamp { ms: 10_000 + 10_000 * u64::from(is_later), ..shared.now };
-                let all = forward_histories(&Site { now, ..shared.clone() }, side).into_iter();
+                let all = forward_histories(&Site { now, ..shared.clone() }, side, 2).into_iter();
                 Vec::from_iter(
                     all.map(|(name, site, touched)| (name, site.clone(), touched, live(&site))),
                 )
@@ -1283,7 +1349,7 @@ fn no_forward_is_dropped_unlisted_and_no_removed_one_is_kept() {
             let (now, listed) = (live(&site), report::page(&site.state, &[], 99).unwrap().changes);
             let mut fail = |what: &str, to: &str| {
                 wrong.push(format!(
-                    "{what} {to} x={has_second} late={is_lost_later} S:{} L:{}",
+                    "{what} {to} x={second:?} late={is_lost_later} S:{} L:{}",
                     here.0, there.0
                 ));
             };
@@ -1312,6 +1378,32 @@ fn no_forward_is_dropped_unlisted_and_no_removed_one_is_kept() {
                     {
                         fail("dropped", &to);
                     }
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{} cases:\n{}", wrong.len(), wrong.join("\n"));
+}
+
+#[test]
+fn longer_histories_of_forwards_at_only_one_site_are_no_conflict() {
+    let mut wrong = Vec::new();
+    for (second_ms, now_ms) in [(4_000, 9_000), (5_000, 9_000), (6_000, 9_000), (5_000, 0)] {
+        let mut shared = Site { has_stamps: true, ..Site::with(&[]) };
+        shared.create(1, ANN);
+        shared.readdress(1, &[HR], &[]);
+        for (ms, targets) in [(5_000, [ANN, PRIVATE]), (second_ms, [HR, NEWER])] {
+            shared.now.ms = ms;
+            shared.forward(targets[0], &targets);
+        }
+        shared.now.ms = now_ms;
+        for (name, changed, _) in forward_histories(&shared, "l", 4) {
+            for (is_lost, mut site, old) in
+                [(true, shared.clone(), &changed), (false, changed.clone(), &shared)]
+            {
+                site.merge_all(old, &[]);
+                if forwards(&site) != forwards(&changed) || !site.reported().is_empty() {
+                    wrong.push(format!("{second_ms} {now_ms} {is_lost}:{name}"));
                 }
             }
         }

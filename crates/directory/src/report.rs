@@ -10,7 +10,6 @@ use bytes::Bytes;
 use dag_types::change::{Change, Fault, decode, read};
 use dag_types::{MailboxId, StateView};
 
-use crate::accounts::Field;
 use crate::accounts::history::History;
 use crate::apply::Verdict;
 use crate::record::MailboxRecord;
@@ -304,19 +303,20 @@ fn is_in_effect<V: StateView>(view: &V, entry: &UnmergedChange) -> Result<bool, 
     let Some(source) = lines.next().filter(|_| entry.kind() == ChangeKind::Forward) else {
         return Ok(false);
     };
-    let mut now = accounts::forward(view, source)?.unwrap_or_default();
-    // The forward that repeated it may have moved on to a new primary address.
-    if !now.is_present()
-        && lines.clone().next().is_some()
-        && let Some(owner) = accounts::release::owner(view, source)?
-        && let Some(own) = accounts::forward(view, &owner.address.to_ascii_lowercase())?
-        && History::of(view, FORWARDS, &accounts::name_id(source))?.has(Field::Row, own.origin())
-    {
-        now = own;
+    if lines.clone().eq(targets(&accounts::forward(view, source)?.unwrap_or_default())) {
+        return Ok(true);
     }
-    let moved = |line| if str::eq_ignore_ascii_case(line, source) { &now.source[..] } else { line };
-    let targets = now.targets.iter().map(|target| &target.address[..]);
-    Ok(lines.clone().eq(targets.clone()) || (now.source != source && lines.map(moved).eq(targets)))
+    // The forward that had these targets may have moved on to a new primary address.
+    let Some(owner) = accounts::release::owner(view, source)? else { return Ok(false) };
+    let own = accounts::forward(view, &owner.address.to_ascii_lowercase())?;
+    let Some(own) = own.filter(|it| it.source != source) else { return Ok(false) };
+    let moved = |line| if str::eq_ignore_ascii_case(line, source) { &own.source[..] } else { line };
+    Ok((lines.clone().eq(targets(&own)) || lines.map(moved).eq(targets(&own)))
+        && History::of(view, FORWARDS, &accounts::name_id(source))?.has_forward(&own))
+}
+
+fn targets(forward: &accounts::ForwardRecord) -> impl Iterator<Item = &str> {
+    forward.targets.iter().map(|target| &target.address[..])
 }
 
 /// A part of the report.

@@ -1,8 +1,9 @@
-//! The stamps that mailboxes, accounts, domains and forwards have had here. From DAG version 4.
+//! The changes that mailboxes, accounts, domains and forwards have had here. From DAG version 4.
 //!
 //! A value of an old copy that gives way in a merge was either superseded here or never arrived. Its time cannot tell
-//! which, because the lost site's clock may have been behind. It was superseded only if its stamp is in the history.
+//! which, because the lost site's clock may have been behind. It was superseded only if the history has its change.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use dag_types::change::{Change, Fault, read};
@@ -12,7 +13,7 @@ use super::record::{AccountRecord, DomainRecord, Field, ForwardRecord, Stamp, fo
 use super::release::owner;
 use crate::alter::ADDRESSES_MAX;
 use crate::query;
-use crate::stamps::MailboxStamps;
+use crate::stamps::{self, MailboxStamps};
 use crate::table::{ACCOUNTS, DOMAINS, FORWARDS, HISTORIES, MAILBOXES, STAMPS};
 
 /// A merge reports a value whose stamp has been dropped, although it was only superseded.
@@ -23,7 +24,7 @@ const MAILBOX_STAMPS_MAX: usize = STAMPS_MAX + 4 * ADDRESSES_MAX;
 /// The former stamps of one mailbox, account, domain or forward.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct History {
-    /// A hash of each field and stamp. The most recently replaced one is last.
+    /// The ID of each change, which is a hash of its value and its stamp. The most recently replaced one is last.
     #[prost(fixed64, repeated, tag = "1")]
     pub hashes: Vec<u64>,
 }
@@ -37,13 +38,12 @@ impl History {
         Ok(read(view, &key(table, id), "former stamps")?.unwrap_or_default())
     }
 
-    /// The forwards that the addresses of a mailbox have, by the stamps with which they were set.
+    /// The forwards that the addresses of a mailbox have, by the changes that set them.
     pub(super) fn live_forwards<V: StateView>(
         view: &V,
         mailbox: &[u8],
     ) -> Result<Self, Fault<V::Error>> {
-        let hashes =
-            forwards_of(view, mailbox)?.iter().map(|it| hash(Field::Row, it.origin())).collect();
+        let hashes = forwards_of(view, mailbox)?.iter().map(ForwardRecord::change_id).collect();
         Ok(Self { hashes })
     }
 
@@ -61,7 +61,11 @@ impl History {
     }
 
     pub(crate) fn has(&self, field: Field<'_>, at: Stamp) -> bool {
-        self.hashes.contains(&hash(field, at))
+        self.hashes.contains(&field.change_id(at))
+    }
+
+    pub(crate) fn has_forward(&self, forward: &ForwardRecord) -> bool {
+        self.hashes.contains(&forward.change_id())
     }
 }
 
@@ -75,7 +79,7 @@ pub(super) fn forwards_of<V: StateView>(
     texts.filter_map(|it| forward(view, &it.to_ascii_lowercase()).transpose()).collect()
 }
 
-/// Whether an old copy's stamp is that of a change which a mailbox has never had here. A value without a stamp is none.
+/// Whether an old copy's value is from a change that a mailbox has never had here. A value without a stamp is not.
 pub(crate) fn is_unseen<V: StateView>(
     view: &V,
     here: &MailboxStamps,
@@ -83,50 +87,36 @@ pub(crate) fn is_unseen<V: StateView>(
     at: Stamp,
 ) -> Result<bool, Fault<V::Error>> {
     Ok(at != Stamp::default()
-        && !stamps_of(here).contains(&(field, at))
+        && !changes_of(view, here)?.contains(&field.change_id(at))
         && !History::of(view, STAMPS, &here.mailbox)?.has(field, at))
 }
 
-fn stamps_of(mailbox: &MailboxStamps) -> Vec<(Field<'_>, Stamp)> {
+/// The changes that are in effect for a mailbox.
+fn changes_of<V: StateView>(view: &V, stamps: &MailboxStamps) -> Result<Vec<u64>, Fault<V::Error>> {
     let MailboxStamps {
+        mailbox,
         addresses,
         primary_at,
         deletion_at,
         purged_at,
-        mailbox: _,
         forgotten_at: _,
         lost_purge: _,
         is_held: _,
         was_merged: _,
-    } = mailbox;
+    } = stamps;
+    let record = query::by_id(view, MailboxId::from_slice(mailbox).unwrap_or_default())?;
+    let record = record.as_ref().filter(|it| it.confirmed);
     let fields = [
-        (Field::Primary, *primary_at),
-        (Field::Deletion, *deletion_at),
+        (Field::Primary(record.map_or("", |it| &it.address)), *primary_at),
+        (Field::Deleted(record.is_none_or(|it| !it.is_live())), *deletion_at),
         (Field::Purge, *purged_at),
     ];
-    let addresses = addresses.iter().map(|it| (Field::Address(&it.hash), it.at));
-    addresses.chain(fields).filter(|(_, at)| *at != Stamp::default()).collect()
-}
-
-/// Two fields can have the same stamp. The era separates two changes that replaced a stamp which was ahead of both
-/// sites' clocks, because they get the same time.
-fn hash(field: Field<'_>, at: Stamp) -> u64 {
-    let (kind, rest): (u8, &[u8]) = match field {
-        Field::Row => (0, b""),
-        Field::Password => (1, b""),
-        Field::Source => (2, b""),
-        Field::Disabled => (3, b""),
-        Field::Services => (4, b""),
-        Field::Networks => (5, b""),
-        Field::App(name) => (6, name.as_bytes()),
-        Field::Address(hash) => (7, hash),
-        Field::Primary => (8, b""),
-        Field::Deletion => (9, b""),
-        Field::Purge => (10, b""),
-    };
-    let (era, ms) = (at.era.to_be_bytes(), at.ms.to_be_bytes());
-    let hash = blake3::hash(&[&[kind], &era[..], &ms[..], rest].concat());
-    u64::from_be_bytes(core::array::from_fn(|index| hash.as_bytes()[index]))
+    let addresses = addresses.iter().map(|it| match it.is_removed {
+        true => (Field::AddressRemoval(&it.hash), it.at),
+        false => (Field::Address(&it.hash), it.at),
+    });
+    let stamped = addresses.chain(fields).filter(|(_, at)| *at != Stamp::default());
+    Ok(stamped.map(|(field, at)| field.change_id(at)).collect())
 }
 
 fn key(table: u8, id: &[u8]) -> Vec<u8> {
@@ -139,13 +129,22 @@ pub(crate) fn note<V: StateView>(
     change: &mut Change<'_, V>,
     merges_mailboxes: bool,
 ) -> Result<(), Fault<V::Error>> {
-    note_table(change, STAMPS, stamps_of)?;
+    let keys = [STAMPS, MAILBOXES].into_iter().flat_map(|table| change.written_keys(table));
+    for id in keys.map(|key| key[1..].to_vec()).collect::<BTreeSet<_>>() {
+        let before = changes_of(change.before(), &stamps::of(change.before(), &id)?)?;
+        if !before.is_empty() {
+            let kept = changes_of(&*change, &stamps::of(&*change, &id)?)?;
+            add(change, (STAMPS, &id), before.into_iter().filter(|it| !kept.contains(it)))?;
+        }
+    }
     note_table(change, ACCOUNTS, |it: &AccountRecord| it.stamps().collect())?;
-    note_table(change, DOMAINS, |it: &DomainRecord| [(Field::Row, it.at)].into())?;
+    note_table(change, DOMAINS, |it: &DomainRecord| {
+        [(Field::Exists(it.is_present()), it.at)].into()
+    })?;
     for key in change.written_keys(FORWARDS) {
         let before: Option<ForwardRecord> = row(change.before(), FORWARDS, &key[1..])?;
         let Some(before) = before else { continue };
-        let replaced = [hash(Field::Row, before.origin())];
+        let replaced = [before.change_id()];
         add(change, (FORWARDS, &key[1..]), replaced)?;
         if !merges_mailboxes && let Some(owner) = owner(change.before(), &before.source)? {
             add(change, (MAILBOXES, &owner.mailbox), replaced)?;
@@ -165,7 +164,7 @@ fn note_table<V: StateView, M: prost::Message + Default>(
         let after = row(&*change, table, id)?.unwrap_or_default();
         let kept = stamps(&after);
         let replaced = stamps(&before).into_iter().filter(|it| !kept.contains(it));
-        add(change, (table, id), replaced.map(|(field, at)| hash(field, at)))?;
+        add(change, (table, id), replaced.map(|(field, at)| field.change_id(at)))?;
     }
     Ok(())
 }
@@ -190,16 +189,16 @@ pub(crate) fn supersede<V: StateView>(
     field: Field<'_>,
     at: Stamp,
 ) -> Result<(), Fault<V::Error>> {
-    add(change, (STAMPS, mailbox), [hash(field, at)])
+    add(change, (STAMPS, mailbox), [field.change_id(at)])
 }
 
 /// Records a forward of a mailbox that a lost site has removed or replaced.
 pub(super) fn end<V: StateView>(
     change: &mut Change<'_, V>,
     mailbox: &[u8],
-    at: Stamp,
+    forward: &ForwardRecord,
 ) -> Result<(), Fault<V::Error>> {
-    add(change, (MAILBOXES, mailbox), [hash(Field::Row, at)])
+    add(change, (MAILBOXES, mailbox), [forward.change_id()])
 }
 
 /// A forward that moves to another address takes its history along.

@@ -111,12 +111,11 @@ pub(crate) fn merge<V: StateView>(
         let history = History::of(&*change, FORWARDS, &old.id)?;
         let is_here = row(&*change, FORWARDS, &old.id)?.as_ref() == Some(old);
         let ended = known.map(|it| History::ended_forwards(&*change, &it.mailbox)).transpose()?;
-        let is_ended = ended.is_some_and(|it| it.has(Field::Row, old.origin()));
+        let is_ended = ended.is_some_and(|it| it.has_forward(old));
         let is_unknown = !is_here
             && !is_ended
-            && !history.has(Field::Row, old.origin())
-            && (*id == old.id
-                || !History::of(&*change, FORWARDS, id)?.has(Field::Row, old.origin()));
+            && !history.has_forward(old)
+            && (*id == old.id || !History::of(&*change, FORWARDS, id)?.has_forward(old));
         // A forward that names another person's address is reported even if an earlier pass has taken it.
         let is_foreign = captures || !losers.is_empty();
         let is_reported = reports
@@ -128,7 +127,7 @@ pub(crate) fn merge<V: StateView>(
             // The old row did not replace a forward that the lost site still had.
             let is_live_there = owner(&*change, &current.source)?.is_some_and(|here| {
                 let mut owners = order.owners.iter().filter(|it| it.mailbox == here.mailbox);
-                owners.any(|it| it.forwards.has(Field::Row, current.origin()))
+                owners.any(|it| it.forwards.has_forward(&current))
             });
             if is_live_there && is_moved && current.was_promoted && !old.is_present() {
                 continue;
@@ -136,7 +135,11 @@ pub(crate) fn merge<V: StateView>(
             if take_forward(change, (adopted, is_moved), &history, ranked)? {
                 merged.taken += 1;
                 let is_other = is_live_there || current.was_promoted != adopted.was_promoted;
-                if reports && is_other && current.is_present() && current.origin() != old.origin() {
+                if reports
+                    && is_other
+                    && current.is_present()
+                    && current.change_id() != old.change_id()
+                {
                     report::add_forward(change, &current.source, &current, false)?;
                     merged.has_reported = true;
                 }
@@ -163,7 +166,7 @@ pub(crate) fn merge<V: StateView>(
 }
 
 /// Whether a value of the old copy may have been set after the sites parted. `is_unknown` tells whether this site's
-/// history lacks its stamp. The time decides only where there is no history, because the lost site's clock may have
+/// history lacks its change. The time decides only where there is no history, because the lost site's clock may have
 /// been behind, and `parted_ms` is only a lower bound.
 fn is_from_lost_site(order: &MergeAccounts, at: Stamp, is_unknown: Option<bool>) -> bool {
     is_unknown.map_or(at.ms >= order.parted_ms, |it| it && order.parted_ms != u64::MAX)
@@ -181,12 +184,12 @@ fn take_forward<V: StateView>(
     let (there, here) = (ranked(old.origin()), ranked(current.origin()));
     // A move raises `at` above the row at the new address, which must not decide between two operators' changes.
     let mut old = old.clone();
-    if old.set_at.is_some() && there < here && history.has(Field::Row, old.origin()) {
+    if old.set_at.is_some() && there < here && history.has_forward(&old) {
         return Ok(false);
     }
     if is_moved
         && there > here
-        && history.has(Field::Row, current.origin())
+        && history.has_forward(&current)
         && ranked(current.at) > ranked(old.at)
     {
         old.at = current.at;
@@ -202,7 +205,8 @@ fn report_domain<V: StateView>(
     order: &MergeAccounts,
 ) -> Result<bool, Fault<V::Error>> {
     let now: DomainRecord = row(&*change, DOMAINS, &old.id)?.unwrap_or_default();
-    let is_unknown = !History::of(&*change, DOMAINS, &old.id)?.has(Field::Row, old.at);
+    let is_unknown =
+        !History::of(&*change, DOMAINS, &old.id)?.has(Field::Exists(old.is_present()), old.at);
     if old.is_present() == now.is_present() || !is_from_lost_site(order, old.at, Some(is_unknown)) {
         return Ok(false);
     }
@@ -377,13 +381,17 @@ fn has_given_way(
         now.map_or("", |known| known.hash.as_str()) != entry.hash
     };
     let fields = [
-        (Field::Password, old.password_at, old.password_hash != new.password_hash),
-        (Field::Disabled, old.disabled_at, old.disabled != new.disabled),
-        (Field::Services, old.services_at, old.services != new.services),
-        (Field::Networks, old.networks_at, old.networks != new.networks),
+        (
+            Field::Password(&old.password_hash),
+            old.password_at,
+            old.password_hash != new.password_hash,
+        ),
+        (Field::Disabled(old.disabled), old.disabled_at, old.disabled != new.disabled),
+        (Field::Services(&old.services), old.services_at, old.services != new.services),
+        (Field::Networks(&old.networks), old.networks_at, old.networks != new.networks),
     ];
     let apps =
-        old.app_entries.iter().map(|entry| (Field::App(&entry.name), entry.at, is_replaced(entry)));
+        old.app_entries.iter().map(|it| (Field::App(&it.name, &it.hash), it.at, is_replaced(it)));
     fields
         .into_iter()
         .chain(apps)

@@ -86,17 +86,18 @@ impl AccountRecord {
         self.stamps().fold(self.existence_at, |last, (_, at)| last.max(at))
     }
 
-    /// The stamp of its existence, and that of each value.
+    /// Its existence and each value, with their stamps.
     pub(super) fn stamps(&self) -> impl Iterator<Item = (Field<'_>, Stamp)> {
         let fields = [
-            (Field::Password, self.password_at),
-            (Field::Source, self.source_at),
-            (Field::Disabled, self.disabled_at),
-            (Field::Services, self.services_at),
-            (Field::Networks, self.networks_at),
+            (Field::Password(&self.password_hash), self.password_at),
+            (Field::Source(&self.source_hash), self.source_at),
+            (Field::Disabled(self.disabled), self.disabled_at),
+            (Field::Services(&self.services), self.services_at),
+            (Field::Networks(&self.networks), self.networks_at),
         ];
-        let apps = self.app_entries.iter().map(|entry| (Field::App(&entry.name), entry.at));
-        fields.into_iter().chain(apps).chain([(Field::Row, self.existence_at)])
+        let apps = self.app_entries.iter().map(|it| (Field::App(&it.name, &it.hash), it.at));
+        let existence = (Field::Exists(self.is_present()), self.existence_at);
+        fields.into_iter().chain(apps).chain([existence])
     }
 
     /// The same account with stamps that only their times order.
@@ -128,22 +129,62 @@ impl AccountRecord {
     }
 }
 
-/// What has a stamp of its own.
+/// A value that has a stamp of its own.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Field<'a> {
-    /// A domain, a forward, or the existence of an account.
-    Row,
-    Password,
-    Source,
-    Disabled,
-    Services,
-    Networks,
-    App(&'a str),
-    /// An address of a mailbox, by its hash.
+    /// Whether a domain or an account is present.
+    Exists(bool),
+    Password(&'a str),
+    Source(&'a str),
+    Disabled(bool),
+    Services(&'a [String]),
+    Networks(&'a [String]),
+    /// The name and the hash of an app password.
+    App(&'a str, &'a str),
+    /// The ID and the targets of a forward.
+    Forward(&'a [u8], &'a [Target]),
+    /// The hash of an address that a mailbox has got.
     Address(&'a [u8]),
-    Primary,
-    Deletion,
+    /// The hash of an address that a mailbox has lost.
+    AddressRemoval(&'a [u8]),
+    Primary(&'a str),
+    Deleted(bool),
     Purge,
+}
+
+impl Field<'_> {
+    /// Identifies the change that set this value. Its stamp alone does not: all items of a batch have the same one, and
+    /// so do the changes of two sites whose clocks are both behind the stamp that they replace.
+    pub(crate) fn change_id(self, at: Stamp) -> u64 {
+        let primary;
+        let (kind, parts): (u8, Vec<&[u8]>) = match self {
+            Self::Exists(is_present) => (u8::from(is_present), Vec::new()),
+            Self::Disabled(is_disabled) => (2 + u8::from(is_disabled), Vec::new()),
+            Self::Deleted(is_deleted) => (4 + u8::from(is_deleted), Vec::new()),
+            Self::Password(hash) => (6, [hash.as_bytes()].into()),
+            Self::Source(hash) => (7, [hash.as_bytes()].into()),
+            Self::Services(items) => (8, items.iter().map(String::as_bytes).collect()),
+            Self::Networks(items) => (9, items.iter().map(String::as_bytes).collect()),
+            Self::App(name, hash) => (10, [name.as_bytes(), hash.as_bytes()].into()),
+            Self::Forward(id, targets) => {
+                (11, targets.iter().map(|it| it.address.as_bytes()).chain([id]).collect())
+            }
+            Self::Address(hash) => (12, [hash].into()),
+            Self::AddressRemoval(hash) => (13, [hash].into()),
+            Self::Primary(text) => {
+                primary = text.to_ascii_lowercase();
+                (14, [primary.as_bytes()].into())
+            }
+            Self::Purge => (15, Vec::new()),
+        };
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&[kind]).update(&at.era.to_be_bytes()).update(&at.ms.to_be_bytes());
+        for part in parts {
+            hasher.update(&(part.len() as u64).to_be_bytes()).update(part);
+        }
+        let hash = hasher.finalize();
+        u64::from_be_bytes(core::array::from_fn(|index| hash.as_bytes()[index]))
+    }
 }
 
 /// An app password, or the marker of a removed one.
@@ -216,12 +257,20 @@ pub struct ForwardRecord {
     /// It was set for an alias, which has become the primary address since. From DAG version 4.
     #[prost(bool, tag = "7")]
     pub was_promoted: bool,
+    /// With `set_at`, the ID of the change that had that stamp. From DAG version 4.
+    #[prost(fixed64, optional, tag = "8")]
+    pub set_by: Option<u64>,
 }
 
 impl ForwardRecord {
     /// The stamp of the last change that an operator made. It orders two rows that have the same `at`.
     pub fn origin(&self) -> Stamp {
         self.set_at.unwrap_or(self.at)
+    }
+
+    /// The ID of that change, which stays the same wherever the forward moves.
+    pub(crate) fn change_id(&self) -> u64 {
+        self.set_by.unwrap_or_else(|| Field::Forward(&self.id, &self.targets).change_id(self.at))
     }
 
     /// Whether this is a forward, and not a marker.

@@ -28,9 +28,7 @@ use dag_types::{MailboxId, StateView};
 
 use super::history::{self, History};
 use super::order::Merged;
-use super::record::{
-    FORWARDS, Field, ForwardRecord, Stamp, Target, forward, key, name_id, page, row,
-};
+use super::record::{FORWARDS, ForwardRecord, Stamp, Target, forward, key, name_id, page, row};
 use crate::address::{self, Address};
 use crate::apply::Verdict;
 use crate::record::MailboxRecord;
@@ -198,8 +196,8 @@ pub(crate) fn end_forwards<V: StateView>(
 ) -> Result<(), Fault<V::Error>> {
     if !ended.hashes.is_empty() {
         for own in history::forwards_of(&*change, mailbox)? {
-            if ended.has(Field::Row, own.origin()) {
-                history::end(change, mailbox, own.origin())?;
+            if ended.has_forward(&own) {
+                history::end(change, mailbox, &own)?;
                 change.put(key(FORWARDS, &own.id), &derived(&own, &own.source, Vec::new(), 1));
             }
         }
@@ -252,10 +250,11 @@ fn rewrite_forwards<V: StateView>(
                     report::add_forward(change, &own.source, &own, false)?;
                 }
                 let at = known.at.max(Stamp::default().after(own.at));
-                ForwardRecord { at, set_at: Some(known.origin()), was_promoted: true, ..known }
+                let (set_at, set_by) = (Some(known.origin()), Some(known.change_id()));
+                ForwardRecord { at, set_at, set_by, was_promoted: true, ..known }
             }
             // It returns to the marker that it left.
-            false if known.origin() == own.origin() => {
+            false if known.change_id() == own.change_id() => {
                 let rewrites = known.rewrites.max(own.rewrites).saturating_add(1);
                 ForwardRecord { at: known.at, rewrites, ..own }
             }
@@ -381,7 +380,7 @@ impl Departures {
             return Ok(adopted);
         };
         // The forward of an alias does not become that of the mailbox.
-        match forward(view, &old.source)?.is_some_and(|it| it.origin() == old.origin()) {
+        match forward(view, &old.source)?.is_some_and(|it| it.change_id() == old.change_id()) {
             true => Ok(adopted),
             false => demoted.follow(view, own, losers),
         }
@@ -492,10 +491,11 @@ fn derived(
     targets: Vec<Target>,
     rewrites: u64,
 ) -> ForwardRecord {
-    let (id, set_at) = (name_id(source), Some(old.origin()));
-    let at = if id == old.id { old.at } else { old.origin() };
+    let (id, set_at, set_by) = (name_id(source), Some(old.origin()), Some(old.change_id()));
+    // A promoted forward stays later than the one that it has displaced.
+    let at = if id == old.id || old.was_promoted { old.at } else { old.origin() };
     let rewrites = old.rewrites.saturating_add(rewrites);
-    let marker = ForwardRecord { id, at, set_at, rewrites, ..ForwardRecord::default() };
+    let marker = ForwardRecord { id, at, set_at, set_by, rewrites, ..ForwardRecord::default() };
     if targets.iter().all(|target| target.folded == source) {
         return marker;
     }
