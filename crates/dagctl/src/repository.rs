@@ -11,13 +11,16 @@ use backup_target::{Patient, Wait};
 use dag_admin::text;
 use jiff::Timestamp;
 
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::invocation::Invocation;
 use crate::moment::moment;
 use crate::output::{Form, span};
 
 /// Where a package keeps the settings that the agent and `dagctl` share.
 const INSTALLED: &str = "/etc/holdfast/backup.toml";
+
+/// How often a read that finds other losses each time is made.
+const READS_MAX: usize = 4;
 
 /// How long this process waits for a repository, and in which form it reports that.
 static WAITING: OnceLock<(Duration, Form)> = OnceLock::new();
@@ -38,9 +41,32 @@ pub async fn open(settings: Settings, trust_until: Option<Timestamp>) -> Result<
             let report = move |wait: Wait<'_>| form.say(text::line(&describe(wait, &location)));
             target = Arc::new(Patient::new(target, limit, report));
         }
-        settings.open_at(target, Key::read(&settings.key)?, trust_until).await
+        let repository = settings.open_at(target, Key::read(&settings.key)?, trust_until).await?;
+        repository.recall_retention().await.map(|()| repository)
     };
     opened.await.map_err(cannot_use("open the backup"))
+}
+
+/// Repeats a read until it finds no losses, or the same ones twice. An object that the agent expires between a reader's
+/// listing and its read looks lost until the next listing. `read` is told whether it repeats an earlier one.
+pub async fn until_steady<T>(
+    mut read: impl AsyncFnMut(bool) -> Result<T>,
+    losses_of: fn(&T) -> &[String],
+) -> Result<T> {
+    let (mut earlier, mut reads) = (Vec::new(), 0);
+    loop {
+        let result = read(reads > 0).await;
+        reads += 1;
+        let losses = match &result {
+            Ok(value) => losses_of(value),
+            Err(Failure { reason: Some("OBJECT_MISSING" | "SEGMENTS_MISSING"), why, .. }) => why,
+            Err(_) => &[],
+        };
+        if losses.is_empty() || *losses == earlier || reads == READS_MAX {
+            return result;
+        }
+        earlier = losses.to_vec();
+    }
 }
 
 /// A command to print, with the `--backup-settings` that was typed. Without it, it would read another repository.

@@ -2,6 +2,7 @@
 
 pub mod backup_admin;
 pub mod backup_agent;
+pub mod backup_expiry;
 pub mod backup_format;
 pub mod backup_mail;
 pub mod backup_reads;

@@ -1,5 +1,7 @@
 //! Reads one mailbox at every restore point at which it changed.
 
+use std::collections::BTreeSet;
+
 use backup::{Error, MailboxEntry, Point, Repository, RowChange, SavedMailbox, Step};
 use dag_admin::failure::Result;
 use dag_types::MailboxId;
@@ -43,7 +45,8 @@ pub async fn replay<'a>(
 ) -> Result<Replayed<'a>> {
     let unreadable = || cannot_use(format!("read the history of mailbox {id}"));
     let history = repository.history(id, start.number, until).await.map_err(unreadable())?;
-    let (steps, mut gaps) = (history.steps, history.unreadable);
+    let (mut steps, mut gaps) = (history.steps, history.unreadable);
+    bridge(repository, id, (start, until), &gaps, &mut steps).await.map_err(unreadable())?;
     // The last point at which each state holds. A base may have been written at any point up to it.
     let ends = steps.iter().map(|step| step.number - 1).chain([until]);
     let (mut saved, mut is_behind) = (None::<SavedMailbox>, false);
@@ -93,6 +96,32 @@ pub async fn replay<'a>(
         }
     }
     Ok(Replayed { saved: saved.map(|mailbox| Saved { repository, mailbox }), gaps })
+}
+
+/// Adds a step after each gap in which the mailbox has changed, because no segment has one for that change.
+async fn bridge(
+    repository: &Repository,
+    id: MailboxId,
+    (start, until): (&Point, u64),
+    gaps: &[Error],
+    steps: &mut Vec<Step>,
+) -> Result<(), Error> {
+    let ends = gaps.iter().filter_map(|gap| match gap {
+        Error::Gap { last, .. } | Error::Expired { last, .. } => Some(*last),
+        damage => damage.object()?.kind.point(),
+    });
+    for end in ends.filter(|end| *end > start.number).collect::<BTreeSet<_>>() {
+        let next = steps.partition_point(|step| step.number <= end);
+        let before = steps[..next].last().map_or(start.entry(id).ok().copied(), |step| step.entry);
+        let last = steps.get(next).map_or(until, |step| step.number - 1);
+        let state = |entry: Option<MailboxEntry>| entry.map(|it| (it.entered, it.digest));
+        if let Some(step) = repository.first_step(id, end + 1..=last).await?
+            && state(step.entry) != state(before)
+        {
+            steps.insert(next, step);
+        }
+    }
+    Ok(())
 }
 
 fn is_loss(gap: &Error) -> bool {

@@ -1,6 +1,7 @@
 //! Follows a mailbox, or the whole repository, forward from point to point.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -103,6 +104,38 @@ impl Repository {
             follows: std::mem::replace(&mut follows, number),
         };
         Ok(History { steps: found.into_iter().map(step).collect(), unreadable })
+    }
+
+    /// A step to the state that a mailbox has at the first of these points that can be read. It stands for the steps of
+    /// the segments before them, if those have expired or are lost.
+    pub async fn first_step(
+        &self,
+        mailbox: impl Into<MailboxRef>,
+        points: RangeInclusive<u64>,
+    ) -> Result<Option<Step>, Error> {
+        let mailbox = mailbox.into();
+        let dags = self
+            .listing()
+            .dags(points.clone())
+            .filter_map(|it| it.kind.point())
+            .collect::<Vec<_>>();
+        for number in points.take(1).chain(dags) {
+            match self.point(number).await {
+                Ok(point) => {
+                    let (time, entry) = (point.time(), point.entry(mailbox).ok().copied());
+                    return Ok(Some(Step {
+                        number,
+                        time,
+                        entry,
+                        removed_messages: 0,
+                        follows: number,
+                    }));
+                }
+                Err(error) if error.is_damage() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
     }
 
     /// Brings a mailbox to a later step of its history, and returns the rows that changed, ordered by key. Steps may

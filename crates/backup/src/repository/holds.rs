@@ -7,7 +7,7 @@ use jiff::Timestamp;
 
 use super::Repository;
 use super::listing::Listing;
-use crate::{Error, HEAD, Hold, HoldContents, Kind, Marks, Needs, ObjectName, Problem};
+use crate::{Error, HEAD, Hold, HoldContents, Kind, MarkKind, Marks, Needs, ObjectName, Problem};
 
 impl Listing {
     /// Whether a hold had any of these missing segments.
@@ -55,6 +55,17 @@ impl Repository {
         let mut listing = self.listing_mut();
         listing.hold_ends = marks.holds.iter().map(|it| it.last).collect();
         listing.holds = marks.holds.iter().filter(|it| it.until > now).cloned().collect();
+    }
+
+    /// Reads how far expiry has gone and which holds were in force at the latest point, so that a reader's errors
+    /// tell expired points from lost ones.
+    pub async fn recall_retention(&self) -> Result<(), Error> {
+        self.recall_last_mark().await?;
+        let is_hold =
+            |name: &ObjectName| matches!(name.kind, Kind::Mark { kind: MarkKind::Hold, .. });
+        let marks = self.read_marks(is_hold).await?;
+        self.set_holds(&marks, self.latest().map_or(Timestamp::MIN, |point| point.time));
+        Ok(())
     }
 
     /// What a new hold with these needs has to record.

@@ -82,7 +82,14 @@ impl Repository {
 
     /// Reads all marks.
     pub async fn marks(&self) -> Result<Marks, Error> {
-        let names: Vec<_> = self.listing().marks().collect();
+        self.read_marks(|_| true).await
+    }
+
+    pub(super) async fn read_marks(
+        &self,
+        is_wanted: fn(&ObjectName) -> bool,
+    ) -> Result<Marks, Error> {
+        let names: Vec<_> = self.listing().marks().filter(is_wanted).collect();
         let reads: Vec<_> = names.into_iter().map(|name| self.read_mark(name)).collect();
         let mut results = stream::iter(reads).buffered(MEMBERS_AHEAD).boxed();
         let mut marks = Marks::default();

@@ -16,7 +16,7 @@ use crate::failure::{Failure, Result};
 use crate::mail::headline;
 use crate::moment::moment;
 use crate::output::{self, Form, bytes};
-use crate::repository::PointArgs;
+use crate::repository::{PointArgs, until_steady};
 
 /// Which mailbox, and which part of its history.
 #[derive(Debug, clap::Args)]
@@ -106,11 +106,19 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
             .why("the plan of a restore shows what several mailboxes have lost")
             .next(format!("dagctl mail restore {whose} --from-backup --deleted-since 1d --plan")));
     }
+    let history = until_steady(async |_| read(args, &whose).await, |it| &it.problems).await?;
+    form.print(&history, History::page)?;
+    if history.problems.is_empty() {
+        return Ok(());
+    }
+    let failure = Failure::new(Exit::Failed, "The history is incomplete.");
+    Err(Failure { why: history.problems, ..failure.next("dagctl backup status") })
+}
+
+async fn read(args: &HistoryArgs, whose: &Whose) -> Result<History> {
     let (repository, end) = args.end.open().await?;
     let oldest = repository.oldest().map_or(end.time(), |point| point.time);
     let marks = repository.marks().await.map_err(cannot_use("read the holds"))?;
-    repository.recall_last_mark().await.map_err(cannot_use("read the latest point"))?;
-    repository.set_holds(&marks, end.time());
     let mut start = repository.point_at(Some(args.since.max(oldest).min(end.time()))).await;
     // From an earlier start, the history says whether the points in between have expired or are lost.
     if let Err(Error::PointLost { earlier: earlier @ Some(_), .. }) = start {
@@ -118,14 +126,14 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
     }
     let start = start.map_err(cannot_use("read the start of the history"))?;
     let (then, now) = (whose.one(&start), whose.one(&end));
-    let id = match (&whose, now.or(then)) {
+    let id = match (whose, now.or(then)) {
         (&Whose::Id(id), _) | (_, Some(id)) => id,
         _ => {
             let purged = whose.transient(&repository, &start, &end).await?.pop();
             purged.ok_or_else(|| whose.not_found(&start))?.id
         }
     };
-    let (first_point, mut start) = (start.number, start);
+    let (first_point, mut start, mut skipped) = (start.number, start, Vec::new());
     let (chronicle, gaps) = loop {
         let mut chronicle = Chronicle {
             repository: &repository,
@@ -141,15 +149,17 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
             break (chronicle, gaps);
         }
         match after_expiry(&repository, &gaps, start.number..end.number).await? {
-            Some(later) => start = later,
+            Some(later) => (start, skipped) = (later, gaps),
             None => break (chronicle, gaps),
         }
     };
     if chronicle.points.is_empty() {
         let what = format!("read mailbox {whose} from the backup");
-        return Err(gaps
+        // The replay adds the causes that concern this mailbox last.
+        return Err(skipped
             .into_iter()
-            .next()
+            .chain(gaps)
+            .next_back()
             .map_or_else(|| whose.not_found(&start), cannot_use(what)));
     }
     // A hold keeps old points while later ones expire, which is as the operator intended.
@@ -172,7 +182,7 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
         problems.extend(lost.map(|it| it.to_string()));
     }
     notes.extend(warnings(&repository).into_iter().filter(|it| !problems.contains(it)));
-    let history = History {
+    Ok(History {
         address: whose.to_string(),
         mailbox_id: id.to_string(),
         points: chronicle.points,
@@ -180,13 +190,7 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
         until: exact(end.time()),
         notes,
         problems,
-    };
-    form.print(&history, History::page)?;
-    if history.problems.is_empty() {
-        return Ok(());
-    }
-    let failure = Failure::new(Exit::Failed, "The history is incomplete.");
-    Err(Failure { why: history.problems, ..failure.next("dagctl backup status") })
+    })
 }
 
 /// The first readable point after the earliest expired ones within a range.

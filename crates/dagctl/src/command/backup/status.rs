@@ -17,7 +17,7 @@ use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span};
-use crate::repository::RepositoryArgs;
+use crate::repository::{RepositoryArgs, until_steady};
 
 /// How much shorter than at `backup init` the lock of a new object may look.
 const LOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
@@ -91,11 +91,17 @@ impl From<PointInfo> for PointLine {
 /// Shows the status. Exits with code 3 if it has a problem.
 pub async fn run(args: &StatusArgs, admin: &Result<Admin>, form: Form) -> Result {
     let (settings, repository) = (args.repository.file.read()?, args.repository.open().await?);
-    let status = async {
-        repository.recall_findings().await?;
-        Status::read(&repository, &settings).await
+    let read = async |is_repeated| {
+        let status = async {
+            if is_repeated {
+                repository.reload().await?;
+            }
+            repository.recall_findings().await?;
+            Status::read(&repository, &settings).await
+        };
+        status.await.map_err(cannot_use("read the status of the backup"))
     };
-    let mut status = status.await.map_err(cannot_use("read the status of the backup"))?;
+    let mut status = until_steady(read, |status| &status.losses).await?;
     // The reports are about the repository as it is now, and an intruder may have made them.
     let is_off = settings.retired || repository.trust_until().is_some();
     let reporter =
@@ -109,11 +115,12 @@ pub async fn run(args: &StatusArgs, admin: &Result<Admin>, form: Form) -> Result
     }
 }
 
-/// Surveys the repository as the status does, and returns what is missing or known to be bad.
+/// Lists and surveys the repository as the status does, and returns what is missing or known to be bad.
 pub(super) async fn losses(
     repository: &Repository,
     settings: &Settings,
 ) -> Result<Vec<String>, Error> {
+    repository.reload().await?;
     repository.recall_last_mark().await?;
     Ok(Status::read(repository, settings).await?.losses)
 }

@@ -20,7 +20,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes};
 use crate::progress::{BYTES, Progress};
-use crate::repository::{RepositoryArgs, SettingsArgs, in_same_repository};
+use crate::repository::{RepositoryArgs, SettingsArgs, in_same_repository, until_steady};
 
 /// The objects that are read concurrently. Each needs up to 16 MiB of memory.
 const READS: usize = 8;
@@ -90,9 +90,8 @@ pub async fn run(args: &VerifyArgs, admin: &Result<Admin>, form: Form) -> Result
     position.save(&path, &repository).await?;
     read?;
 
-    // The agent may have expired objects meanwhile.
-    repository.reload().await.map_err(cannot_use(TASK))?;
-    let problems = losses(&repository, &settings).await.map_err(cannot_use(TASK))?;
+    let survey = async |_| losses(&repository, &settings).await.map_err(cannot_use(TASK));
+    let problems = until_steady(survey, Vec::as_slice).await?;
     repository.adopt_findings(&Findings { verified: Some(started), ..Findings::default() });
     let mut findings = found(&repository);
     // Findings name only objects that exist. Any name makes the DAG warn, and the agent look for missing ones.
