@@ -200,8 +200,7 @@ impl<V: StateView> Merge<'_, '_, V> {
             }
             here.stamps.purged_at = old.stamps.purged_at;
             here.stamps.set_lost_purge(LostPurge::Pending);
-            // It may be spared, and a lagging copy may still have these addresses.
-            self.release(here, old)?;
+            self.release_before_purge(here, old)?;
         } else if here.record.is_live()
             && self.is_unseen(&here.stamps, Field::Purge, old.stamps.purged_at)?
         {
@@ -213,6 +212,17 @@ impl<V: StateView> Merge<'_, '_, V> {
             LostPurge::Spared => self.report(UnmergedChange::new(old.id(), ChangeKind::Purge))?,
         }
         Ok(())
+    }
+
+    /// Applies the removals that preceded a purge, because it may be spared and a lagging copy may still have those
+    /// addresses. The primary one stays if no other would, because the purge has left only a hash of its successor.
+    fn release_before_purge(&mut self, here: &mut Listed, old: &OldEntry) -> Result<(), V> {
+        let mut old = old.clone();
+        let is_removed = |text| old.stamps.address(&hash(text)).is_some_and(|it| it.is_removed);
+        if here.record.texts().all(is_removed) {
+            old.stamps.addresses.retain(|it| it.hash != hash(&here.record.address));
+        }
+        self.release(here, &old)
     }
 
     /// Keeps a mailbox that the lost site has purged. The purge has left only hashes of its addresses, so those that
@@ -449,6 +459,9 @@ impl<V: StateView> Merge<'_, '_, V> {
         let at = Stamp { era: 0, ms: self.now_ms }.after(stamps.address_at(&hash(text), true));
         stamps.set_address(AddressStamp { hash: hash(text), at, is_removed: true, merges: 0 });
         MailboxStamps { was_merged: true, ..stamps }.save(self.change);
+        if owner.texts().all(address::is_parked) {
+            report::add(self.change, UnmergedChange::new(owner.id(), ChangeKind::NoAddress))?;
+        }
         self.result.changed.push(owner.mailbox);
         Ok(true)
     }

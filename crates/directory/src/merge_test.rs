@@ -238,6 +238,18 @@ fn a_purge_is_repeated_or_spared_once_and_frees_the_address_either_way() {
     serving.retire(2, false);
     serving.merge_all(&lost, &[]);
     assert!(serving.record(2).unwrap().is_live() && serving.is_parked(2));
+    assert_eq!(serving.reported(), [(2, ChangeKind::NoAddress)]);
+}
+
+#[test]
+fn a_mailbox_whose_purge_was_spared_keeps_an_address_by_which_it_is_known() {
+    let mut serving = common();
+    serving.readdress(2, &[HR], &[]);
+    let mut lost = serving.clone();
+    lost.readdress(2, &[CAT], &[BOB, HR]);
+    lost.purge(2);
+    serving.merge_all(&lost, &[2]);
+    assert_eq!(serving.addresses(2), [BOB]);
 }
 
 #[test]

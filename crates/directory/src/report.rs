@@ -216,7 +216,8 @@ impl UnmergedChange {
                 let source = self.text.lines().next().unwrap_or_default();
                 !record.texts().any(|text| text.eq_ignore_ascii_case(source))
             }
-            ChangeKind::NoAddress => !record.texts().all(address::is_parked),
+            // It returns if the mailbox is undeleted.
+            ChangeKind::NoAddress => !record.is_live() || !record.texts().all(address::is_parked),
             ChangeKind::Deletion => !record.is_live(),
             ChangeKind::Undeletion | ChangeKind::PurgedAddress | ChangeKind::Purge => {
                 record.is_live()
