@@ -98,8 +98,10 @@ impl Request<'_> {
     ) -> Result<Report> {
         let Self { whose, since, .. } = *self;
         let start = repository.point_at(Some(since)).await.and_then(Point::understood);
-        let start =
-            start.map_err(cannot_use(format!("read the backup as it was at {since:.0}")))?;
+        let start = start.map_err(|error| {
+            let failure = cannot_use(format!("read the backup as it was at {since:.0}"))(error);
+            failure.next("pass the time of a restore point to --deleted-since; `dagctl backup history` lists them")
+        })?;
         let mut notes = whose.aliases_only(end);
         let mut chosen = choose(whose, &start, end);
         chosen.extend(whose.transient(repository, &start, end).await?);

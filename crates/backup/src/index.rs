@@ -27,6 +27,10 @@ pub(crate) struct Index {
     /// In a rollup, the stored length of each of its segments, or 0 if that is unknown.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub segment_lengths: Vec<u64>,
+    /// In a segment, the heads of the bases that arrived shortly before it; in a rollup, those of its segments. Nothing
+    /// else refers to a base, so only this shows that one is lost.
+    #[serde(with = "text::strings", skip_serializing_if = "Vec::is_empty")]
+    pub bases: Vec<ObjectName>,
     /// In a segment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub point: Option<PointHeader>,

@@ -228,7 +228,8 @@ impl Repository {
 
     /// Starts the segment that follows `previous`, or the first one.
     pub fn segment_writer(&self, previous: Option<ObjectName>) -> Result<SegmentWriter, Error> {
-        SegmentWriter::new(self.sealer.clone(), previous)
+        let bases = previous.and_then(|it| self.listing().bases_around(it)).unwrap_or_default();
+        SegmentWriter::new(self.sealer.clone(), previous, bases)
     }
 
     /// Starts an object of bodies that goes ahead of the segment with this number, or of a later one.

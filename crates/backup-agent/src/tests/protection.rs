@@ -204,6 +204,33 @@ async fn an_object_with_only_messages_that_disappears_while_the_agent_is_stopped
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lost_base_that_only_earlier_points_need_is_noticed_and_can_be_put_back() -> Result<()> {
+    for (is_purged, days) in [(true, 1), (false, 31)] {
+        let world = World::new().await?;
+        world.once().await?;
+        world.wait(days * DAY);
+        world.once().await?;
+        let (base, at_ms) = (world.names(&format!("bases/{}", id("ann"))).remove(0), world.now());
+        if is_purged {
+            world.dag.purge("ann");
+        }
+        world.wait(DAY);
+        world.once().await?;
+        let content = world.target.content(&base).unwrap_or_default();
+        world.target.lose(&base);
+        for _ in 0..2 {
+            world.wait(DAY);
+            world.fails("1 retained objects are missing").await?;
+        }
+        world.target.put(&base, content).await?;
+        world.once().await?;
+        let restored = world.restored(id("ann").into(), Some(at_ms - 1_000)).await?;
+        assert_eq!(restored, ["first", "second"]);
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_next_round_overcomes_the_loss_of_the_newest_segments() -> Result<()> {
     for (lost, bases) in [(1, 0), (3, 1)] {
         let world = World::new().await?;

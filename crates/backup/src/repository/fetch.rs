@@ -275,7 +275,8 @@ impl Repository {
             sections.dedup();
             sections.shrink_to_fit();
             let databases = index.point.as_ref().map_or(0, |point| point.databases.len());
-            let lists = index.blocks.len() + index.catalog.len() + index.objects.len() + databases;
+            let names = index.objects.len() + index.bases.len();
+            let lists = index.blocks.len() + index.catalog.len() + names + databases;
             let bytes = size_of::<Source>() + size_of_val(&sections[..]) + 200 * (lists + 1);
             Ok((Source { name, index, sections }, bytes))
         };

@@ -15,6 +15,8 @@ use crate::{Damage, Error, HEAD, Key, Kind, MailboxRef, MarkKind, ObjectName};
 
 /// The names without a valid MAC that are remembered.
 const UNSIGNED_NAMES: usize = 1_000;
+/// A base that arrives later than this after a segment is not recorded by the next one, but by the one after it.
+const RECORDED_DELAY: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug)]
 struct Stored {
@@ -337,6 +339,33 @@ impl Listing {
         let head = |number| Kind::Base { mailbox, number, part: HEAD };
         self.between(head(*numbers.start()), head(*numbers.end()))
             .filter(|name| matches!(name.kind, Kind::Base { part: HEAD, .. }))
+    }
+
+    /// The heads of the bases that the segment after this one has to record. One that arrived while this one was
+    /// written is among them, and one that a wrong clock has dated is not.
+    pub fn bases_around(&self, segment: ObjectName) -> Option<Vec<ObjectName>> {
+        let own = self.objects.get(&segment)?.received;
+        let before = self.chain(0..=segment.kind.point()?.saturating_sub(1)).next_back();
+        let from = before.map_or(own, |name| self.objects[&name].received);
+        let times = from..=own.checked_add(RECORDED_DELAY).ok()?;
+        let is_new = |(name, stored): &(&ObjectName, &Stored)| {
+            matches!(name.kind, Kind::Base { part: HEAD, .. }) && times.contains(&stored.received)
+        };
+        Some(self.objects.iter().filter(is_new).map(|(name, _)| *name).collect())
+    }
+
+    /// Whether a recorded base is not listed, and neither an earlier one nor the one that expiry kept replaces it.
+    pub fn lacks_base(&self, head: &ObjectName) -> bool {
+        let Kind::Base { mailbox, number, .. } = head.kind else { return false };
+        self.bases(mailbox, 0..=number.max(self.expiry.point)).next().is_none()
+    }
+
+    /// The number of a mailbox's last base that is known to be missing.
+    pub fn missing_base(&self, mailbox: MailboxRef, numbers: RangeInclusive<u64>) -> Option<u64> {
+        let head = |number| Kind::Base { mailbox, number, part: HEAD };
+        let names =
+            ObjectName::first(head(*numbers.start()))..=ObjectName::last(head(*numbers.end()));
+        self.damage.range(names).next_back()?.0.kind.point()
     }
 
     /// The heads of `dag/` objects.

@@ -66,7 +66,11 @@ impl Listing {
             bases().filter(|name| self.is_sound(*name)).filter_map(|it| it.kind.point());
         match sound.rfind(|number| !self.forks.contains(number)) {
             Some(number) => (number, number + 1),
-            None if entry.needs_base && bases().next().is_none() => (entry.entered, point),
+            // The segments after a lost base record it, and are needed if it is put back.
+            None if entry.needs_base && bases().next().is_none() => {
+                let lost = self.missing_base(entry.mailbox, entry.entered..=point);
+                lost.map_or((entry.entered, point), |number| (number, number + 1))
+            }
             None => (entry.entered, entry.entered),
         }
     }

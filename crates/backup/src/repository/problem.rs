@@ -123,6 +123,7 @@ impl Repository {
             let is_held = next.unwrap_or(1) <= last && listing.is_held(next.unwrap_or(1), last);
             let first = next.or(is_held.then_some(1)).or(start).unwrap_or(u64::MAX);
             if first <= last && (last >= from || is_held) {
+                let first = if is_held { first } else { first.max(from) };
                 let (after, before) = (previous.map(|it| it.time), point.map(|it| it.time));
                 problems.push(Problem::Gap { first, last, after, before });
             }

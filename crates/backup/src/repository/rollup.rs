@@ -90,6 +90,8 @@ impl Repository {
         }
         packer.index.segment_lengths = lengths.into_iter().rev().flatten().collect();
         sources.reverse();
+        let bases: BTreeSet<_> = sources.iter().flat_map(|it| &it.index.bases).copied().collect();
+        packer.index.bases = bases.into_iter().collect();
         packer.index.previous = sources.first().and_then(|source| source.index.previous);
 
         let mut mailboxes = BTreeSet::new();

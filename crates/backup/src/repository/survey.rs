@@ -34,7 +34,9 @@ impl Listing {
             _ => false,
         };
         let mut names: BTreeSet<ObjectName> = self.names().filter(is_head).collect();
-        for first in starts.into_iter().chain([self.directory_start(point) + 1]) {
+        // A lost base may have been the reason why the oldest segments are kept.
+        let others = [self.directory_start(point) + 1, self.expiry.segment];
+        for first in starts.into_iter().chain(others) {
             for link in self.cover(first..=point, Overlap::Forbidden) {
                 if let Link::Object(name) = link {
                     // A mailbox whose base is just before the end of a rollup uses that segment instead.
@@ -131,6 +133,8 @@ impl Repository {
                 listing.doubtful.insert(other);
             }
         }
+        let lost: Vec<_> = source.index.bases.iter().filter(|it| listing.lacks_base(it)).collect();
+        listing.doubtful.extend(lost);
         // The bodies are still in the segments, and this shows without a read which of those were cut.
         if let Kind::Rollup { first, last, .. } = name.kind {
             for (number, length) in (first..=last).zip(&source.index.segment_lengths) {

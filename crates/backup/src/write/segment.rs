@@ -28,14 +28,18 @@ pub struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    pub(crate) fn new(sealer: Arc<Sealer>, previous: Option<ObjectName>) -> Result<Self, Error> {
+    pub(crate) fn new(
+        sealer: Arc<Sealer>,
+        previous: Option<ObjectName>,
+        bases: Vec<ObjectName>,
+    ) -> Result<Self, Error> {
         let number = previous.map(number_of).transpose()?.unwrap_or(0) + 1;
         let earliest_ms = match previous.map(|previous| previous.kind) {
             Some(Kind::Segment { time_ms, .. }) => time_ms + 1,
             _ => 0,
         };
         let mut packer = Packer::new(sealer, Kind::Segment { number, time_ms: earliest_ms });
-        packer.index.previous = previous;
+        (packer.index.previous, packer.index.bases) = (previous, bases);
         let catalog = Catalog { is_fresh: previous.is_none(), ..Catalog::default() };
         Ok(Self { packer, number, earliest_ms, catalog, touched: BTreeMap::new() })
     }

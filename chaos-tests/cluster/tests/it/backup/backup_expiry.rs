@@ -71,6 +71,26 @@ async fn the_points_behind_a_hold_have_expired_also_after_keep_was_raised() -> a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lost_base_is_not_taken_for_one_that_was_never_written() -> anyhow::Result<()> {
+    let cluster = Secured::up(Scratch::shape("single-node")).await?;
+    store(&cluster, ANN, "first")?;
+    let backup = Backup::init(&cluster)?;
+    let (bases, aside) = (backup.repository().join("bases"), backup.folder().join("aside"));
+    for is_purged in [false, true] {
+        if is_purged {
+            purge(&cluster, ANN)?;
+        }
+        backup.once()?;
+        backup.dagctl("backup verify --no-report")?;
+        fs::rename(&bases, &aside)?;
+        expect(backup.command("backup status"), 3, "base")?;
+        expect(backup.command("backup verify --no-report"), 3, "base")?;
+        fs::rename(&aside, &bases)?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_reader_that_expiry_overtakes_finds_no_loss() -> anyhow::Result<()> {
     let cluster = Secured::up(Scratch::shape("single-node")).await?;
     store(&cluster, ANN, "first")?;
@@ -94,7 +114,9 @@ async fn a_reader_that_expiry_overtakes_finds_no_loss() -> anyhow::Result<()> {
     let mut failed = Vec::new();
     for reader in readers {
         kill_process(Pid::from_child(&reader), Signal::CONT)?;
-        failed.extend(Some(reader.wait_with_output()?).filter(|it| !it.status.success()));
+        let output = reader.wait_with_output()?;
+        let has_loss = String::from_utf8_lossy(&output.stdout).contains("missing");
+        failed.extend((has_loss || !output.status.success()).then_some(output));
     }
     ensure!(failed.is_empty(), "{failed:#?}");
     waited

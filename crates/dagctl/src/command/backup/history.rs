@@ -47,6 +47,9 @@ struct History {
     notes: Vec<String>,
     /// Why some points could not be read.
     problems: Vec<String>,
+    /// The problems, and the damage that had no effect.
+    #[serde(skip)]
+    findings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -106,7 +109,7 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
             .why("the plan of a restore shows what several mailboxes have lost")
             .next(format!("dagctl mail restore {whose} --from-backup --deleted-since 1d --plan")));
     }
-    let history = until_steady(async |_| read(args, &whose).await, |it| &it.problems).await?;
+    let history = until_steady(async |_| read(args, &whose).await, |it| &it.findings).await?;
     form.print(&history, History::page)?;
     if history.problems.is_empty() {
         return Ok(());
@@ -156,11 +159,13 @@ async fn read(args: &HistoryArgs, whose: &Whose) -> Result<History> {
     if chronicle.points.is_empty() {
         let what = format!("read mailbox {whose} from the backup");
         // The replay adds the causes that concern this mailbox last.
-        return Err(skipped
-            .into_iter()
-            .chain(gaps)
-            .next_back()
-            .map_or_else(|| whose.not_found(&start), cannot_use(what)));
+        return Err(match skipped.into_iter().chain(gaps).next_back() {
+            Some(error @ Error::Expired { .. }) if !marks.holds.is_empty() => {
+                cannot_use(what)(error).why("a hold keeps old points only for its own mailbox")
+            }
+            Some(error) => cannot_use(what)(error),
+            None => whose.not_found(&start),
+        });
     }
     // A hold keeps old points while later ones expire, which is as the operator intended.
     let is_damage = |gap: &&Error| gap.is_damage() && !matches!(gap, Error::Expired { .. });
@@ -181,7 +186,10 @@ async fn read(args: &HistoryArgs, whose: &Whose) -> Result<History> {
         let lost = repository.problems(u64::MAX).into_iter().filter(is_own);
         problems.extend(lost.map(|it| it.to_string()));
     }
-    notes.extend(warnings(&repository).into_iter().filter(|it| !problems.contains(it)));
+    let mut warnings = warnings(&repository);
+    warnings.retain(|it| !problems.contains(it));
+    let findings = [&problems[..], &warnings].concat();
+    notes.extend(warnings);
     Ok(History {
         address: whose.to_string(),
         mailbox_id: id.to_string(),
@@ -190,6 +198,7 @@ async fn read(args: &HistoryArgs, whose: &Whose) -> Result<History> {
         until: exact(end.time()),
         notes,
         problems,
+        findings,
     })
 }
 

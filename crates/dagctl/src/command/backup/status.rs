@@ -186,8 +186,8 @@ impl Status {
         }));
 
         // Expiry leaves gaps before the segments that are needed.
-        if let Some(needs) = needs {
-            held.push(needs);
+        if needs.is_some() || status.expired {
+            held.extend(needs);
             repository.excuse_expired(&held);
         }
         let from = if status.expired { u64::MAX } else { first_needed.unwrap_or(0) };
@@ -264,6 +264,7 @@ impl Status {
         let protection = repository.protection(point.number);
         let saved =
             entries().filter(|it| !repository.is_erased(it.mailbox.id) && !protection.covers(it));
+        let lacks_objects = saved.clone().any(|it| !protection.has_objects(it));
         let unsaved =
             point.directory.values().filter(|it| it.is_live() && point.entry(it.id()).is_err());
         let unprotected = saved.map(|it| it.mailbox.id).chain(unsaved.map(|it| it.id()));
@@ -273,9 +274,11 @@ impl Status {
         self.messages = Some(entries().map(|it| it.messages).sum());
         if !self.unprotected_mailboxes.is_empty() {
             let names = shortened(&self.unprotected_mailboxes).join(", ");
-            self.problems.push(format!(
+            let problem = format!(
                 "These mailboxes cannot be restored in full until the agent has written a base: {names}."
-            ));
+            );
+            self.losses.extend(lacks_objects.then(|| problem.clone()));
+            self.problems.push(problem);
         }
         if point.header.missing_bodies > 0 {
             self.problems.push(format!(
