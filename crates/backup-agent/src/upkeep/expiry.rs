@@ -141,7 +141,12 @@ async fn needs_of_points(
         repository.survey(latest.number, &Vec::from_iter(entries.copied()), None).await?;
     }
     let retained = repository.needs(oldest..=u64::MAX, None).await;
-    lock(&context.damage).set_retained(oldest, retained.as_ref().ok().cloned());
+    // After `keep` was raised, what is left of earlier points stays, but what they lack is no loss.
+    let (first, expected) = match repository.oldest_whole().filter(|it| it.number > oldest) {
+        Some(whole) => (whole.number, repository.needs(whole.number..=u64::MAX, None).await.ok()),
+        None => (oldest, retained.as_ref().ok().cloned()),
+    };
+    lock(&context.damage).set_retained(first, expected);
     retained.map(Some).context("the oldest retained point cannot be read")
 }
 

@@ -163,6 +163,12 @@ impl Repository {
         [1].into_iter().chain(starts).find_map(|it| listing.segment(it)).and_then(PointInfo::of)
     }
 
+    /// The oldest point that expiry has left whole, if it has deleted anything. A longer `keep` brings back no earlier one.
+    pub fn oldest_whole(&self) -> Option<PointInfo> {
+        let number = self.listing().expiry.point;
+        self.point_info(number)
+    }
+
     /// The point with this number, if its segment is listed.
     pub fn point_info(&self, number: u64) -> Option<PointInfo> {
         self.listing().segment(number).and_then(PointInfo::of)

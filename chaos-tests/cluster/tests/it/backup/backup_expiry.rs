@@ -33,7 +33,8 @@ async fn the_points_behind_a_hold_have_expired_also_after_keep_was_raised() -> a
         store(&cluster, address, subject)?;
     }
     let mut backup = Backup::init_with(&cluster, "dag_interval = '1s'")?;
-    backup.once()?;
+    // The second run records the bases of the first.
+    (0..2).try_for_each(|_| backup.once())?;
     let held = latest(&backup)?;
     backup.dagctl(&format!("backup hold {ANN} --until 2100-01-01 --apply"))?;
     store(&cluster, ANN, "later")?;
@@ -62,7 +63,9 @@ async fn the_points_behind_a_hold_have_expired_also_after_keep_was_raised() -> a
             "{refused}{exported}"
         );
         expect_saved(&backup, &format!("{ANN} --at {held}"), &["evidence"])?;
+        expect(backup.command("backup status"), 0, "HEALTHY")?;
     }
+    backup.once()?;
 
     let segments = files_below(&backup.repository().join("segments"))?;
     fs::remove_file(segments.into_iter().min().context("no segment")?)?;

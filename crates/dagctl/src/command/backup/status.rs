@@ -131,7 +131,8 @@ impl Status {
         let now = repository.target().now().await?;
         let kept_since = now.checked_sub(settings.keep).unwrap_or(Timestamp::MIN);
         let expired = repository.points().into_iter().rfind(|point| point.time <= kept_since);
-        let oldest = expired.into_iter().chain(repository.oldest()).max_by_key(|it| it.number);
+        let oldest = [expired, repository.oldest(), repository.oldest_whole()];
+        let oldest = oldest.into_iter().flatten().max_by_key(|it| it.number);
         let is_erasure = |kind| matches!(kind, Kind::Mark { kind: MarkKind::Erasure(_), .. });
         let mut status = Self {
             location: repository.location().to_owned(),
