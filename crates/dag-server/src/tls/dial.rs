@@ -1,5 +1,6 @@
 //! How this node connects to others: with TLS and its own certificate, or plainly.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use tonic::transport::Endpoint;
@@ -45,9 +46,23 @@ impl Dial {
         let endpoint =
             endpoint.map_err(|error| format!("{url} is not a valid endpoint: {error}"))?;
         let Some(tls) = &self.tls else { return Ok(endpoint) };
-        let with_tls = endpoint.tls_config(tls.current().outward.clone());
+        let current = tls.current();
+        let target = url[self.scheme().len()..].parse::<SocketAddr>().ok();
+        let routed = target.filter(|it| !it.ip().is_loopback()).map(routed_source);
+        let source = routed.and_then(|routed| tls.places.source(&current.files, routed));
+        let with_tls = endpoint.local_address(source).tls_config(current.outward.clone());
         with_tls.map_err(|error| format!("cannot use TLS for {url}: {error}"))
     }
+}
+
+/// The address from which the kernel would connect now, or the unspecified one without a route. It sends nothing.
+fn routed_source(target: SocketAddr) -> SocketAddr {
+    let any: IpAddr = match target {
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let routed = UdpSocket::bind((any, 0)).and_then(|it| it.connect(target).and(it.local_addr()));
+    routed.unwrap_or((any, 0).into())
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! for one) and as a server under each address on which it listens.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -148,6 +148,18 @@ impl Places {
             clients: settings.clients_authority.as_ref().map(|path| root.join(path)),
             shown: shown.copied().collect(),
         })
+    }
+
+    /// The address from which to connect, because other nodes accept only one that the certificate lists. It is the
+    /// one that the route has now if that is listed, and otherwise the first on which this node listens.
+    pub fn source(&self, files: &Files, routed: SocketAddr) -> Option<IpAddr> {
+        let listening = self.shown.iter().map(|(_, address)| *address);
+        let is_usable = |it: &SocketAddr| {
+            it.is_ipv4() == routed.is_ipv4()
+                && !it.ip().is_loopback()
+                && files.check_as_server(*it, UnixTime::now()).is_ok()
+        };
+        [routed].into_iter().chain(listening).find(is_usable).map(|it| it.ip())
     }
 
     /// Reads and checks everything; the error has all that is wrong.
