@@ -84,6 +84,7 @@ impl Directory {
             let identity = record.as_ref().zip(hash).map(|(record, hash)| Identity {
                 admission: Some(Admission { place: record.place, news }),
                 credential: Some(Credential::Account(record.grant(name, hash))),
+                app_password: record.app_password(hash),
                 ..Identity::of(record.account.address.clone())
             });
             Ok((identity, is_certain))

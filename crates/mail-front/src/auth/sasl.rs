@@ -13,6 +13,8 @@ pub struct Identity {
     pub user: String,
     /// Who logged in for that user.
     pub master: Option<String>,
+    /// The name of the app password that was used.
+    pub app_password: Option<String>,
     /// Its appends are deliveries: a repeated one is stored once.
     pub delivers: bool,
     /// It knows the probe password, which opens only probe mailboxes.
@@ -49,6 +51,7 @@ impl Identity {
         Self {
             user,
             master: None,
+            app_password: None,
             delivers: false,
             is_probe: false,
             credential: None,

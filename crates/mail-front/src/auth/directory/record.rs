@@ -60,6 +60,11 @@ impl Record {
         Grant { name: name.to_owned(), mailbox: self.place.mailbox, fingerprint }
     }
 
+    /// The name of the app password with this hash.
+    pub fn app_password(&self, hash: &str) -> Option<String> {
+        self.account.app_passwords.iter().find(|app| app.hash == hash).map(|app| app.name.clone())
+    }
+
     /// Whether the login of an open session would succeed again.
     pub fn upholds(&self, grant: &Grant, attempt: Attempt) -> bool {
         let apps = self.account.app_passwords.iter().map(|app| &app.hash);
