@@ -28,6 +28,7 @@ class Postfix(HostStage):
         host = MailHost(self, 1, self.DIRECTORY)
         host.start_gateway()
         self.assertIn("run `dagctl postfix apply`", self.log())
+        host.sh("postconf -X mydestination")
         host.sh("postconf virtual_alias_maps=hash:/etc/virtual; postconf -M 'smtps/inet=smtps inet n - y - - smtpd'")
         state = "postconf -n; postconf -M"
         before = host.sh(state)
@@ -38,9 +39,56 @@ class Postfix(HostStage):
         after = host.sh(state)
         self.assertNotIn("smtps", after)
         self.assertNotIn("Replaced", host.sh("dagctl postfix apply"))
-        host.sh("systemctl() { :; }\n" + documented("postfix", "postfix.md").replace("127.0.0.1", host.outside))
+        host.sh("systemctl() { :; }\n" + documented("postfix", "postfix.md"))
         self.assertEqual(host.sh(state), after)
         self.assertIn("hash:/etc/virtual", host.sh("cat /etc/postfix/main.cf.before-holdfast"))
+
+    def test_apply_weakens_nothing_and_keeps_what_was_merged(self):
+        host = MailHost(self, 1, self.DIRECTORY)
+        host.sh("postconf mydestination=lists.example.org smtpd_tls_security_level=encrypt")
+        for own in ("smtpd_tls_chain_files=/etc/ssl/own.pem", "smtpd_tls_cert_file=/etc/ssl/own.pem"):
+            refusal = host.sh(f"postconf {own}; dagctl postfix apply 2>&1 || echo exit $?")
+            self.assertRegex(refusal, "(?s)own.pem.*exit 4")
+            host.sh("dagctl postfix apply --replace")
+            self.assertNotIn("own.pem", host.sh("postconf -n"))
+        self.assertRegex(host.sh("postconf -h mydestination smtpd_tls_security_level"), ", lists.example.org\nencrypt\n")
+        host.sh(
+            """
+            postconf "smtpd_recipient_restrictions=reject_unknown_sender_domain, $(postconf -h smtpd_recipient_restrictions)"
+            postconf -P submission/inet/content_filter=smtp:127.0.0.1:10024
+            """
+        )
+        state = "postconf -n; postconf -M"
+        merged = host.sh(state)
+        host.sh("postconf virtual_transport=lmtp:inet:127.0.0.1:24; dagctl postfix apply")
+        self.assertEqual(host.sh(state), merged)
+
+    def test_apply_checks_the_gateway_first_and_verifies_it_afterwards(self):
+        host = MailHost(self, 1, self.DIRECTORY)
+        apply = "dagctl postfix apply 2>&1 || echo exit $?"
+        before = host.sh("chmod 600 /etc/holdfast/front-tls/mail.key; postconf -n")
+        self.assertRegex(host.sh(apply), "(?s)Nothing was changed.*mail.key.*exit 1")
+        self.assertEqual(host.sh("chmod 640 /etc/holdfast/front-tls/mail.key; postconf -n"), before)
+        # This systemctl reports success, and starts nothing.
+        host.sh("mkdir -p /run/systemd/system /run/idle && ln -s /bin/true /run/idle/systemctl")
+        apply = f"PATH=/run/idle:$PATH {apply}"
+        self.assertRegex(host.sh(apply), "(?s)cannot reach the gateway.*exit 1")
+        host.start_gateway()
+        self.assertRegex(host.sh(apply), "(?s)has not started.*exit 1")
+        host.start_postfix()
+        self.assertRegex(host.sh(apply), "^Postfix now receives mail[^\n]*\n$")
+
+    def test_no_setting_for_probes_stops_deliveries_and_a_login_names_its_mailbox(self):
+        self.add_user(ANN, PASSWORD)
+        host = self.host()
+        settings = "/etc/holdfast/front.toml"
+        host.sh(f"sed -i 's/lmtp.senders = .*/lmtp.senders = [\"192.0.2.9\"]/; s/:24\"/:2424\"/' {settings}")
+        host.start_gateway()
+        self.assertEqual(host.send(ANN, "local"), 250)
+        host.drain()
+        password = json.loads(self.sh(f"dagctl user app-password add {ANN} phone -o json"))["password"]
+        self.assertEqual(host.subjects(ANN, password), ["local"])
+        self.assertRegex(self.log(), 'logged in peer=\\S+ mailbox=[0-9a-f]{32} app_password="phone"')
 
     def test_recipients_forwards_senders_and_quotas(self):
         for user in (ANN, BOB, "cat@example.org", "full@example.org"):

@@ -28,7 +28,6 @@ mod watch;
 use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use dag_client::v1::account_service_server::{self, AccountServiceServer};
@@ -96,13 +95,7 @@ pub async fn listen(gateway: &Arc<Gateway>, tasks: &TaskTracker) -> anyhow::Resu
 async fn accept(
     listener: UnixListener,
 ) -> Option<(Result<tokio::net::UnixStream, Infallible>, UnixListener)> {
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => return Some((Ok(stream), listener)),
-            Err(error) => tracing::warn!(%error, "cannot accept a connection"),
-        }
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+    Some((Ok(socket::accept(&listener).await), listener))
 }
 
 fn routes(gateway: &Arc<Gateway>) -> anyhow::Result<Routes> {

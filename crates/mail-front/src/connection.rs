@@ -3,13 +3,13 @@
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write as _};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use certificates::ServerCertificate;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -30,6 +30,8 @@ pub struct Connection {
     pub output: Vec<u8>,
     /// The client's address; a proxy may name another.
     pub peer: IpAddr,
+    /// No list of addresses applies to it.
+    pub is_admitted: bool,
     pub has_tls: bool,
     /// How long the client may be silent.
     pub read_timeout: Duration,
@@ -43,8 +45,18 @@ impl Connection {
     pub fn new(stream: TcpStream, peer: IpAddr) -> Self {
         // Fails only where the client is gone, which the first read shows.
         drop(stream.set_nodelay(true));
+        Self::over(Box::new(stream), peer)
+    }
+
+    /// For the client of a Unix socket, which the socket's permissions have admitted.
+    pub fn local(stream: UnixStream) -> Self {
+        Self { is_admitted: true, ..Self::over(Box::new(stream), Ipv4Addr::LOCALHOST.into()) }
+    }
+
+    fn over(stream: Box<dyn Stream>, peer: IpAddr) -> Self {
         Self {
-            stream: Box::new(stream),
+            stream,
+            is_admitted: false,
             input: BytesMut::new(),
             output: Vec::new(),
             peer: peer.to_canonical(),

@@ -33,7 +33,7 @@ struct Session<'a> {
 }
 
 pub async fn serve(gateway: &Gateway, connection: &mut Connection) -> io::Result<()> {
-    if !gateway.settings.lmtp.senders.contains(connection.peer) {
+    if !connection.is_admitted && !gateway.settings.lmtp.senders.contains(connection.peer) {
         // A load balancer has its own address only in its health checks.
         let balancers = &gateway.settings.proxy_protocol;
         if !(balancers.listeners.contains(&Service::Lmtp)

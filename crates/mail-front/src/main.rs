@@ -77,6 +77,9 @@ struct Arguments {
     /// Validate the configuration, the password files and Dovecot's socket, and exit
     #[arg(long)]
     check: bool,
+    /// With --check, ignore what does not keep the gateway from starting
+    #[arg(long, requires = "check", hide = true)]
+    only_start: bool,
     /// With --check as root, read the files as this user [default: holdfast-front, if it exists]
     #[arg(long, value_name = "NAME", requires = "check")]
     user: Option<String>,
@@ -100,7 +103,7 @@ fn main() -> ExitCode {
         let gateway = open(&arguments)?;
         gateway.settings.listen.api.as_deref().map(api::check).transpose()?;
         let problems = gateway.authenticator.problems().await;
-        ensure!(problems.is_empty(), problems.join("\n"));
+        ensure!(problems.is_empty() || arguments.only_start, problems.join("\n"));
         Ok(())
     };
     let serve = async { run::serve(open(&arguments).context(Misconfigured)?.into()).await };

@@ -8,14 +8,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use certificates::pem;
 use daemon::Signals;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::settings::Service;
-use crate::{imap, lmtp, proxy, web};
+use crate::{imap, lmtp, proxy, socket, web};
 
 const REFRESH: Duration = Duration::from_secs(30);
 /// For commands that are under way at a stop.
@@ -30,7 +30,9 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
     let signals = Signals::listen()?;
     let (listen, sessions) = (&gateway.settings.listen, TaskTracker::new());
     refresh(&gateway).await;
-    crate::postfix::listen(&gateway).await?;
+    if let Some(listener) = crate::postfix::listen(&gateway).await? {
+        tokio::spawn(accept_postfix(gateway.clone(), listener, sessions.clone()));
+    }
     crate::api::listen(&gateway, &sessions).await?;
     for (name, address, service) in [
         ("lmtp", listen.lmtp, Some(Service::Lmtp)),
@@ -108,6 +110,19 @@ async fn accept(
                 Ok(client) => converse(&gateway, Connection::new(stream, client), service).await,
                 Err(error) => tracing::debug!(%peer, %error, "a connection ended"),
             }
+            open.dec();
+        });
+    }
+}
+
+/// Serves LMTP to this machine's Postfix, whatever `listen.lmtp` and `lmtp.senders` say.
+async fn accept_postfix(gateway: Arc<Gateway>, listener: UnixListener, sessions: TaskTracker) {
+    let open = gateway.metrics.connections.get_or_create(&[("listener", "lmtp")]).clone();
+    while let Some(stream) = gateway.stopping.run_until_cancelled(socket::accept(&listener)).await {
+        let (gateway, open) = (gateway.clone(), open.clone());
+        sessions.spawn(async move {
+            open.inc();
+            converse(&gateway, Connection::local(stream), Service::Lmtp).await;
             open.dec();
         });
     }

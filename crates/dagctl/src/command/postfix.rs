@@ -3,13 +3,16 @@
 mod setup;
 
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read as _};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use self::setup::{Setup, shell};
+use self::setup::{Plan, Setup, shell};
+use crate::enrol::services::Service;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, warn};
@@ -19,6 +22,8 @@ const FRONT_TOML: &str = "/etc/holdfast/front.toml";
 const BACKUP_SUFFIX: &str = ".before-holdfast";
 /// For each program that is run.
 const TIME_LIMIT: &str = "120s";
+/// For a program that systemd has restarted.
+const START: Duration = Duration::from_secs(20);
 const NOT_CONFIGURED: &str = "Cannot configure Postfix.";
 
 /// What can be done.
@@ -33,13 +38,14 @@ pub enum Postfix {
     },
     /// Connect this machine's Postfix to its gateway, and restart both
     ///
-    /// Runs the commands that `dagctl postfix show` prints. Run it as root. The first run keeps
-    /// copies of main.cf and master.cf whose names end in .before-holdfast.
+    /// Checks the gateway's configuration, adds the settings that `dagctl postfix show` prints to
+    /// Postfix's own, and verifies that both run. Run it as root. The first run keeps copies of
+    /// main.cf and master.cf whose names end in .before-holdfast.
     Apply {
         /// The gateway's configuration file
         #[arg(long, value_name = "FILE", default_value = FRONT_TOML)]
         from: PathBuf,
-        /// Also replace existing lookup tables, restrictions and submission services
+        /// Also replace existing lookup tables, restrictions, certificates and submission services
         #[arg(long)]
         replace: bool,
     },
@@ -66,9 +72,7 @@ pub fn run(command: Postfix, form: Form) -> Result {
             let setup = from.map_or_else(|| Ok(Setup::packaged()), |file| Setup::read(&file))?;
             form.print(&Shown { commands: lines(&setup) }, |it| it.commands.join("\n"))
         }
-        Postfix::Apply { from, replace } => {
-            form.print(&apply(&Setup::read(&from)?, replace)?, Applied::describe)
-        }
+        Postfix::Apply { from, replace } => form.print(&apply(&from, replace)?, Applied::describe),
     }
 }
 
@@ -79,18 +83,20 @@ pub fn commands() -> String {
 
 /// Does what `dagctl postfix apply` does, and reports on standard error.
 pub fn apply_packaged() -> Result {
-    warn(&apply(&Setup::read(Path::new(FRONT_TOML))?, false)?.describe());
+    warn(&apply(Path::new(FRONT_TOML), false)?.describe());
     Ok(())
 }
 
 fn lines(setup: &Setup) -> Vec<String> {
-    setup.commands().iter().chain(&setup::restarts()).map(|words| shell(words)).collect()
+    setup.plan("", "").commands.iter().chain(&setup::restarts()).map(|words| shell(words)).collect()
 }
 
-fn apply(setup: &Setup, replace: bool) -> Result<Applied> {
+fn apply(front_toml: &Path, replace: bool) -> Result<Applied> {
+    let setup = Setup::read(front_toml)?;
     let directory = PathBuf::from(execute(&["postconf", "-h", "config_directory"])?.trim());
-    let master = execute(&["postconf", "-M"])?;
-    let changes = setup.changes(&execute(&["postconf", "-n"])?, &master);
+    check_gateway(front_toml)?;
+    let Plan { commands, changes } =
+        setup.plan(&execute(&["postconf", "-n"])?, &execute(&["postconf", "-M"])?);
     if !replace && changes.iter().any(|it| it.is_conflict) {
         let what = "Postfix already has settings that would be replaced. Nothing was changed.";
         let conflicts = changes.iter().filter(|it| it.is_conflict);
@@ -103,14 +109,56 @@ fn apply(setup: &Setup, replace: bool) -> Result<Applied> {
     for name in ["main.cf", "master.cf"] {
         keep_copy(&directory, name)?;
     }
-    for command in setup.commands().into_iter().chain(setup::rivals(&master)) {
+    for command in commands {
         execute(&command)?;
     }
     let restarted = Path::new("/run/systemd/system").exists();
-    for command in setup::restarts().iter().filter(|_| restarted) {
-        execute(command)?;
+    if restarted {
+        setup::restarts().iter().try_for_each(|command| execute(command).map(drop))?;
+        verify(&setup)?;
     }
     Ok(Applied { replaced: changes.into_iter().map(|it| it.old).collect(), restarted })
+}
+
+/// A gateway that runs would not survive its restart with a configuration that it cannot load.
+fn check_gateway(front_toml: &Path) -> Result {
+    let program = Service::Gateway.program().unwrap_or_else(|| Service::Gateway.name().into());
+    let (program, file) = (program.to_string_lossy(), front_toml.to_string_lossy());
+    execute(&[&*program, "--check", "--only-start", "--config", &*file]).map(drop).map_err(
+        |failure| {
+            let what =
+                "The gateway would not start with its configuration. Nothing was changed.".into();
+            Failure { what, ..failure.next("correct the cause, and run the same command again") }
+        },
+    )
+}
+
+/// The restart of the unit `postfix` succeeds even if Postfix itself fails.
+fn verify(setup: &Setup) -> Result {
+    let socket = setup.lmtp_socket();
+    let mut code = [0; 3];
+    let greeted = UnixStream::connect(&socket).and_then(|mut stream| {
+        stream.set_read_timeout(Some(START))?;
+        stream.read_exact(&mut code)
+    });
+    if greeted.is_err() || code != *b"220" {
+        let failure =
+            Failure::new(Exit::Failed, "Postfix is configured, but cannot reach the gateway.");
+        let cause =
+            greeted.map_or_else(|error| error.to_string(), |()| "it sent no greeting".into());
+        return Err(failure
+            .why(format!("{}: {cause}", socket.display()))
+            .next("journalctl -u holdfast-front"));
+    }
+    let end = Instant::now() + START;
+    while execute(&["postfix", "status"]).is_err() {
+        if Instant::now() >= end {
+            let failure = Failure::new(Exit::Failed, "Postfix is configured, but has not started.");
+            return Err(failure.next("postfix check; journalctl -u 'postfix*'"));
+        }
+        std::thread::sleep(Duration::from_millis(500));
+    }
+    Ok(())
 }
 
 fn keep_copy(directory: &Path, name: &str) -> Result {

@@ -3,6 +3,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,8 +27,8 @@ enum Listener {
     Tcp(TcpListener),
 }
 
-/// Starts the listeners that are configured. They run until the process exits.
-pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<()> {
+/// Starts the listeners that are configured. They run until the process exits. Returns the socket for LMTP.
+pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<Option<UnixListener>> {
     let settings = &gateway.settings.postfix;
     let backend = Arc::new(Backend { gateway: gateway.clone(), domains: Default::default() });
     let mut directory = settings.directory.as_deref();
@@ -40,10 +41,8 @@ pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<()> {
     }
     for protocol in Protocol::ALL {
         let name = protocol.name();
-        if let Some(path) = directory.map(|it| it.join(name)) {
-            let context = || format!("postfix.directory: {}", path.display());
-            let listener = Listener::Unix(bind(&path).await.with_context(context)?);
-            tokio::spawn(accept(backend.clone(), listener, protocol));
+        if let Some(listener) = bind_in(directory, name).await? {
+            tokio::spawn(accept(backend.clone(), Listener::Unix(listener), protocol));
         }
         if let Some(address) = protocol.address(settings) {
             let listener = TcpListener::bind(address).await;
@@ -51,7 +50,12 @@ pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<()> {
             tokio::spawn(accept(backend.clone(), Listener::Tcp(listener), protocol));
         }
     }
-    Ok(())
+    bind_in(directory, "lmtp").await
+}
+
+async fn bind_in(directory: Option<&Path>, name: &str) -> anyhow::Result<Option<UnixListener>> {
+    let Some(path) = directory.map(|it| it.join(name)) else { return Ok(None) };
+    bind(&path).await.map(Some).with_context(|| format!("postfix.directory: {}", path.display()))
 }
 
 impl Listener {

@@ -1,7 +1,6 @@
 //! The settings that Postfix needs for a gateway, and the commands that write them.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
@@ -11,9 +10,9 @@ use crate::failure::{Failure, Result};
 /// Postfix's processes run in this directory, and on Debian cannot see anything outside it.
 const QUEUE_DIRECTORY: &str = "/var/spool/postfix/";
 const SOCKETS: &str = "/var/spool/postfix/holdfast";
-/// Debian's package sets these, so another value does not mean that somebody depends on it.
-const STOCK: [&str; 4] =
-    ["mydestination", "smtpd_tls_cert_file", "smtpd_tls_key_file", "smtpd_tls_security_level"];
+/// The certificates of Debian's package and of `dagctl init`, on which nobody depends.
+const STOCK_FILES: [&str; 3] =
+    ["/etc/ssl/certs/ssl-cert-snakeoil", "/etc/ssl/private/ssl-cert-snakeoil", "/etc/holdfast/"];
 /// Each service with the option that makes it require TLS.
 const SERVICES: [(&str, &str); 2] = [
     ("submission", "smtpd_tls_security_level=encrypt"),
@@ -34,8 +33,15 @@ const SUBMISSION: [&str; 4] = [
 pub struct Setup {
     /// The absolute path of the directory of the sockets.
     sockets: String,
-    lmtp: SocketAddr,
     tls: KeyPair,
+}
+
+/// What connects a Postfix that has settings of its own.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// Each can be repeated.
+    pub commands: Vec<Vec<String>>,
+    pub changes: Vec<Change>,
 }
 
 /// A value of Postfix that the commands would overwrite.
@@ -50,14 +56,8 @@ pub struct Change {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct FrontFile {
-    listen: Listen,
     tls: Option<KeyPair>,
     postfix: Sockets,
-}
-
-#[derive(Default, Deserialize)]
-struct Listen {
-    lmtp: Option<SocketAddr>,
 }
 
 #[derive(Default, Deserialize)]
@@ -76,7 +76,7 @@ impl Setup {
     pub fn packaged() -> Self {
         let certificate = "/etc/holdfast/front-tls/mail.pem".into();
         let tls = KeyPair { certificate, key: "/etc/holdfast/front-tls/mail.key".into() };
-        Self { sockets: SOCKETS.into(), lmtp: (Ipv4Addr::LOCALHOST, 24).into(), tls }
+        Self { sockets: SOCKETS.into(), tls }
     }
 
     pub fn read(file: &Path) -> Result<Self> {
@@ -93,20 +93,17 @@ impl Setup {
         let sockets = sockets
             .filter(|it| is_own_directory(it))
             .ok_or_else(|| format!("Set `directory = \"{SOCKETS}\"` in the section [postfix]."))?;
-        let mut lmtp =
-            file.listen.lmtp.ok_or("Set `lmtp = \"127.0.0.1:24\"` in the section [listen].")?;
-        match lmtp.ip() {
-            IpAddr::V4(Ipv4Addr::UNSPECIFIED) | IpAddr::V6(Ipv6Addr::UNSPECIFIED) => {
-                lmtp.set_ip(Ipv4Addr::LOCALHOST.into());
-            }
-            _ => {}
-        }
         let tls = file.tls.ok_or("Add the section [tls]; passwords are accepted only with TLS.")?;
         let is_usable = |path: &str| path.starts_with('/') && !path.contains(['$', '\n']);
         if !is_usable(&tls.certificate) || !is_usable(&tls.key) {
             return Err("The paths in [tls] must be absolute, and must not contain `$`.".into());
         }
-        Ok(Self { sockets, lmtp, tls })
+        Ok(Self { sockets, tls })
+    }
+
+    /// The socket on which the gateway takes Postfix's mail.
+    pub fn lmtp_socket(&self) -> PathBuf {
+        Path::new(&self.sockets).join("lmtp")
     }
 
     /// The parameters of `main.cf`.
@@ -124,7 +121,7 @@ impl Setup {
             ("virtual_alias_maps", map("forward")),
             // A forward leads to at most 5,000 addresses, and Postfix counts some of them twice.
             ("virtual_alias_expansion_limit", "10000".into()),
-            ("virtual_transport", format!("lmtp:inet:{}", self.lmtp)),
+            ("virtual_transport", format!("lmtp:unix:{sockets}/lmtp")),
             ("lmtp_send_xforward_command", "yes".into()),
             ("smtpd_recipient_restrictions", quota.clone()),
             ("smtpd_end_of_data_restrictions", quota),
@@ -134,68 +131,105 @@ impl Setup {
             ("smtpd_tls_security_level", "may".into()),
             ("smtpd_tls_cert_file", self.tls.certificate.clone()),
             ("smtpd_tls_key_file", self.tls.key.clone()),
+            // It would override those two.
+            ("smtpd_tls_chain_files", String::new()),
         ]
     }
 
-    /// Each command can be repeated.
-    pub fn commands(&self) -> Vec<Vec<String>> {
+    /// Compares with the output of `postconf -n` and `postconf -M`. Whatever already includes our values stays.
+    pub fn plan(&self, main: &str, master: &str) -> Plan {
         // With the set-group-ID bit, the sockets get a group to which the gateway does not belong.
         let install = "install -d -m 2750 -o holdfast-front -g postfix";
-        let parameters = self.parameters().into_iter();
-        let mut commands = vec![
-            command(install, [self.sockets.clone()]),
-            command("postconf -e", parameters.map(|(name, value)| format!("{name}={value}"))),
-        ];
-        for (name, tls) in SERVICES {
-            let entry = format!("{name}/inet={name} inet n - y - - smtpd");
-            commands.push(command("postconf -M", [entry]));
-            let options = options(name, tls).map(|it| format!("{name}/inet/{it}"));
-            commands.push(command("postconf -P", options));
-        }
-        commands
+        let mut plan = Plan::default();
+        plan.commands.push(command(install, [self.sockets.clone()]));
+        self.plan_parameters(main, &mut plan);
+        plan_services(master, &mut plan);
+        plan
     }
 
-    /// Compares with the output of `postconf -n` and `postconf -M`.
-    pub fn changes(&self, main: &str, master: &str) -> Vec<Change> {
-        let parameters = self.parameters();
-        let parameter = |line: &str| {
-            let (name, old) = line.split_once('=')?;
-            let (name, new) = parameters.iter().find(|it| it.0 == name.trim())?;
-            let is_conflict = !STOCK.contains(name);
-            let is_lost = !old.trim().is_empty() && old.trim() != new;
-            is_lost.then(|| Change { old: line.into(), is_conflict })
+    fn plan_parameters(&self, main: &str, plan: &mut Plan) {
+        let present = |name: &str| {
+            let mut settings = main.lines().filter_map(|line| line.split_once('='));
+            settings.find(|it| it.0.trim() == name).map_or("", |it| it.1.trim())
         };
-        let service = |line: &str| {
-            let words: Vec<&str> = line.split_whitespace().collect();
-            let port = words.first()?.rsplit(':').next()?;
-            let ours = SERVICES.iter().find(|it| it.0 == port);
-            if ours.is_none() && !SERVICE_ALIASES.contains(&port) {
-                return None;
-            }
-            // An interrupted run leaves a service without its options.
-            let is_ours = ours.is_some_and(|(name, tls)| {
-                let is_known = |word: &&str| options(name, tls).any(|it| it == *word);
-                words[0] == *name && words.iter().filter(|it| it.contains('=')).all(is_known)
+        let mut settings = Vec::new();
+        for (name, wanted) in self.parameters() {
+            let old = present(name);
+            let new = merged(name, old, &wanted).unwrap_or_else(|| {
+                let is_conflict = match name {
+                    "smtpd_tls_security_level" => false,
+                    "smtpd_tls_cert_file" | "smtpd_tls_key_file" => {
+                        !STOCK_FILES.iter().any(|it| old.starts_with(it))
+                    }
+                    // An earlier run has chosen the gateway's port.
+                    "virtual_transport" => {
+                        !(old.starts_with("lmtp:inet:")
+                            && present("virtual_mailbox_maps").contains("/lookup:recipient"))
+                    }
+                    _ => true,
+                };
+                plan.changes.push(Change { old: format!("{name} = {old}"), is_conflict });
+                wanted
             });
-            (!is_ours).then(|| Change { old: words.join(" "), is_conflict: true })
-        };
-        main.lines().filter_map(parameter).chain(master.lines().filter_map(service)).collect()
+            settings.push(format!("{name}={new}"));
+        }
+        plan.commands.push(command("postconf -e", settings));
     }
 }
 
-/// The services under other names that would occupy the ports, from the output of `postconf -M`.
-pub fn rivals(master: &str) -> Vec<Vec<String>> {
-    let is_rival = |name: &&str| {
-        let port = name.rsplit(':').next().unwrap_or(name);
-        SERVICE_ALIASES.contains(&port) || SERVICES.iter().any(|it| it.0 == port && it.0 != *name)
+/// A value that does what both the old and the wanted one do, if there is one.
+fn merged(name: &str, old: &str, wanted: &str) -> Option<String> {
+    let (has, needs) = (items(old), items(wanted));
+    let is_kept = match name {
+        _ if has.is_empty() => return Some(wanted.into()),
+        "mydestination" if has[0] != needs[0] => return Some(format!("{}, {old}", needs[0])),
+        "mydestination" => true,
+        "smtpd_tls_security_level" => old != "none",
+        "virtual_alias_expansion_limit" => old.parse::<u64>().ok() >= wanted.parse().ok(),
+        _ => !needs.is_empty() && has.windows(needs.len()).any(|it| it == needs),
     };
-    let names = master.lines().filter_map(|line| line.split_whitespace().next());
-    names.filter(is_rival).map(|name| command("postconf -M#", [format!("{name}/inet")])).collect()
+    is_kept.then(|| old.into())
+}
+
+fn items(list: &str) -> Vec<&str> {
+    list.split([',', ' ', '\t']).filter(|it| !it.is_empty()).collect()
+}
+
+fn plan_services(master: &str, plan: &mut Plan) {
+    let mut merged = Vec::new();
+    for words in master.lines().map(|line| line.split_whitespace().collect::<Vec<_>>()) {
+        let Some(&name) = words.first() else { continue };
+        let port = name.rsplit(':').next().unwrap_or(name);
+        if let Some((_, tls)) = SERVICES.iter().find(|it| it.0 == name) {
+            let ours: Vec<String> = options(name, tls).collect();
+            let has: Vec<&str> = words.iter().copied().filter(|it| it.contains('=')).collect();
+            // An interrupted run leaves a service without its options.
+            if has.iter().all(|it| ours.iter().any(|own| own == it)) {
+                continue;
+            }
+            if ours.iter().all(|own| has.contains(&own.as_str())) {
+                merged.push(name);
+                continue;
+            }
+        } else if SERVICE_ALIASES.contains(&port) || SERVICES.iter().any(|it| it.0 == port) {
+            // It would occupy the port under another name.
+            plan.commands.push(command("postconf -M#", [format!("{name}/inet")]));
+        } else {
+            continue;
+        }
+        plan.changes.push(Change { old: words.join(" "), is_conflict: true });
+    }
+    for (name, tls) in SERVICES.into_iter().filter(|it| !merged.contains(&it.0)) {
+        let entry = format!("{name}/inet={name} inet n - y - - smtpd");
+        plan.commands.push(command("postconf -M", [entry]));
+        let options = options(name, tls).map(|it| format!("{name}/inet/{it}"));
+        plan.commands.push(command("postconf -P", options));
+    }
 }
 
 /// The gateway's sandbox allows writes to the sockets' directory only if it existed at the start.
 pub fn restarts() -> [Vec<String>; 2] {
-    [command("systemctl try-restart holdfast-front", []), command("systemctl restart postfix", [])]
+    [command("systemctl restart holdfast-front", []), command("systemctl restart postfix", [])]
 }
 
 /// A command as it is typed, with a line for each setting.
@@ -243,7 +277,6 @@ mod tests {
             ("postfix/holdfast/", "postfix/private", "[postfix]"),
             ("postfix/holdfast/", "postfix/holdfast/..", "[postfix]"),
             ("/var/spool/postfix", "/run", "[postfix]"),
-            ("listen.lmtp", "listen.imap", "[listen]"),
             ("[tls]", "[other]", "[tls]"),
             ("/etc/holdfast/front-tls/mail.key", "mail.key", "absolute"),
         ] {
@@ -258,18 +291,18 @@ mod tests {
                     smtpd_sasl_type = dovecot\nvirtual_transport =";
         let master = "smtp inet n - y - - smtpd\nsubmissions inet n - y - - smtpd\n\
                       submission inet n - y - - smtpd -o content_filter=x\n[::1]:465 inet n - y - - smtpd";
-        let changes = Setup::packaged().changes(main, master);
+        let Plan { commands, changes } = Setup::packaged().plan(main, master);
         let found: Vec<_> = changes.iter().map(|it| (&it.old[..10], it.is_conflict)).collect();
         let conflicts = [("virtual_al", true), ("submission", true), ("[::1]:465 ", true)];
-        assert_eq!(found, [&[("mydestinat", false)][..], &conflicts].concat());
-        assert_eq!(rivals(master), [["postconf", "-M#", "[::1]:465/inet"]]);
+        assert_eq!(found, conflicts);
+        assert!(commands.iter().any(|it| *it == ["postconf", "-M#", "[::1]:465/inet"]));
     }
 
     #[test]
     fn a_shell_reads_the_printed_commands_as_they_are_run() {
         let setup =
             Setup::parse(&FRONT.replace("'/etc/holdfast/front-tls/mail.key'", "\"/a'b c\""));
-        for words in setup.unwrap().commands() {
+        for words in setup.unwrap().plan("", "").commands {
             assert_eq!(shlex::split(&shell(&words).replace("\\\n", "")), Some(words));
         }
     }
