@@ -158,6 +158,18 @@ pub(super) fn assert_inside(part: &BodyPart, from: u64, to: u64) {
 }
 
 #[test]
+fn the_fields_after_a_parameter_in_ten_thousand_pieces_still_count() {
+    let pieces: String = (0..10_000).map(|number| format!(";\r\n filename*{number}=a")).collect();
+    let message = format!(
+        "Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\nContent-Disposition: attachment{pieces}\r\n\
+         Content-Type: application/pdf\r\nContent-Transfer-Encoding: base64\r\n\r\nYWJj\r\n--b--\r\n"
+    );
+    let part = parse(message.as_bytes()).body.parts.remove(0);
+    assert_eq!((&*part.subtype, &*part.encoding), ("pdf", "base64"));
+    assert_eq!(part.disposition_parameters[0].value, "a".repeat(998));
+}
+
+#[test]
 fn thousands_of_parts_are_cut_at_the_bound() {
     let mut message = String::from("Content-Type: multipart/mixed; boundary=b\n\n");
     for _ in 0..5_000 {

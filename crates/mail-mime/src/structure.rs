@@ -17,8 +17,6 @@ use crate::header::{Field, Header};
 use crate::parameters::MimeValue;
 use crate::{envelope, limits, lines};
 
-/// Bytes of a part's header that are read.
-const PART_HEADER_BYTES: usize = 16 << 10;
 /// Bytes of one parameter or description that are kept.
 const TEXT_BYTES: usize = 998;
 /// Parameters of a field that are kept.
@@ -28,12 +26,12 @@ const ALLOWANCE: usize = 12;
 
 /// The tree of a message's parts. Offsets count from the message's first byte.
 pub fn structure(message: &[u8]) -> BodyPart {
-    tree_of(message, Entity::begin(message, 0..message.len(), limits::HEADER_BYTES))
+    tree_of(message, Entity::begin(message, 0..message.len()))
 }
 
 /// The tree, and the envelope of the message itself.
 pub(crate) fn read(message: &[u8]) -> (BodyPart, Envelope) {
-    let whole = Entity::begin(message, 0..message.len(), limits::HEADER_BYTES);
+    let whole = Entity::begin(message, 0..message.len());
     let envelope = whole.envelope();
     (tree_of(message, whole), envelope)
 }
@@ -49,9 +47,9 @@ pub fn confirms<B: AsRef<[u8]>, E>(
     tree: &BodyPart,
     read: &mut dyn FnMut(Range<u64>) -> Result<B, E>,
 ) -> Result<bool, E> {
-    let mut open = vec![(tree, PLAIN, limits::HEADER_BYTES)];
-    while let Some((part, usual, header_bytes)) = open.pop() {
-        let header_end = part.body_offset.min(part.header_offset + header_bytes as u64);
+    let mut open = vec![(tree, PLAIN)];
+    while let Some((part, usual)) = open.pop() {
+        let header_end = part.body_offset.min(part.header_offset + limits::HEADER_BYTES as u64);
         let end = part.end_offset.min(header_end + limits::LOOK_AHEAD_BYTES as u64);
         let bytes = read(part.header_offset..end)?;
         let header = Header::read(bytes.as_ref(), (header_end - part.header_offset) as usize);
@@ -66,14 +64,14 @@ pub fn confirms<B: AsRef<[u8]>, E>(
         if said(&now) != said(part) || has_lost_parts {
             return Ok(false);
         }
-        open.extend(part.parts.iter().map(|inner| (inner, usual_in(part), PART_HEADER_BYTES)));
+        open.extend(part.parts.iter().map(|inner| (inner, usual_in(part))));
     }
     Ok(true)
 }
 
 /// The envelope alone.
 pub(crate) fn own_envelope(message: &[u8]) -> Envelope {
-    Entity::begin(message, 0..message.len(), limits::HEADER_BYTES).envelope()
+    Entity::begin(message, 0..message.len()).envelope()
 }
 
 /// What a part is that does not say it (RFC 2045 5.2).
@@ -88,10 +86,10 @@ struct Entity<'m> {
 }
 
 impl<'m> Entity<'m> {
-    /// Finds the body, and reads the header up to so many bytes.
-    fn begin(message: &'m [u8], range: Range<usize>, header_bytes: usize) -> Self {
+    /// Finds the body, and reads the header up to its limit.
+    fn begin(message: &'m [u8], range: Range<usize>) -> Self {
         let body = range.start + header_length(&message[range.clone()]);
-        let length = (body - range.start).min(header_bytes);
+        let length = (body - range.start).min(limits::HEADER_BYTES);
         let header = Header::read(&message[range.clone()], length);
         Self { range, body, header }
     }
@@ -109,7 +107,7 @@ struct Reading<'m> {
 
 impl<'m> Reading<'m> {
     fn inner(&self, range: Range<usize>) -> Entity<'m> {
-        Entity::begin(self.message, range, PART_HEADER_BYTES)
+        Entity::begin(self.message, range)
     }
 
     /// `usual`: what a part is that does not say it.

@@ -5,8 +5,8 @@
 //! highest number counts, or `MESSAGE`, which is the newest.
 
 use std::collections::HashMap;
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use crate::files::{listing, maildir};
 
@@ -27,7 +27,7 @@ pub(crate) fn keywords(folder: &Path) -> io::Result<HashMap<String, Vec<String>>
         Ok(())
     })?;
     if let Some(list) = changes.extract_if(.., |entry| entry.name == ":list").next() {
-        let text = text(&list.path)?;
+        let text = files::read_text(&list.path)?;
         let mut lines = text.lines();
         let names: Vec<&str> = lines.by_ref().take_while(|name| !name.is_empty()).collect();
         for line in lines {
@@ -42,12 +42,8 @@ pub(crate) fn keywords(folder: &Path) -> io::Result<HashMap<String, Vec<String>>
     for entry in changes {
         let numbered = entry.name.strip_prefix('.').and_then(|rest| rest.split_once('.'));
         let message = numbered.map_or(entry.name.as_str(), |(_, message)| message);
-        let keywords = text(&entry.path)?.lines().map(str::to_owned).collect();
+        let keywords = files::read_text(&entry.path)?.lines().map(str::to_owned).collect();
         all.insert(maildir::unique(message).to_owned(), keywords);
     }
     Ok(all)
-}
-
-fn text(path: &Path) -> io::Result<String> {
-    Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned())
 }

@@ -403,7 +403,7 @@ fn couriers_keywords_and_dovecots_escapes_are_read() {
         ("cur/1.a,S=12:2,S", "Subject: a\n\n"),
         ("cur/2.b:2,", "Subject: b\n\n"),
         ("cur/3.c:2,", "Subject: c\n\n"),
-        ("courierimapkeywords/:list", "$Label1\nlater\n\n1.a,S=12:0 1\n2.b:1\n3.c:0\n"),
+        ("courierimapkeywords/:list", "\u{feff}$Label1\r\nlater\n\n1.a,S=12:0 1\n2.b:1\n3.c:0\n"),
         ("courierimapkeywords/.9.2.b", "old\n"),
         ("courierimapkeywords/.10.2.b", "new\n"),
         ("courierimapkeywords/.10.3.c", "old\n"),
