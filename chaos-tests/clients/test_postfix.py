@@ -77,6 +77,8 @@ class Postfix(HostStage):
         self.assertRegex(host.sh(apply), "(?s)has not started.*exit 1")
         host.start_postfix()
         self.assertRegex(host.sh(apply), "^Postfix now receives mail[^\n]*\n$")
+        host.sh("postconf smtpd_timeout=banana && postfix reload")
+        self.assertRegex(host.sh(apply), "(?s)does not respond.*exit 1")
 
     def test_no_setting_for_probes_stops_deliveries_and_a_login_names_its_mailbox(self):
         self.add_user(ANN, PASSWORD)
@@ -88,7 +90,7 @@ class Postfix(HostStage):
         host.drain()
         password = json.loads(self.sh(f"dagctl user app-password add {ANN} phone -o json"))["password"]
         self.assertEqual(host.subjects(ANN, password), ["local"])
-        self.assertRegex(self.log(), 'logged in peer=\\S+ mailbox=[0-9a-f]{32} app_password="phone"')
+        self.assertRegex(self.log(), 'logged in peer=\\S+ mailbox_id=[0-9a-f]{32} app_password="phone"')
 
     def test_recipients_forwards_senders_and_quotas(self):
         for user in (ANN, BOB, "cat@example.org", "full@example.org"):

@@ -26,9 +26,9 @@ pub async fn conclude(
         Ok(identity) if identity.is_probe => {}
         Ok(identity) => {
             logins.count("ok");
-            let mailbox = identity.admission.map(|it| tracing::field::display(it.place.mailbox));
+            let mailbox_id = identity.admission.map(|it| tracing::field::display(it.place.mailbox));
             let app_password = identity.app_password.as_ref().map(printable);
-            tracing::info!(%peer, master = identity.master, mailbox, app_password, "logged in");
+            tracing::info!(%peer, master = identity.master, mailbox_id, app_password, "logged in");
             tracing::debug!(target: "logins", %peer, user = printable(&identity.user), "accepted");
         }
         // No penalty, and no line for tools that ban addresses: users may share the console's address.

@@ -4,6 +4,7 @@ mod setup;
 
 use std::fs;
 use std::io::{ErrorKind, Read as _};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -24,6 +25,7 @@ const BACKUP_SUFFIX: &str = ".before-holdfast";
 const TIME_LIMIT: &str = "120s";
 /// For a program that systemd has restarted.
 const START: Duration = Duration::from_secs(20);
+const SUBMISSION: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 587);
 const NOT_CONFIGURED: &str = "Cannot configure Postfix.";
 
 /// What can be done.
@@ -158,7 +160,12 @@ fn verify(setup: &Setup) -> Result {
         }
         std::thread::sleep(Duration::from_millis(500));
     }
-    Ok(())
+    // It listens even if `smtpd` fails at every start. `inet_interfaces` may leave the loopback address out.
+    let Ok(mut smtp) = TcpStream::connect_timeout(&SUBMISSION, START) else { return Ok(()) };
+    smtp.set_read_timeout(Some(START)).and_then(|()| smtp.read_exact(&mut code)).map_err(|_| {
+        Failure::new(Exit::Failed, "Postfix is configured, but does not respond on port 587.")
+            .next("look for `fatal` in its log")
+    })
 }
 
 fn keep_copy(directory: &Path, name: &str) -> Result {
