@@ -5,8 +5,8 @@
 //! highest number counts, or `MESSAGE`, which is the newest.
 
 use std::collections::HashMap;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use crate::files::{listing, maildir};
 
@@ -27,7 +27,7 @@ pub(crate) fn keywords(folder: &Path) -> io::Result<HashMap<String, Vec<String>>
         Ok(())
     })?;
     if let Some(list) = changes.extract_if(.., |entry| entry.name == ":list").next() {
-        let text = files::read_text(&list.path)?;
+        let text = text(&list.path)?;
         let mut lines = text.lines();
         let names: Vec<&str> = lines.by_ref().take_while(|name| !name.is_empty()).collect();
         for line in lines {
@@ -42,8 +42,13 @@ pub(crate) fn keywords(folder: &Path) -> io::Result<HashMap<String, Vec<String>>
     for entry in changes {
         let numbered = entry.name.strip_prefix('.').and_then(|rest| rest.split_once('.'));
         let message = numbered.map_or(entry.name.as_str(), |(_, message)| message);
-        let keywords = files::read_text(&entry.path)?.lines().map(str::to_owned).collect();
+        let keywords = text(&entry.path)?.lines().map(str::to_owned).collect();
         all.insert(maildir::unique(message).to_owned(), keywords);
     }
     Ok(all)
+}
+
+/// It follows a byte order mark, and rejects no content, because a second import would not add the keywords.
+fn text(path: &Path) -> io::Result<String> {
+    Ok(encoding_rs::UTF_8.decode(&fs::read(path)?).0.into_owned())
 }
