@@ -53,7 +53,7 @@ impl TargetArgs {
         if !folder.join(FILE).exists() {
             let root = self.cluster.as_deref().unwrap_or(Path::new("/"));
             let installed = root.join(INSTALLED.trim_start_matches('/'));
-            return match installed.exists() {
+            return match installed.exists() && !Installed::is_unused(&installed) {
                 true => self.installed(&installed),
                 false => Err(nothing_known(&folder)),
             };
@@ -63,7 +63,7 @@ impl TargetArgs {
     }
 
     /// The saved profile, unless a local cluster is meant.
-    fn profile(&self) -> Result<Option<Profile>> {
+    pub fn profile(&self) -> Result<Option<Profile>> {
         if self.nodes.is_empty() && self.folder().join(FILE).exists() {
             return Ok(None);
         }
@@ -153,6 +153,12 @@ impl Installed {
     fn read(settings: &Path) -> anyhow::Result<Self> {
         Ok(files::read_toml(settings)?)
     }
+
+    /// Whether no node has ever run with these settings, as with the package's sample on a backup agent's machine.
+    fn is_unused(settings: &Path) -> bool {
+        let entries = Self::read(settings).ok().and_then(|it| std::fs::read_dir(it.root).ok());
+        entries.is_some_and(|mut entries| entries.next().is_none())
+    }
 }
 
 /// The nodes of a local cluster.
@@ -171,7 +177,7 @@ fn nothing_known(folder: &Path) -> Failure {
     Failure::new(Exit::Unreachable, "There is no cluster to connect to.")
         .why(format!(
             "no --nodes and no HOLDFAST_NODES, no local cluster in {}, no saved profile, and no \
-             {INSTALLED}",
+             node that has run with {INSTALLED}",
             folder.display()
         ))
         .next("dagctl local up three-node    (or: dagctl --nodes HOST:PORT ...)")
@@ -186,6 +192,19 @@ mod tests {
         let settings = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/holdfast.toml");
         let found = TargetArgs::default().installed(Path::new(settings)).expect("a target");
         assert_eq!(found.nodes[0].admin.to_string(), "127.0.0.1:7403");
+    }
+
+    #[test]
+    fn settings_with_which_no_node_has_run_are_not_taken_for_the_cluster() {
+        let machine = tempfile::tempdir().expect("a folder");
+        let (data, config) = (machine.path().join("data"), machine.path().join("etc/holdfast"));
+        [&data, &config].iter().for_each(|it| std::fs::create_dir_all(it).expect("created"));
+        let text = format!("root = {data:?}\nlisten.admin = '127.0.0.1:7403'");
+        std::fs::write(config.join("holdfast.toml"), text).expect("written");
+        let target = TargetArgs { cluster: Some(machine.path().into()), ..TargetArgs::default() };
+        assert!(target.resolve().is_err());
+        std::fs::write(data.join("store"), "").expect("written");
+        assert!(target.resolve().is_ok());
     }
 
     #[test]

@@ -7,12 +7,16 @@ use std::time::{Duration, SystemTime};
 
 use active_manager::access::{Name, Signer, host_of};
 use certificates::authority::{
-    AUTHORITY, Authority, CLIENTS_AUTHORITY, TlsFiles, make_authorities,
+    AUTHORITY, Authority, CLIENTS_AUTHORITY, FOLDER, TlsFiles, make_authorities,
 };
-use dag_admin::dag_file::DagFile;
+use dag_admin::dag_file::{DagFile, Timeouts};
+use enrolment::layout::Terms;
 use serde::Serialize;
 use units::HostPort;
 
+use crate::enrol::cluster;
+use crate::enrol::installation::TERMS;
+use crate::enrol::place::{self, Place};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::moment::validity_days;
@@ -40,8 +44,8 @@ pub enum Cert {
     Node {
         /// Node names [default: all nodes that have no certificate yet]
         names: Vec<String>,
-        /// DAG definition file [default: dag.toml in the current directory, otherwise in the local
-        /// cluster's directory or /etc/holdfast]
+        /// DAG definition file [default: dag.toml in the current directory, otherwise the nodes of
+        /// the saved profile, or dag.toml in the local cluster's directory or /etc/holdfast]
         #[arg(long, value_name = "FILE")]
         from: Option<PathBuf>,
         /// Additional IP address or host name for the certificate. Requires exactly one node name,
@@ -97,9 +101,10 @@ pub enum Cert {
 /// Options of every certificate that an authority signs.
 #[derive(Debug, clap::Args)]
 pub struct IssueArgs {
-    /// Directory that contains the CA files and receives the new files
-    #[arg(long, value_name = "DIR", default_value = "tls")]
-    dir: PathBuf,
+    /// Directory that contains the CA files and receives the new files [default: tls, or the saved
+    /// profile's directory `ca` if only that has a CA]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
     /// Validity period, in days or with a unit such as 52w. Limited to the remaining validity of
     /// the CA
     #[arg(long, default_value_t = 365, value_parser = validity_days)]
@@ -107,6 +112,15 @@ pub struct IssueArgs {
     /// Replace an existing certificate of the same name, and generate a new key
     #[arg(long)]
     renew: bool,
+}
+
+impl IssueArgs {
+    fn folder(&self, enrolled: Option<&Place>) -> PathBuf {
+        let own = PathBuf::from(FOLDER);
+        let has_ca = |folder: &PathBuf| TlsFiles::in_folder(folder, AUTHORITY).certificate.exists();
+        let saved = enrolled.map(Place::authorities).filter(|it| has_ca(it) && !has_ca(&own));
+        self.dir.clone().or(saved).unwrap_or(own)
+    }
 }
 
 /// One pair of files.
@@ -125,14 +139,25 @@ struct Line {
 
 /// Carries a command out.
 pub fn run(command: Cert, target: &TargetArgs, form: Form) -> Result {
+    // Whoever may not read the profile has no use for its CA.
+    let profile = target.profile().ok().flatten();
+    let enrolled = profile.as_ref().map(|it| &it.place);
+    let issue = |signer, name: &str, hosts, how: &IssueArgs| {
+        issue_as(signer, name, None, hosts, (how, &how.folder(enrolled)))
+    };
     let (lines, next) = match command {
         Cert::Authority { dir, days } => {
             (authorities(&dir, days)?, "dagctl cert node --from dag.toml".to_owned())
         }
         Cert::Node { names, from, address, how } => {
             let here = Some(PathBuf::from("dag.toml")).filter(|file| file.exists());
-            let nodes =
-                nodes(&names, &from.or(here).unwrap_or_else(|| target.definition()), &address)?;
+            let source = match (from.or(here), enrolled) {
+                (None, Some(place)) if place.profile().join(TERMS).exists() => {
+                    Members::Saved(place.profile().join(TERMS))
+                }
+                (file, _) => Members::Defined(file.unwrap_or_else(|| target.definition())),
+            };
+            let nodes = nodes(&names, &source, &address)?;
             let lines =
                 nodes.into_iter().map(|(name, hosts)| issue(Signer::Dag, &name, hosts, &how));
             let next = "copy each node's certificate and key, and the CA .pem files, to that \
@@ -156,7 +181,13 @@ pub fn run(command: Cert, target: &TargetArgs, form: Form) -> Result {
             let mut lines = vec![issue(Signer::Dag, &name, Vec::new(), &how)?];
             if !address.is_empty() {
                 let file = format!("{}-https", name.trim());
-                lines.push(issue_as(Signer::Dag, &name, Some(&file), address, &how)?);
+                lines.push(issue_as(
+                    Signer::Dag,
+                    &name,
+                    Some(&file),
+                    address,
+                    (&how, &how.folder(enrolled)),
+                )?);
             }
             let next = format!(
                 "dagctl access grant {}=delegate,operator    (or: delegate,support or delegate,viewer)",
@@ -165,7 +196,8 @@ pub fn run(command: Cert, target: &TargetArgs, form: Form) -> Result {
             (lines, next)
         }
         Cert::FrontEnd { name, how } => {
-            let has_own = TlsFiles::in_folder(&how.dir, CLIENTS_AUTHORITY).certificate.exists();
+            let has_own =
+                TlsFiles::in_folder(&how.folder(enrolled), CLIENTS_AUTHORITY).certificate.exists();
             let signer = if has_own { Signer::Clients } else { Signer::Dag };
             let line =
                 issue(signer, name.strip_prefix("clients/").unwrap_or(&name), Vec::new(), &how)?;
@@ -190,13 +222,32 @@ fn authorities(folder: &Path, days: u64) -> Result<Vec<Line>> {
     Ok(vec![line(AUTHORITY), line(CLIENTS_AUTHORITY)])
 }
 
+/// A file that lists the nodes.
+enum Members {
+    /// A `dag.toml`.
+    Defined(PathBuf),
+    /// What `init` or `join` has saved. The machine's `dag.toml` is then only the package's sample.
+    Saved(PathBuf),
+}
+
 /// The nodes meant, each with its hosts.
-fn nodes(names: &[String], file: &Path, further: &[String]) -> Result<Vec<(String, Vec<String>)>> {
+fn nodes(
+    names: &[String],
+    source: &Members,
+    further: &[String],
+) -> Result<Vec<(String, Vec<String>)>> {
     if !further.is_empty() && names.len() != 1 {
         let failure = Failure::new(Exit::Usage, "An address can only be given for a single node.");
         return Err(failure.next("dagctl cert node NAME --address HOST"));
     }
-    let dag = (further.is_empty() || file.exists()).then(|| DagFile::read(file)).transpose()?;
+    let (Members::Defined(file) | Members::Saved(file)) = source;
+    let dag = match source {
+        Members::Defined(_) => {
+            (further.is_empty() || file.exists()).then(|| DagFile::read(file)).transpose()?
+        }
+        Members::Saved(_) => place::load::<Terms>(file)?
+            .map(|it| cluster::definition("", &it.layout, Timeouts::Default)),
+    };
     let members: Vec<_> = dag.iter().flat_map(DagFile::members).map(|(node, _)| node).collect();
     let known: Vec<&str> = members.iter().map(|node| &*node.name).collect();
     let wanted =
@@ -220,19 +271,15 @@ fn nodes(names: &[String], file: &Path, further: &[String]) -> Result<Vec<(Strin
     wanted.into_iter().map(node).collect()
 }
 
-fn issue(signer: Signer, name: &str, hosts: Vec<String>, how: &IssueArgs) -> Result<Line> {
-    issue_as(signer, name, None, hosts, how)
-}
-
 /// With `server_file`, the certificate can only serve, and its files get that name.
 fn issue_as(
     signer: Signer,
     name: &str,
     server_file: Option<&str>,
     hosts: Vec<String>,
-    how: &IssueArgs,
+    (how, folder): (&IssueArgs, &Path),
 ) -> Result<Line> {
-    let (subject, folder) = (name.trim(), &how.dir);
+    let subject = name.trim();
     let file = server_file.unwrap_or(subject);
     let refused = |why: String| {
         Failure::new(Exit::Usage, format!("{file:.80?} is not a valid name.")).why(why)
@@ -324,8 +371,8 @@ mod tests {
     fn issue_under(end: SystemTime) -> Result<Line> {
         let folder = tempfile::tempdir().unwrap();
         make_authorities(folder.path(), end).unwrap();
-        let how = IssueArgs { dir: folder.path().to_owned(), days: 365, renew: false };
-        issue(Signer::Dag, "ann", Vec::new(), &how)
+        let how = IssueArgs { dir: None, days: 365, renew: false };
+        issue_as(Signer::Dag, "ann", None, Vec::new(), (&how, folder.path()))
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! `dagctl invite`: adds, replaces or renews one machine of a cluster that `dagctl init` has created.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use certificates::authority::{Issued, names_issuer};
@@ -11,7 +10,7 @@ use enrolment::layout::{Kind, Layout, Machine, Port, Purpose, Terms, is_name};
 use enrolment::ledger::Ledger;
 use enrolment::refusal::Refusal;
 use files::Access;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, typed_command};
@@ -23,10 +22,9 @@ use crate::enrol::installation::TERMS;
 use crate::enrol::inviter::{Inviter, Setup, TokenArgs};
 use crate::enrol::place::{self, Place};
 use crate::enrol::profile::{self, Profile};
-use crate::enrol::services::Service;
 use crate::enrol::signer::{MailCertificateArgs, Signer, read_mail_certificate};
 use crate::enrol::wire::pin_of;
-use crate::enrol::{self, cluster, newcomer, refused};
+use crate::enrol::{self, cluster, configuration, newcomer, refused};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::{Names, suggestion};
@@ -371,18 +369,7 @@ async fn check_lost(
 
 /// The certificate that this machine's gateway presents now, unless that is provisional.
 fn own_mail(place: &Place, saved: &Terms, signer: &Signer) -> Result<Option<Issued>> {
-    #[derive(Deserialize)]
-    struct Gateway {
-        tls: Files,
-    }
-    #[derive(Deserialize)]
-    struct Files {
-        certificate: PathBuf,
-        key: PathBuf,
-    }
-    let text = place::read(&Service::Gateway.settings(place))?;
-    let parse = |text: Vec<u8>| files::parse_toml(str::from_utf8(&text).ok()?).ok();
-    let Some(Gateway { tls }) = text.and_then(parse) else {
+    let Some(tls) = configuration::mail_files(place)? else {
         if !saved.layout.has_mail_certificate {
             return Ok(None);
         }

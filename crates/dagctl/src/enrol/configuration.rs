@@ -4,14 +4,35 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
 use enrolment::layout::{Port, Terms};
+use serde::Deserialize;
 
-use super::place::Place;
+use super::place::{self, Place};
+use super::services::Service;
+use crate::failure::Result;
 
 /// Where the gateway creates its sockets, inside Postfix's chroot.
 pub const POSTFIX_SOCKETS: &str = "var/spool/postfix/holdfast";
 
 const HEADER: &str = "# Written when this machine joined the cluster. You may edit this file.\n\
                       # /usr/share/doc/holdfast/docs/reference/configuration.md describes every setting.";
+
+/// The section `[tls]` of `front.toml`.
+#[derive(Deserialize)]
+pub struct MailFiles {
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+}
+
+/// The files of the certificate that this machine's gateway presents, if it has any.
+pub fn mail_files(place: &Place) -> Result<Option<MailFiles>> {
+    #[derive(Deserialize)]
+    struct Gateway {
+        tls: MailFiles,
+    }
+    let text = place::read(&Service::Gateway.settings(place))?;
+    let parse = |text: Vec<u8>| files::parse_toml::<Gateway>(str::from_utf8(&text).ok()?).ok();
+    Ok(text.and_then(parse).map(|it| it.tls))
+}
 
 /// The listeners of a node, with their keys in `[listen]`.
 pub fn node_listeners(address: IpAddr, offset: u16) -> [(&'static str, SocketAddr); 3] {

@@ -13,7 +13,8 @@ use super::configuration::{self, POSTFIX_SOCKETS};
 use super::place::{self, Place, create_directory};
 use super::services::Service;
 use crate::enrol::profile::{self, Profile};
-use crate::failure::Result;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
 
 /// The file in the profile's directory that describes the cluster to `dagctl invite`.
 pub const TERMS: &str = "cluster.state";
@@ -46,6 +47,9 @@ impl Installation<'_> {
     /// Writes all files. A renewal writes only certificates and keys.
     pub fn write(&self) -> Result {
         let kind = self.terms().machine.kind();
+        if self.is_renewal() && !self.welcome.mail_key.is_empty() {
+            self.check_mail_files()?;
+        }
         if kind != Kind::Operator {
             self.write_node()?;
         }
@@ -88,6 +92,25 @@ impl Installation<'_> {
     /// Below `--root`, the daemons run as the user who runs this command.
     fn account(&self, service: Service) -> (Option<u32>, Option<u32>) {
         service.account().filter(|_| !self.place.has_root()).unzip()
+    }
+
+    /// A renewal does not edit `front.toml`, so clients would keep getting the certificate that it names.
+    fn check_mail_files(&self) -> Result {
+        let own = self.place.config("front-tls/mail.pem");
+        let Some(used) = configuration::mail_files(self.place)?.filter(|it| it.certificate != own)
+        else {
+            return Ok(());
+        };
+        Err(Failure::new(
+            Exit::Refused,
+            "The gateway would not use the new mail certificate; nothing was changed.",
+        )
+        .why(format!(
+            "[tls] in front.toml names {}, not {}",
+            used.certificate.display(),
+            own.display()
+        ))
+        .next("correct [tls] and run the same command again, or renew without --mail-cert"))
     }
 
     fn write_node(&self) -> Result {

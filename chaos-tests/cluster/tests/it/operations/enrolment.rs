@@ -312,7 +312,8 @@ async fn one_machine_is_set_up_despite_kills_and_grows() -> Result<()> {
 
     // Options take precedence over the profile, and the profile completes them.
     ensure!(fleet.run("n1", "access whoami")?.starts_with("root-n1 "));
-    fleet.run("n1", "cert operator bob --dir n1/etc/holdfast/admin/ca")?;
+    fleet.run("n1", "cert operator bob")?;
+    ensure!(fleet.run("n1", "cert node")?.contains(&fleet.address("n1").to_string()));
     let bob = "--tls-certificate n1/etc/holdfast/admin/ca/bob.pem --tls-key n1/etc/holdfast/admin/ca/bob.key";
     ensure!(fleet.run("n1", &format!("access whoami {bob}"))?.starts_with("bob "));
     ensure!(fleet.run("n1", "access whoami --nodes {n1}:17403")?.starts_with("root-n1 "));
@@ -325,7 +326,13 @@ async fn one_machine_is_set_up_despite_kills_and_grows() -> Result<()> {
     ensure!(fs::read(&key)? != old);
     fleet.serves("n1", &authority)?;
     let authority = fleet.issue_mail_certificate()?;
-    fleet.run("n1", "invite n1 --renew --mail-cert mail.pem --mail-key mail.key")?;
+    let renew = "invite n1 --renew --mail-cert mail.pem --mail-key mail.key";
+    let front_toml = settings.with_file_name("front.toml");
+    let text = fs::read_to_string(&front_toml)?;
+    fs::write(&front_toml, text.replace("front-tls/mail.pem", "other.pem"))?;
+    fleet.refuses("n1", renew, "would not use the new mail certificate")?;
+    fs::write(&front_toml, text)?;
+    fleet.run("n1", renew)?;
     fleet.run("n1", "invite n1 --renew")?;
     ensure!(fleet.holders(&fleet.folder.path().join("mail.key"))? == ["n1"]);
     fleet.serves("n1", &authority)?;
