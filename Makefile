@@ -69,6 +69,10 @@ deb-test: deb ## The packages installed, used, upgraded and removed in a fresh D
 machines-test: deb ## docs/getting-started.md on three machines under systemd, then each powered off and one replaced (as root)
 	tools/machines-test
 
+.PHONY: year-test
+year-test: deb ## A first year under systemd, from the last release on one machine to two sites and a restore (as root)
+	tools/year-test "$$(tools/released --package 7755771)/holdfast.deb"
+
 .PHONY: install-test
 install-test: prepare ## The documented `cargo install --git` of the last commit delivers every program
 	CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 tools/install-test --debug

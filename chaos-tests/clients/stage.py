@@ -100,7 +100,7 @@ class Stage(unittest.TestCase):
         settings = f"""
             nodes = {nodes}
             insecure = {json.dumps(insecure)}
-            listen = {{ lmtp = "127.0.0.1:24", imap = "[::]:143", imaps = "[::]:993" }}
+            listen = {{ lmtp = "127.0.0.1:24", imap = "[::]:143", imaps = "[::]:993", web = "127.0.0.1:7405" }}
             tls = {{ certificate = "cert.pem", key = "key.pem" }}
             auth = {{ {users}, master_file = "masters" }}
             imap.proxies = ["127.0.0.1", "::1"]

@@ -179,8 +179,9 @@ begin transports
     @needs("haproxy")
     def test_haproxy_names_its_client(self):
         self.restart_front(more='proxy_protocol.from = ["127.0.0.1"]')
-        second = documented("haproxy").replace("imaps", "text").replace(":993\n", ":1994\n").replace("-v2", "")
-        settings = documented("haproxy").replace(":993\n", ":1993\n") + second
+        first = documented("haproxy", "balancing.md").split("listen imap\n")[0].replace("bind :993", "bind :1993")
+        second = first.replace("imaps", "text").replace("mail", "text-defaults").replace("1993", "1994")
+        settings = first + second.replace("-v2", "")
         self.write("haproxy.cfg", settings.replace("192.0.2.1", "127.0.0.1").replace("192.0.2.2", "127.0.0.1"))
         self.start("haproxy -f haproxy.cfg")
         self.until(lambda: listens(1994))

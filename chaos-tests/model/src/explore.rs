@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use dag_types::Mutant;
 use stateright::{Checker, DiscoveryClassification, HasDiscoveries, Model};
 
-use crate::lease::Lease;
+use crate::lease::{Change, Lease};
 use crate::marks::Marks;
 use crate::mounting::Mounting;
 use crate::sites::Sites;
@@ -129,7 +129,9 @@ pub fn check(time: Duration) -> Vec<Explored> {
         explore("steps", Steps, Bound::time(time / 20)),
         explore("mounting", Mounting, Bound::time(time / 20)),
         explore("marks", Marks::default(), Bound::time(time / 10)),
-        explore("lease", Lease::default(), Bound::time(time / 4)),
+        explore("lease", Lease::default(), Bound::time(time / 8)),
+        explore("longer lease", Lease::changing(Change::Longer), Bound::time(time / 16)),
+        explore("shorter lease", Lease::changing(Change::Shorter), Bound::time(time / 16)),
         explore("takeover", Sites::takeover(true), Bound::time(time / 8)),
         explore("takeover without a witness", Sites::takeover(false), Bound::time(time / 8)),
     ];
@@ -148,6 +150,9 @@ pub fn hunt(mutant: Mutant, time: Duration) -> Explored {
             // Only the answer to an older request needs two requests under way.
             let under_way = if mutant == Mutant::LatestSendingTime { 2 } else { 1 };
             explore("lease", Lease { under_way, ..Lease::default() }, bound)
+        }
+        Mutant::ShorterLeaseAwaited => {
+            explore("shorter lease", Lease::changing(Change::Shorter), bound)
         }
         Mutant::MarkUnconfirmed | Mutant::MarkByIndex => explore("marks", Marks::default(), bound),
         Mutant::OlderLineageApplied => explore("mounting", Mounting, bound),

@@ -5,6 +5,8 @@
 //! in; requests and grants arrive in any order after any delay, or never. At some moment the
 //! lineage changes, and whoever takes over serves as soon as the granter says that the fence has
 //! passed. The holder must be closed by then.
+//!
+//! The lease may also be changing. Holder and granter then adopt each step of the change at any later time.
 
 use std::collections::BTreeSet;
 
@@ -26,12 +28,44 @@ const LEADER: NodeId = NodeId(9);
 /// A lease of ten ticks with a drift of ten percent.
 const TIMES: LeaseTimes = LeaseTimes {
     lease: Millis(100),
+    longest: Millis(100),
     renewal: Millis(20),
     margin: Millis(10),
     attempt: Millis(20),
     control_election_max: Millis(5),
     drift_percent: 10,
 };
+
+/// The lease that a change begins or ends with.
+const SHORTER: LeaseTimes = LeaseTimes {
+    lease: Millis(70),
+    longest: Millis(70),
+    renewal: Millis(10),
+    attempt: Millis(10),
+    ..TIMES
+};
+
+/// A change of the lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Change {
+    /// The lease stays.
+    None,
+    /// From the shorter lease to the longer one.
+    Longer,
+    /// The other way.
+    Shorter,
+}
+
+impl Change {
+    /// The times of a node that has adopted so many steps.
+    fn times(self, steps: u8) -> LeaseTimes {
+        match (self, steps) {
+            (Self::Longer, 0) | (Self::Shorter, 2) => SHORTER,
+            (_, 1) => SHORTER.between(TIMES),
+            _ => TIMES,
+        }
+    }
+}
 
 /// How long is explored.
 #[derive(Debug, Clone, Copy)]
@@ -40,12 +74,21 @@ pub struct Lease {
     pub ticks: u64,
     /// Messages of one kind that are under way at once.
     pub under_way: usize,
+    /// What an operator may order at any time.
+    pub change: Change,
 }
 
 impl Default for Lease {
     fn default() -> Self {
         // Longer than a whole takeover wait on a slow clock, after a first grant.
-        Self { ticks: 17, under_way: 2 }
+        Self { ticks: 17, under_way: 2, change: Change::None }
+    }
+}
+
+impl Lease {
+    /// Long enough for a whole change and a takeover after it.
+    pub fn changing(change: Change) -> Self {
+        Self { ticks: 30, under_way: 1, change }
     }
 }
 
@@ -66,6 +109,10 @@ pub struct World {
     allowed_until: Millis,
     taken_over: bool,
     stopped: bool,
+    /// The steps of the change that the control log, the holder and the granter have.
+    steps: [u8; 3],
+    /// When both were known to have the first step, by the granter's clock.
+    adopted_at: Option<Millis>,
 }
 
 static GATES_MET: Pool<DacGate> = Pool::new();
@@ -108,6 +155,12 @@ pub enum Event {
     LineageChanges,
     /// The fence has passed, and another site serves.
     AnotherServes,
+    /// The control log takes the next step of the change.
+    ChangeAdvances,
+    /// The holder adopts what the control log has.
+    HolderAdopts,
+    /// The granter does.
+    GranterAdopts,
 }
 
 fn holder() -> Holder {
@@ -137,7 +190,8 @@ fn taken(registry: &Registry) -> Registry {
     taken
 }
 
-fn first(under_way: usize, holder_rate: u64, granter_rate: u64) -> World {
+fn first(model: &Lease, holder_rate: u64, granter_rate: u64) -> World {
+    let (under_way, times) = (model.under_way, model.change.times(0));
     let registry = registry();
     let saved = Saved { chain: registry.chain.clone(), promise: None };
     let mut world = World {
@@ -145,14 +199,16 @@ fn first(under_way: usize, holder_rate: u64, granter_rate: u64) -> World {
         tick: 0,
         holder_rate,
         granter_rate,
-        gate: Shared::new(DacGate::at_boot(Millis(1000), holder(), TIMES, saved)),
-        granter: Shared::new(Granter::take_office(Millis(5000), LEADER, 1, TIMES)),
+        gate: Shared::new(DacGate::at_boot(Millis(1000), holder(), times, saved)),
+        granter: Shared::new(Granter::take_office(Millis(5000), LEADER, 1, times)),
         registry: Shared::new(registry.clone()),
         requests: Vec::new(),
         grants: Vec::new(),
         allowed_until: Millis(0),
         taken_over: false,
         stopped: false,
+        steps: [0; 3],
+        adopted_at: None,
     };
     run_holder(&mut world, gate::Input::Applied(registry));
     run_holder(&mut world, gate::Input::ControlLeader(Some(LEADER)));
@@ -217,7 +273,7 @@ impl Model for Lease {
 
     fn init_states(&self) -> Vec<World> {
         let rates = [9, 10, 11];
-        rates.iter().flat_map(|h| rates.iter().map(|g| first(self.under_way, *h, *g))).collect()
+        rates.iter().flat_map(|h| rates.iter().map(|g| first(self, *h, *g))).collect()
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Event>) {
@@ -227,6 +283,13 @@ impl Model for Lease {
         actions.push(Event::HolderRuns);
         actions.extend((0..world.requests.len()).map(Event::RequestArrives));
         actions.extend((0..world.grants.len()).map(Event::GrantArrives));
+        let wait = self.change.times(1).takeover_wait();
+        let may_settle = world.adopted_at.is_some_and(|at| world.granter_now() >= at + wait);
+        let [log, holder, granter] = world.steps;
+        let advances = (log == 0 && self.change != Change::None) || (log == 1 && may_settle);
+        actions.extend(advances.then_some(Event::ChangeAdvances));
+        actions.extend((holder < log).then_some(Event::HolderAdopts));
+        actions.extend((granter < log).then_some(Event::GranterAdopts));
         if !world.stopped {
             actions.push(Event::LineageChanges);
         } else if !world.taken_over {
@@ -256,7 +319,18 @@ impl Model for Lease {
                 let fence = next.granter.fence(next.granter_now(), &[HOLDER]);
                 next.taken_over = fence == Fence::Passed;
             }
+            Event::ChangeAdvances => next.steps[0] += 1,
+            Event::HolderAdopts => {
+                next.steps[1] = next.steps[0];
+                next.gate.set_times(self.change.times(world.steps[0]));
+            }
+            Event::GranterAdopts => {
+                next.steps[2] = next.steps[0];
+                next.granter.set_times(self.change.times(world.steps[0]));
+            }
         }
+        next.adopted_at =
+            (next.steps == [1; 3]).then(|| world.adopted_at.unwrap_or(next.granter_now()));
         next.settle();
         (next != *world).then_some(next)
     }

@@ -39,6 +39,7 @@ pub mod dice;
 pub mod faults;
 pub mod flip;
 pub mod gates;
+pub mod growth;
 pub mod heal;
 pub mod host;
 pub mod index_check;

@@ -251,6 +251,7 @@ enum Order {
     Reform(api::ReformDatabaseRequest),
     Path(api::MovePathRequest),
     Change(api::ChangeActivationRequest),
+    Timeouts(api::ChangeTimeoutsRequest),
 }
 
 impl Order {
@@ -273,6 +274,7 @@ impl Order {
             Self::Reform(request) => at_leader!(reform_database, request),
             Self::Path(request) => at_leader!(move_path, request),
             Self::Change(request) => at_leader!(change_activation, request),
+            Self::Timeouts(request) => at_leader!(change_timeouts, request),
         }
     }
 
@@ -285,7 +287,7 @@ impl Order {
             | Self::Remove(api::RemoveNodeRequest { request_id, .. })
             | Self::Reform(api::ReformDatabaseRequest { request_id, .. })
             | Self::Path(api::MovePathRequest { request_id, .. }) => id.clone_into(request_id),
-            Self::Change(_) => {}
+            Self::Change(_) | Self::Timeouts(_) => {}
         }
         self
     }
@@ -453,6 +455,29 @@ impl World {
     /// The store that a node runs from is to take the place of its last one.
     pub fn take_place(&mut self, node: u64) {
         self.want(join(node, api::JoinKind::Replace));
+    }
+
+    /// Asks for the timeouts of this profile.
+    pub fn change_timeouts(&mut self, name: &str) {
+        let timeouts = Some(api::TimeoutShape { name: name.into(), ..Default::default() });
+        self.want(Order::Timeouts(api::ChangeTimeoutsRequest { timeouts, ..Default::default() }));
+    }
+
+    /// Asks for a new site with the spare node.
+    pub fn add_site(&mut self, site: &str) {
+        let Order::Join(request) = join(SPARE, api::JoinKind::New) else { return };
+        self.want(Order::Join(api::JoinNodeRequest {
+            site: site.into(),
+            new_site: true,
+            ..request
+        }));
+    }
+
+    /// Asks for that site to be removed.
+    pub fn remove_site(&mut self) {
+        let request =
+            api::RemoveNodeRequest { node_id: SPARE, with_site: true, ..Default::default() };
+        self.want(Order::Remove(request));
     }
 
     /// Asks for a database to become active on another node than now.

@@ -15,12 +15,13 @@ fn lose(seed: u64, loss: Loss) -> Vec<String> {
 fn every_planted_fault_breaks_its_scene() {
     panics::keep();
     type Scene = fn(u64) -> Vec<String>;
-    let scenes: [(Mutant, Scene, &str); 14] = [
+    let scenes: [(Mutant, Scene, &str); 15] = [
         (Mutant::SickLeaderStays, sick::leader, "L1"),
         (Mutant::LeaseRead, stale::run, "R1"),
         (Mutant::HeartbeatIgnoresVote, stale::run, "R1"),
         (Mutant::UnknownEntrySkipped, upgrade::run, "U1"),
         (Mutant::WrongGenerationAccepted, stray::run, "G1"),
+        (Mutant::ShorterLeaseAwaited, sim::growth::timeouts, "C3"),
         (Mutant::NoDriftMargin, leases::drift, "C2"),
         (Mutant::ColdStartUnconfirmed, leases::silent_site, "C1"),
         (Mutant::ConfirmationNeverLapses, leases::silent_site, "C1"),

@@ -94,7 +94,7 @@ fn orders() -> Vec<Order> {
         Order::BeginStep(begin_step),
         Order::EndStep(end_step),
         Order::PlaceVoters(PlaceVoters { database, nodes: vec![1, 2, 3] }),
-        Order::RetireNode(RetireNode { node: 4, stays: false, term: 1 }),
+        Order::RetireNode(RetireNode { node: 4, stays: false, with_site: false, term: 1 }),
         Order::PlaceControlVoters(PlaceControlVoters { nodes: vec![1, 3, 5], term: 1 }),
         Order::RemoveNode(RemoveNode { node: 4, term: 1 }),
         Order::RebuildControlCopy(crate::control::command::RebuildControlCopy {
@@ -146,6 +146,8 @@ fn orders() -> Vec<Order> {
             ..Default::default()
         }),
         Order::ReleaseOldCopies(control::merge::ReleaseOldCopies {}),
+        Order::ChangeTimeouts(control::Timeouts::WAN),
+        Order::SettleTimeouts(control::timing::SettleTimeouts { index: 1, stores: Vec::new() }),
         Order::DeferAddresses(control::deferral::DeferAddresses { until_ms: NOW }),
         Order::ForgetBackup(ForgetBackup { repository: "r".into() }),
         Order::SetRestoring(crate::control::command::SetRestoring {

@@ -94,6 +94,11 @@ pub enum Code {
     BodiesUnrepaired,
     DiskFailing,
     AddressesDeferred,
+    TimeoutsChanging,
+    PostfixStopped,
+    PostfixQueueOld,
+    PostfixDiffers,
+    UpkeepFailing,
 }
 
 impl Code {
@@ -128,6 +133,7 @@ impl Code {
                 | Self::CopyStandsStill
                 | Self::WitnessLogFailed
                 | Self::RestoreUnfinished
+                | Self::TimeoutsChanging
         )
     }
 
@@ -171,12 +177,16 @@ impl Code {
                 | Self::StatusPageFailing
                 | Self::BodiesUnrepaired
                 | Self::AddressesDeferred
+                | Self::TimeoutsChanging
+                | Self::PostfixQueueOld
+                | Self::PostfixDiffers
+                | Self::UpkeepFailing
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 61] = [
+pub const CODES: [(Code, &str, &str); 66] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -485,6 +495,31 @@ pub const CODES: [(Code, &str, &str); 61] = [
         "ADDRESSES_DEFERRED",
         "add the addresses that are missing, and then run `dagctl dag deferral --end`",
     ),
+    (
+        Code::TimeoutsChanging,
+        "TIMEOUTS_CHANGING",
+        "no action is needed while all nodes run; `dagctl dag timeouts` shows which are awaited",
+    ),
+    (
+        Code::PostfixStopped,
+        "POSTFIX_STOPPED",
+        "run `systemctl restart postfix` on NODE, and read `journalctl -u 'postfix*'` there",
+    ),
+    (
+        Code::PostfixQueueOld,
+        "POSTFIX_QUEUE_OLD",
+        "run `postqueue -p` on NODE to see why, correct that, and run `postqueue -f`",
+    ),
+    (
+        Code::PostfixDiffers,
+        "POSTFIX_DIFFERS",
+        "compare the output of `postconf -n` on the servers, and give all the same value",
+    ),
+    (
+        Code::UpkeepFailing,
+        "UPKEEP_FAILING",
+        "read `journalctl -u holdfast-upkeep` on that machine, and see docs/upkeep.md",
+    ),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -560,6 +595,12 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
     found.extend(clocks::findings(state, reports));
     found.extend(distance::finding(state, reports));
     found.extend(backups::findings(state, reports));
+    found.extend(state.dag.next_timeouts.map(|next| Finding {
+        code: Code::TimeoutsChanging,
+        node: None,
+        database: None,
+        message: format!("the timeouts are changing to {next}"),
+    }));
     found.extend(restores::finding(state));
     found.extend(restores::deferral(state, reports.at_ms));
     found.extend(crate::rehearsal::failures(state).map(|record| Finding {

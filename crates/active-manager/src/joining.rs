@@ -210,10 +210,14 @@ fn new(state: &ControlState, reports: &Reports, node: &NodeDefinition) -> Vec<Ch
     let limit = format!("one of {}", known.join(", "));
     checks.push(
         Check::new("site-known", found, node.site.clone(), limit)
-            .advice("sites are defined when the DAG is created; `dagctl status` lists them"),
+            .advice("`dagctl status` lists the sites, and `dagctl site add` adds one"),
     );
     let mut nodes = state.counted_nodes(&node.site);
     nodes.retain(|other| other.0 != node.node);
+    if found && nodes.is_empty() {
+        checks.push(other_sites_respond(state, reports, &node.site));
+        return checks;
+    }
     let live = nodes.iter().filter(|node| reports.reaches(**node)).count();
     // With itself, which answered.
     let enough = live > nodes.len() / 2 && live + 1 > nodes.len().div_ceil(2);
@@ -223,6 +227,21 @@ fn new(state: &ControlState, reports: &Reports, node: &NodeDefinition) -> Vec<Ch
             .advice("start the site's unreachable nodes"),
     );
     checks
+}
+
+/// More than half of every other started site must record a new site, so that none is activated without knowing it.
+fn other_sites_respond(state: &ControlState, reports: &Reports, new: &str) -> Check {
+    let responds = |site: &str| {
+        let nodes = state.counted_nodes(site);
+        2 * nodes.iter().filter(|node| reports.reaches(**node)).count() > nodes.len()
+    };
+    let silent = state.sites.iter().find(|it| it.started && it.name != new && !responds(&it.name));
+    let value = match silent {
+        Some(site) => format!("at most half of site {} responds", site.name),
+        None => "every site responds".into(),
+    };
+    Check::new("site-list", silent.is_none(), value, "more than half of every site")
+        .advice("start the unreachable nodes")
 }
 
 /// The node whose place is taken is silent, and no gate there can be open.

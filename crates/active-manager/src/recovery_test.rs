@@ -97,7 +97,7 @@ fn a_lost_node_can_be_removed_and_the_survivor_cannot() {
     let scene = recovered("A1 A2 A3", &[1, 2], 3);
     let holds = |node, name: &str| {
         let node = scene.control.node(NodeId(node)).unwrap();
-        let checks = plan_removal(&scene.control, &scene.reports, node).checks;
+        let checks = plan_removal(&scene.control, &scene.reports, node, false).checks;
         checks.iter().any(|check| check.name == name && check.passed)
     };
     assert!(holds(1, "site-list") && holds(1, "site-keeps-a-node"));

@@ -25,14 +25,22 @@ pub struct Removal {
     pub voters: Option<Vec<NodeId>>,
 }
 
-/// Plans a departure.
-pub fn plan_removal(state: &ControlState, reports: &Reports, node: &NodeRecord) -> Removal {
+/// Plans a departure. `with_site`: the node's whole site is being removed.
+pub fn plan_removal(
+    state: &ControlState,
+    reports: &Reports,
+    node: &NodeRecord,
+    with_site: bool,
+) -> Removal {
     let voters = voters_after(state, node.id());
     let mut checks = alloc::vec![seed::control_majority(reports), data_node(node)];
     checks.extend(witness::mail_is_passed_on(state, reports, &state.databases, node.id()));
     checks.push(holds_nothing(state, node.id()));
     checks.push(not_control_leader(reports, node));
-    checks.extend(site(state, reports, node));
+    checks.extend(match with_site {
+        true => leaving_site(state, reports, node),
+        false => site(state, reports, node),
+    });
     if let Some(after) = &voters {
         checks.extend(control(state, reports, node.id(), after));
     }
@@ -80,7 +88,10 @@ fn site(state: &ControlState, reports: &Reports, node: &NodeRecord) -> Vec<Check
     let old = state.counted_nodes(&node.site);
     let new: Vec<NodeId> = old.iter().copied().filter(|other| *other != node.id()).collect();
     let value = format!("{} other data nodes in site {}", new.len(), node.site);
-    let mut checks = alloc::vec![Check::new("site-keeps-a-node", !new.is_empty(), value, "1")];
+    let mut checks = alloc::vec![
+        Check::new("site-keeps-a-node", !new.is_empty(), value, "1")
+            .advice(format!("to remove the whole site, run `dagctl site remove {}`", node.site))
+    ];
     let live = |list: &[NodeId]| list.iter().filter(|other| reports.reaches(**other)).count();
     let (of_old, of_new) = (live(&old), live(&new));
     let enough = of_old > old.len() / 2 && of_new > new.len() / 2;
@@ -93,6 +104,32 @@ fn site(state: &ControlState, reports: &Reports, node: &NodeRecord) -> Vec<Check
     checks.push(Check::new("site-list", enough, value, "more than half of both").advice(
         "start the site's unreachable nodes; use `dagctl node replace` to replace a lost one",
     ));
+    checks
+}
+
+/// A site may lose its last node, which must then record that itself. No gate waits for a site that was declared lost,
+/// so the list of that one needs no majority.
+fn leaving_site(state: &ControlState, reports: &Reports, node: &NodeRecord) -> Vec<Check> {
+    let name = &node.site;
+    let is_standby = state.may_remove_site(name) && !reports.is_forked();
+    let value = format!("site {} is the primary site", state.dag.primary_site);
+    let standby = Check::new("site-is-standby", is_standby, value, "another site, and no fork")
+        .advice("activate the site that stays with `dagctl site activate`");
+    let mut checks = alloc::vec![standby];
+    if state.is_started(name) && state.counted_nodes(name) != [node.id()] {
+        checks.extend(site(state, reports, node));
+    } else if state.is_started(name) {
+        let responds = reports.reaches(node.id());
+        let value =
+            format!("{} {}", node.name, if responds { "responds" } else { "is unreachable" });
+        checks.push(
+            Check::new("site-list", responds, value, "a response from the site's last node")
+                .advice(format!(
+                    "start it, or declare the site lost with `dagctl site activate {} --plan`",
+                    state.dag.primary_site
+                )),
+        );
+    }
     checks
 }
 

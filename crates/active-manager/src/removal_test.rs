@@ -7,7 +7,7 @@ use crate::control::{OperationKind, Order};
 use crate::scene::Scene;
 
 fn plan(scene: &Scene, node: u64) -> Removal {
-    plan_removal(&scene.control, &scene.reports, scene.control.node(NodeId(node)).unwrap())
+    plan_removal(&scene.control, &scene.reports, scene.control.node(NodeId(node)).unwrap(), false)
 }
 
 fn refused(scene: &Scene, node: u64) -> String {

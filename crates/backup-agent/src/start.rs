@@ -36,7 +36,10 @@ impl Configuration {
         Ok(Self {
             key: Key::read(&settings.key)?,
             target: settings.repository.open()?,
-            nodes: Nodes::new(settings.nodes.clone(), settings.tls.clone())?,
+            nodes: Nodes::new(
+                daemon::members::Members::open(Some(&settings.mirror), &settings.nodes),
+                settings.tls.clone(),
+            )?,
             health: Arc::default(),
             settings,
         })

@@ -75,6 +75,7 @@ fn changes(saved: &DagSettings) -> Vec<(String, ChangeSettingsRequest)> {
         snapshot_every_ms: Some(saved.snapshot_every_ms),
         snapshots_kept: Some(saved.snapshots_kept),
         retention_ms: saved.retention_ms,
+        quota_bytes: saved.quota_bytes,
         rehearsal_check_ms: saved.rehearsal_check_ms,
         ..nothing()
     };

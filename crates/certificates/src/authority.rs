@@ -15,10 +15,13 @@ use anyhow::Context as _;
 use files::Access;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm, SubjectPublicKeyInfo,
+    date_time_ymd,
 };
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 use x509_cert::der::Decode as _;
+
+use crate::details::{Details, serial};
 
 /// The folder below a cluster's folder.
 pub const FOLDER: &str = "tls";
@@ -220,6 +223,16 @@ impl Authority {
         self.sign_key(key, params(name, hosts, end)?, vec![ExtendedKeyUsagePurpose::ServerAuth])
     }
 
+    /// The same certificate with another expiry, in DER.
+    pub fn renew(&self, old: &Details, expiry: Duration) -> anyhow::Result<Vec<u8>> {
+        let mut params = params(&old.name, old.hosts.clone(), SystemTime::UNIX_EPOCH + expiry)?;
+        params.serial_number = Some(serial(old.issue, old.lifetime, expiry, &old.key).into());
+        let mut purposes = usual_purposes(&params);
+        purposes.retain(|it| old.is_client || *it != ExtendedKeyUsagePurpose::ClientAuth);
+        let text = self.sign_key(&SubjectPublicKeyInfo::from_der(&old.key)?, params, purposes)?;
+        Ok(pem::parse(text)?.into_contents())
+    }
+
     fn sign(&self, params: CertificateParams) -> anyhow::Result<Issued> {
         let purposes = usual_purposes(&params);
         self.sign_for(params, purposes)
@@ -240,6 +253,11 @@ impl Authority {
         mut params: CertificateParams,
         purposes: Vec<ExtendedKeyUsagePurpose>,
     ) -> anyhow::Result<String> {
+        let now = SystemTime::UNIX_EPOCH.elapsed()?;
+        let expiry = Duration::from_secs(params.not_after.unix_timestamp().try_into()?);
+        let first =
+            serial(now.as_millis() as u64, expiry.saturating_sub(now), expiry, key.der_bytes());
+        params.serial_number.get_or_insert(first.into());
         params.extended_key_usages = purposes;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.is_ca = IsCa::ExplicitNoCa;

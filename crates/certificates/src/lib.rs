@@ -10,15 +10,21 @@
 
 pub mod authority;
 pub mod client;
+pub mod details;
 pub mod pem;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
+use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{Error, ServerConfig};
+
+use crate::details::Details;
 
 /// Log filters that were written for the earlier name of this crate still match its events.
 const LOG_TARGET: &str = "server_tls";
@@ -45,21 +51,49 @@ pub struct Source {
 #[derive(Debug)]
 pub struct ServerCertificate {
     source: Source,
+    /// Has further certificates, which are chosen by SNI.
+    directory: Option<PathBuf>,
     state: Mutex<State>,
+}
+
+/// Usable certificates, the default one first.
+#[derive(Debug)]
+struct Choice(Vec<(Details, Arc<CertifiedKey>)>);
+
+impl Choice {
+    fn chains(&self) -> impl Iterator<Item = &[CertificateDer<'static>]> {
+        self.0.iter().map(|(_, key)| &key.cert[..])
+    }
+}
+
+impl ResolvesServerCert for Choice {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let name = hello.server_name().unwrap_or_default().to_ascii_lowercase();
+        let covering = self.0.iter().filter(|(details, _)| details.covers(&name));
+        let chosen = covering.max_by_key(|(details, _)| details.expiry).or(self.0.first());
+        chosen.map(|(_, key)| key.clone())
+    }
 }
 
 #[derive(Debug)]
 struct State {
-    chain: Vec<CertificateDer<'static>>,
+    choice: Arc<Choice>,
     config: Arc<ServerConfig>,
-    expiry: Duration,
     reload_failure: Option<String>,
 }
 
 impl ServerCertificate {
     /// Loads the files. The error lists everything that is wrong with them.
     pub fn open(source: Source) -> Result<Self, Vec<String>> {
-        Ok(Self { state: Mutex::new(source.load()?), source })
+        Ok(Self { state: Mutex::new(source.offer(vec![source.load()?])), directory: None, source })
+    }
+
+    /// Also offers the certificates in a directory, which need not exist. Each file `*.pem` has a key and its chain.
+    #[must_use]
+    pub fn with_directory(self, directory: Option<PathBuf>) -> Self {
+        let certificate = Self { directory, ..self };
+        certificate.reload();
+        certificate
     }
 
     /// The files that it is loaded from.
@@ -74,12 +108,12 @@ impl ServerCertificate {
 
     /// When the certificate expires, as the time since 1970.
     pub fn expiry(&self) -> Duration {
-        self.state().expiry
+        self.state().choice.0[0].0.expiry
     }
 
     /// The certificate in use, without its intermediate certificates.
     pub fn leaf(&self) -> CertificateDer<'static> {
-        self.state().chain[0].clone()
+        self.state().choice.0[0].1.cert[0].clone()
     }
 
     /// Why the last reload failed, if it did.
@@ -90,22 +124,28 @@ impl ServerCertificate {
     /// Loads the files again. If they are unusable, the previous certificate stays in use and the cause is logged once.
     pub fn reload(&self) {
         let section = self.source.section;
-        let loaded = self.source.load();
+        let entries = self.directory.iter().filter_map(|it| it.read_dir().ok()).flatten().flatten();
+        let files = entries.map(|it| it.path()).filter(|it| it.extension() == Some("pem".as_ref()));
+        let named =
+            |file: PathBuf| Source { certificate: file.clone(), key: file, ..self.source.clone() };
+        let others: Vec<_> =
+            files.collect::<BTreeSet<_>>().into_iter().map(|it| named(it).load()).collect();
+        let default = self.source.load();
+        let problems = others.iter().chain([&default]).filter_map(|it| it.as_ref().err());
+        let failure = Some(problems.flatten().cloned().collect::<Vec<_>>().join("; "))
+            .filter(|it| !it.is_empty());
         let mut state = self.state();
-        match loaded {
-            Ok(loaded) if loaded.chain == state.chain => state.reload_failure = None,
-            Ok(loaded) => {
-                *state = loaded;
-                tracing::info!(target: LOG_TARGET, "reloaded {section}.certificate; new connections use it");
-            }
-            Err(problems) => {
-                let error = problems.join("; ");
-                if state.reload_failure.as_ref() != Some(&error) {
-                    tracing::error!(target: LOG_TARGET, %error, "cannot reload {section}.certificate; the previous one stays in use");
-                }
-                state.reload_failure = Some(error);
-            }
+        if let Some(error) = failure.as_ref().filter(|_| state.reload_failure != failure) {
+            tracing::error!(target: LOG_TARGET, %error, "cannot reload {section}.certificate; the previous one stays in use");
         }
+        let default = default.unwrap_or_else(|_| state.choice.0[0].clone());
+        let loaded =
+            self.source.offer([default].into_iter().chain(others.into_iter().flatten()).collect());
+        if !loaded.choice.chains().eq(state.choice.chains()) {
+            *state = loaded;
+            tracing::info!(target: LOG_TARGET, "reloaded {section}.certificate; new connections use it");
+        }
+        state.reload_failure = failure;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -115,29 +155,36 @@ impl ServerCertificate {
 }
 
 impl Source {
-    fn load(&self) -> Result<State, Vec<String>> {
+    fn load(&self) -> Result<(Details, Arc<CertifiedKey>), Vec<String>> {
         let section = self.section;
         let chain = pem::load(&format!("{section}.certificate"), &self.certificate, |text| {
             let chain = pem::chain(text)?;
-            Ok((pem::expiry(&chain[0])?, chain))
+            pem::expiry(&chain[0])?;
+            Ok((Details::of(&chain[0]).ok_or("holds no certificate that can be read")?, chain))
         });
         let key = pem::load(&format!("{section}.key"), &self.key, pem::key);
-        let (expiry, chain, key) = match (chain, key) {
-            (Ok((_, (expiry, chain))), Ok((_, key))) => (expiry, chain, key),
+        let (details, chain, key) = match (chain, key) {
+            (Ok((_, (details, chain))), Ok((_, key))) => (details, chain, key),
             (chain, key) => return Err(chain.err().into_iter().chain(key.err()).collect()),
         };
-        let config = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain.clone(), key));
-        let mut config = config.map_err(|error| {
+        let key = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
             let problem = match error {
                 Error::InconsistentKeys(_) => format!("is not the key of {section}.certificate"),
                 error => format!("cannot be used: {error}"),
             };
             vec![format!("{section}.key: {} {problem}", self.key.display())]
         })?;
+        Ok((details, Arc::new(key)))
+    }
+
+    fn offer(&self, certificates: Vec<(Details, Arc<CertifiedKey>)>) -> State {
+        let choice = Arc::new(Choice(certificates));
+        let builder =
+            ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        let builder = builder.expect("the provider supports the default versions");
+        let mut config = builder.with_no_client_auth().with_cert_resolver(choice.clone());
         config.alpn_protocols = self.protocols.iter().map(|name| name.as_bytes().into()).collect();
-        Ok(State { chain, config: Arc::new(config), expiry, reload_failure: None })
+        State { choice, config: Arc::new(config), reload_failure: None }
     }
 }
 

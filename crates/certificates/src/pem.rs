@@ -41,6 +41,28 @@ pub fn chain(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     }
 }
 
+/// The text of a certificate.
+pub fn encode(certificate: &[u8]) -> String {
+    block("CERTIFICATE", certificate)
+}
+
+/// One text with a key and then a chain, and nothing else.
+pub fn combine(key_text: &[u8], chain_text: &[u8]) -> Result<String, String> {
+    let key = key(key_text)?;
+    let label = match key {
+        PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+        PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+        _ => "PRIVATE KEY",
+    };
+    Ok(block(label, key.secret_der())
+        + &chain(chain_text)?.iter().map(|it| encode(it)).collect::<String>())
+}
+
+fn block(label: &str, content: &[u8]) -> String {
+    let lines = ::pem::EncodeConfig::new().set_line_ending(::pem::LineEnding::LF);
+    ::pem::encode_config(&::pem::Pem::new(label, content), lines)
+}
+
 /// Parses CA certificates, all of which must be usable.
 pub fn roots(text: &[u8]) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();

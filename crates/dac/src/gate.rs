@@ -250,6 +250,16 @@ impl DacGate {
         actions
     }
 
+    /// Uses other times from now on. A lease or a word that was given keeps its end.
+    pub fn set_times(&mut self, times: LeaseTimes) {
+        self.times = times;
+    }
+
+    /// The times in use.
+    pub fn times(&self) -> LeaseTimes {
+        self.times
+    }
+
     /// When [`Self::step`] wants to be called again though nothing happened.
     pub fn next_deadline(&self) -> Option<Millis> {
         let send = self.may_ask().then(|| self.next_send.max(self.now));

@@ -174,11 +174,7 @@ pub struct Granter {
 
 impl Granter {
     /// The granter of a leader that took office at `now`. It has heard nothing.
-    ///
-    /// # Panics
-    /// Where the times do not satisfy [`LeaseTimes::problems`].
     pub fn take_office(now: Millis, own: NodeId, term: u64, times: LeaseTimes) -> Self {
-        times.assert_sound();
         Self {
             own,
             term,
@@ -209,6 +205,11 @@ impl Granter {
         }
         self.ask(now, registry, &mut actions);
         actions
+    }
+
+    /// Uses other times from now on.
+    pub fn set_times(&mut self, times: LeaseTimes) {
+        self.times = times;
     }
 
     /// When [`Self::step`] wants to be called again though nothing happened.

@@ -209,6 +209,13 @@ impl Keeper {
         }
     }
 
+    /// Gives the gate and the granter other times.
+    pub fn set_times(&mut self, gate: &mut DacGate, times: LeaseTimes) {
+        self.times = times;
+        gate.set_times(times);
+        self.granter.iter_mut().for_each(|granter| granter.set_times(times));
+    }
+
     /// Who leads the control group, as it was last seen.
     pub fn leader(&self) -> Option<NodeId> {
         self.leader

@@ -11,6 +11,8 @@ use dag_types::{Millis, Mutant};
 pub struct LeaseTimes {
     /// A grant lasts this long, counted by the holder from the sending of its request.
     pub lease: Millis,
+    /// The longest lease that any node may hold. It exceeds `lease` only while the timeouts change.
+    pub longest: Millis,
     /// Between two requests of an open gate, and between two rounds of the granter's questions.
     pub renewal: Millis,
     /// Added wherever two clocks are compared.
@@ -27,6 +29,7 @@ impl LeaseTimes {
     /// Lease 8 s, renewal 500 ms, margin 250 ms, control elections of 600 to 1200 ms.
     pub const DEFAULT: Self = Self {
         lease: Millis(8000),
+        longest: Millis(8000),
         renewal: Millis(500),
         margin: Millis(250),
         attempt: Millis(1600),
@@ -37,17 +40,30 @@ impl LeaseTimes {
     /// The default with every span divided: for tests that cannot wait.
     #[cfg(test)]
     pub fn scaled_down(by: u64) -> Self {
-        let Self { lease, renewal, margin, attempt, control_election_max, drift_percent } =
+        let Self { lease, renewal, margin, attempt, control_election_max, drift_percent, .. } =
             Self::DEFAULT;
         let less = |span: Millis| Millis(span.0 / by);
         Self {
             lease: less(lease),
+            longest: less(lease),
             renewal: less(renewal),
             margin: less(margin),
             attempt: less(attempt),
             control_election_max: less(control_election_max),
             drift_percent,
         }
+    }
+
+    /// The times that are safe beside a node with either of two others: grants have the shorter lease, while takeovers
+    /// and promises allow for the longer one.
+    #[must_use]
+    pub fn between(self, other: Self) -> Self {
+        let shorter = if self.lease <= other.lease { self } else { other };
+        if Mutant::ShorterLeaseAwaited.planted() {
+            return shorter;
+        }
+        let (longest, margin) = (self.longest.max(other.longest), self.margin.max(other.margin));
+        Self { longest, margin, ..shorter }
     }
 
     /// The longest attempt that a lease of this length allows: 2 s, or a fifth of it.
@@ -59,10 +75,10 @@ impl LeaseTimes {
     /// runs apart from the holder's by twice the drift bound, plus the margin.
     pub fn takeover_wait(&self) -> Millis {
         if Mutant::NoDriftMargin.planted() {
-            return self.lease;
+            return self.longest;
         }
-        let drift = (2 * self.drift_percent * self.lease.0).div_ceil(100);
-        self.lease + Millis(drift) + self.margin
+        let drift = (2 * self.drift_percent * self.longest.0).div_ceil(100);
+        self.longest + Millis(drift) + self.margin
     }
 
     /// For how long an answer confirms, counted from the sending of its question.
@@ -72,13 +88,14 @@ impl LeaseTimes {
 
     /// For how long an answer binds whoever gave it.
     pub fn promise(&self) -> Millis {
-        Millis(2 * self.lease.0)
+        Millis(2 * self.longest.0)
     }
 
     /// Everything that is wrong with these numbers, not only the first.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        let Self { lease, renewal, margin, attempt, control_election_max, drift_percent } = *self;
+        let Self { lease, renewal, margin, attempt, control_election_max, drift_percent, .. } =
+            *self;
         if renewal.0 == 0 || margin.0 == 0 || attempt.0 == 0 {
             problems.push("renewal, margin and attempt must be greater than zero".into());
         }
@@ -106,7 +123,7 @@ impl LeaseTimes {
         problems
     }
 
-    /// Panics with every problem. Called once, where a gate or a granter is made.
+    /// Panics with every problem. Called once, where a gate is made.
     pub fn assert_sound(&self) {
         let problems = self.problems();
         assert!(problems.is_empty(), "the gate's times: {}", problems.join("; "));
@@ -128,6 +145,19 @@ mod tests {
     #[test]
     fn the_takeover_wait_is_longer_than_any_lease_by_twice_the_drift_and_the_margin() {
         assert_eq!(LeaseTimes::DEFAULT.takeover_wait(), Millis(8000 + 160 + 250));
+    }
+
+    #[test]
+    fn during_a_change_grants_are_short_and_waits_are_long() {
+        let long =
+            LeaseTimes { lease: Millis(11_000), longest: Millis(11_000), ..LeaseTimes::DEFAULT };
+        for times in [long.between(LeaseTimes::DEFAULT), LeaseTimes::DEFAULT.between(long)] {
+            assert_eq!(times.confirmation(), LeaseTimes::DEFAULT.confirmation());
+            assert_eq!(
+                (times.takeover_wait(), times.promise()),
+                (long.takeover_wait(), long.promise())
+            );
+        }
     }
 
     #[test]

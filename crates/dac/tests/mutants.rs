@@ -82,6 +82,12 @@ fn takeover_waits_longer_than_a_lease() -> bool {
     granter.fence(TIMES.lease + TIMES.margin, &[NODE]) != Fence::Passed
 }
 
+fn takeover_waits_for_the_longer_lease() -> bool {
+    let longer = LeaseTimes { lease: Millis(11_000), longest: Millis(11_000), ..TIMES };
+    let granter = Granter::take_office(Millis(0), NodeId(9), 1, TIMES.between(longer));
+    granter.fence(longer.lease, &[NODE]) != Fence::Passed
+}
+
 fn peers_open_nothing() -> bool {
     let mut gate = gate();
     let open_for = Some(TIMES.lease);
@@ -130,7 +136,7 @@ fn older_steps_are_refused() -> bool {
 
 #[test]
 fn each_rule_has_a_claim_that_breaks_without_it() {
-    let claims: [(Mutant, fn() -> bool); 10] = [
+    let claims: [(Mutant, fn() -> bool); 11] = [
         (Mutant::GateOpenAtBoot, closed_at_boot),
         (Mutant::LeaseFromReceipt, counts_from_sending),
         (Mutant::LatestSendingTime, counts_from_its_own_request),
@@ -141,6 +147,7 @@ fn each_rule_has_a_claim_that_breaks_without_it() {
         (Mutant::LineageByNumber, forks_are_seen),
         (Mutant::OlderLineageApplied, older_entries_have_no_effect),
         (Mutant::StaleStepAccepted, older_steps_are_refused),
+        (Mutant::ShorterLeaseAwaited, takeover_waits_for_the_longer_lease),
     ];
     assert_eq!(claims.map(|(mutant, _)| mutant), Mutant::PROTOCOL);
     for (mutant, claim) in claims {

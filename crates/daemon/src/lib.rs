@@ -17,6 +17,7 @@ pub mod inventory;
 mod journal;
 mod keys;
 pub mod log;
+pub mod members;
 mod notify;
 mod program;
 mod signals;

@@ -8,6 +8,7 @@ use dag_client::v1::{
     SetDomainsRequest, SetForwardsRequest,
 };
 use dag_client::{Client, Error};
+use directory::accounts::routing::SEND_AS;
 use tonic::Code;
 use unicode_normalization::UnicodeNormalization as _;
 
@@ -115,7 +116,19 @@ impl Accounts {
     }
 
     /// Returns the forwards that the request selects, sorted by domain and local part.
-    pub async fn forwards(&self, mut request: ListForwardsRequest) -> Result<Vec<Forward>> {
+    pub async fn forwards(&self, request: ListForwardsRequest) -> Result<Vec<Forward>> {
+        let mut forwards = self.forward_rows(request).await?;
+        forwards.retain(|it| granted(it).is_none());
+        Ok(forwards)
+    }
+
+    /// Returns the send-as grants, each with a mailbox's primary address and the users who may send as it.
+    pub async fn grants(&self) -> Result<Vec<Forward>> {
+        let rows = self.forward_rows(ListForwardsRequest::default()).await?.into_iter();
+        Ok(rows.filter_map(|it| Some(Forward { source: granted(&it)?, ..it })).collect())
+    }
+
+    async fn forward_rows(&self, mut request: ListForwardsRequest) -> Result<Vec<Forward>> {
         let mut forwards = Vec::new();
         loop {
             let page = self.client.list_forwards(request.clone()).await;
@@ -150,6 +163,12 @@ impl Accounts {
         let request = ResolveAddressRequest { address: address.to_owned(), delimiters: "+".into() };
         self.client.resolve_address(request).await.map_err(cannot("resolve the address"))
     }
+}
+
+/// The address whose send-as grants a row lists, unless the row is a forward.
+fn granted(row: &Forward) -> Option<String> {
+    let (local, domain) = row.source.rsplit_once('@')?;
+    Some(format!("{}@{domain}", local.strip_suffix(SEND_AS)?))
 }
 
 /// Collects all pages, by address. `page` takes a page's token, and returns its accounts and the next token.

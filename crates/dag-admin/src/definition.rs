@@ -29,7 +29,8 @@ pub fn definition(file: &DagFile) -> DagDefinition {
     }
 }
 
-fn timeouts(shape: Timeouts) -> TimeoutShape {
+/// The values of a timeout profile.
+pub fn timeouts(shape: Timeouts) -> TimeoutShape {
     let (heartbeat_ms, election_ms_min, election_ms_max) = match shape {
         Timeouts::Fast => (20, 80, 160),
         Timeouts::Default => (150, 600, 1_200),

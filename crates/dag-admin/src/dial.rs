@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared, select_ok};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 use units::HostPort;
 
@@ -62,8 +62,18 @@ pub(crate) struct Socket {
 
 impl Socket {
     /// Connects to whichever of these addresses accepts first. There must be at least one.
-    pub(crate) async fn open(sockets: &[SocketAddr]) -> io::Result<(Self, oneshot::Receiver<()>)> {
-        let attempts = sockets.iter().map(|socket| TcpStream::connect(*socket).boxed());
+    pub(crate) async fn open(
+        sockets: &[SocketAddr],
+        source: Option<IpAddr>,
+    ) -> io::Result<(Self, oneshot::Receiver<()>)> {
+        let connect = async |to: SocketAddr| {
+            let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            if let Some(source) = source.filter(|it| it.is_ipv4() == to.is_ipv4()) {
+                socket.bind(SocketAddr::new(source, 0))?;
+            }
+            socket.connect(to).await
+        };
+        let attempts = sockets.iter().map(|socket| connect(*socket).boxed());
         let (stream, _) = select_ok(attempts).await?;
         stream.set_nodelay(true)?;
         let (sender, heard) = oneshot::channel();

@@ -4,6 +4,7 @@
 #![allow(missing_docs)]
 
 pub mod backups;
+pub mod certificates;
 pub mod copies;
 pub mod databases;
 pub mod events;

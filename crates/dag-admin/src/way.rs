@@ -43,6 +43,8 @@ pub struct Way {
     pub deadline: Deadline,
     /// The nodes were just started, so one that is silent is taken to be busy and gets the deadline's whole time.
     pub awaits_new_nodes: bool,
+    /// The local address to connect from.
+    pub source: Option<std::net::IpAddr>,
     resolver: Resolver,
     service: Option<Service>,
 }
@@ -143,10 +145,11 @@ impl Way {
             .map_err(|_| unresolved("its name did not resolve in time"))?
             .map_err(|why| unresolved(&format!("its name does not resolve ({why})")))?;
         let end = Instant::now() + self.deadline.allows(self.silence(limit));
-        let (socket, mut heard) = timeout(self.deadline.allows(limit), Socket::open(&sockets))
-            .await
-            .map_err(|_| silent("the machine is down, or a firewall drops the connection"))?
-            .map_err(|error| silent(&error.kind().to_string()))?;
+        let (socket, mut heard) =
+            timeout(self.deadline.allows(limit), Socket::open(&sockets, self.source))
+                .await
+                .map_err(|_| silent("the machine is down, or a firewall drops the connection"))?
+                .map_err(|error| silent(&error.kind().to_string()))?;
         let life = Arc::downgrade(&socket.life);
         let mut socket = Some(TokioIo::new(socket));
         let connector = tower::service_fn(move |_| {

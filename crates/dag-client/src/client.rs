@@ -86,6 +86,11 @@ pub struct Client {
 }
 
 impl Client {
+    /// Adds a node to those that are asked, unless it is among them.
+    pub fn add_endpoint(&self, endpoint: &str) -> Result<(), InvalidEndpoint> {
+        self.shared.nodes.learn(endpoint).map(drop)
+    }
+
     /// Prepares channels to the nodes named; connects when the first call is made. Must be called
     /// inside a tokio runtime.
     pub fn connect<I>(endpoints: I, options: Options) -> Result<Self, InvalidEndpoint>

@@ -179,7 +179,7 @@ impl Nodes {
         Node { channel: PersonChannel::new(endpoint.connect_lazy(), tls.as_ref()), ..node.clone() }
     }
 
-    fn learn(&self, endpoint: &str) -> Result<Node, InvalidEndpoint> {
+    pub(crate) fn learn(&self, endpoint: &str) -> Result<Node, InvalidEndpoint> {
         let mut state = self.state();
         if let Some(node) = state.nodes.iter().find(|node| &*node.endpoint == endpoint) {
             return Ok(node.clone());

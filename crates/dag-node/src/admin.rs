@@ -15,6 +15,7 @@ mod erasure;
 mod homes;
 mod lint;
 mod listing;
+pub mod machines;
 mod reindex;
 mod repair;
 pub mod restore;
@@ -518,6 +519,14 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::AcceptTimeResponse>, Status> {
         let caller = caller(&request, |request| &request.reason);
         respond(self.node.accept_time(request.into_inner().plan_only, &caller).await)
+    }
+
+    async fn change_timeouts(
+        &self,
+        request: Request<api::ChangeTimeoutsRequest>,
+    ) -> Result<Response<api::ChangeTimeoutsResponse>, Status> {
+        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
+        respond(self.leader.change_timeouts(request.into_inner(), caller, deadline).await)
     }
 
     async fn defer_addresses(

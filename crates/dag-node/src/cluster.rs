@@ -8,6 +8,8 @@
 //! | [`backups`] | keeps what backup agents have reported |
 //! | [`consoles`] | keeps what consoles have reported about the service |
 //! | [`drift`] | gathers and exchanges the inventories of nodes and gateways |
+//! | [`machines`] | keeps what the upkeep services have reported, and relays between them |
+//! | [`timing`] | adopts changed timeouts |
 //! | [`startup`] | knows whether this node can judge the DAG yet |
 //! | [`outages`] | logs when another node is lost, and when it returns |
 //! | [`gate`] | holds the lease without which no database serves |
@@ -21,6 +23,7 @@ pub mod drift;
 pub mod duplicates;
 pub mod failovers;
 pub mod gate;
+pub mod machines;
 pub mod notes;
 pub mod outages;
 pub mod peer_calls;
@@ -29,3 +32,4 @@ pub mod reports;
 pub mod startup;
 pub mod steps;
 pub mod time;
+pub mod timing;

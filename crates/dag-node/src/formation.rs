@@ -22,6 +22,7 @@
 use std::path::{Path, PathBuf};
 
 use active_manager::control::definition::NodeDefinition;
+use active_manager::control::timing::Timing;
 use active_manager::control::{ControlState, Definition, FoundingReplica, NodeRecord, Timeouts};
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
@@ -65,6 +66,9 @@ pub struct Formation {
     /// The DAG is created in order to be restored from a backup.
     #[prost(bool, tag = "10")]
     restoring: bool,
+    /// The timeouts, once they differ from those of the definition. From DAG version 4.
+    #[prost(message, optional, tag = "11")]
+    timing: Option<Timing>,
 }
 
 /// How far a node is.
@@ -164,6 +168,17 @@ impl Formation {
     /// From what the DAG is created.
     pub fn definition(&self) -> Definition {
         definition(self.definition.as_ref().unwrap_or(&api::DagDefinition::default()))
+    }
+
+    /// The timeouts with which the node starts.
+    pub fn timing(&self) -> Timing {
+        self.timing.unwrap_or_else(|| Timing::of_definition(&self.definition()))
+    }
+
+    /// The same formation with other timeouts.
+    #[must_use]
+    pub fn with_timing(&self, timing: Timing) -> Self {
+        Self { timing: Some(timing), ..self.clone() }
     }
 
     /// The definition as it came.
@@ -315,6 +330,7 @@ impl Stage {
             version: 0,
             links: asked.links.clone(),
             restoring: false,
+            timing: None,
         };
         let round = api::FormDagRequest {
             members: asked.members.clone(),
@@ -432,12 +448,6 @@ pub fn current_definition(state: &ControlState) -> Option<api::DagDefinition> {
         witness: node.witness,
         admin_address: node.admin_address.clone(),
     };
-    let shape = |Timeouts { heartbeat_ms, election_ms_min, election_ms_max }| api::TimeoutShape {
-        name: String::new(),
-        heartbeat_ms,
-        election_ms_min,
-        election_ms_max,
-    };
     let mut sites: Vec<&str> = state.sites.iter().map(|site| site.name.as_str()).collect();
     sites.sort_by_key(|site| *site != state.dag.primary_site);
     let voters = state.database(DatabaseId::CONTROL)?.replicas.iter().filter(|copy| copy.voter);
@@ -451,8 +461,14 @@ pub fn current_definition(state: &ControlState) -> Option<api::DagDefinition> {
     })
 }
 
+/// Timeouts as the API has them.
+pub fn shape(timeouts: Timeouts) -> api::TimeoutShape {
+    let Timeouts { heartbeat_ms, election_ms_min, election_ms_max } = timeouts;
+    api::TimeoutShape { name: String::new(), heartbeat_ms, election_ms_min, election_ms_max }
+}
+
 /// A shape by its name, or by its numbers where it has some.
-fn timeouts(shape: Option<&api::TimeoutShape>) -> Timeouts {
+pub fn timeouts(shape: Option<&api::TimeoutShape>) -> Timeouts {
     match shape {
         None => Timeouts::DEFAULT,
         Some(shape) if shape.heartbeat_ms > 0 => Timeouts {

@@ -46,6 +46,7 @@ mod site_return;
 mod source;
 mod switchover;
 mod takeover;
+mod timeouts;
 mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -141,6 +142,7 @@ struct Duties {
     whole: site_return::WholeSince,
     balance: balance::Waiting,
     in_office: rehearsal::InOffice,
+    adoption: active_manager::control::timing::Adoption,
     hooks: hook_events::Cursor,
     under_way: UnderWay,
 }
@@ -180,6 +182,7 @@ impl Duties {
         reform::look(&look, &mut self.lost);
         rebuild::look(&look);
         raise_version::look(&look);
+        timeouts::look(&look, &mut self.adoption);
         witness::look(&look);
         access::look(&look);
         backups::look(&look);

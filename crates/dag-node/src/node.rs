@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use active_manager::control::timing::Timing;
 use active_manager::control::{ControlState, DatabaseRecord};
 use active_manager::pace::Pace;
 use active_manager::raising::TentativeRaise;
@@ -32,12 +33,14 @@ use crate::cluster::consoles::Consoles;
 use crate::cluster::drift::Drift;
 use crate::cluster::failovers::Failover;
 use crate::cluster::gate::{self, NodeGate};
+use crate::cluster::machines::Machines;
 use crate::cluster::notes::Notes;
 use crate::cluster::peers::Peers;
 use crate::cluster::reports::PeerReports;
 use crate::cluster::startup::Startup;
 use crate::cluster::steps::Steps;
 use crate::cluster::time::Timekeeper;
+use crate::cluster::timing;
 use crate::copies::compare::Differing;
 use crate::copies::erasure::Erasures;
 use crate::copies::examination::Examinations;
@@ -91,6 +94,8 @@ pub struct Node {
     pub backups: OwnReports,
     /// What consoles have reported about the service.
     pub consoles: Consoles,
+    /// What the upkeep service of each machine has reported.
+    pub machines: Machines,
     /// The inventories of all machines.
     pub drift: Drift,
     /// How far this start has come.
@@ -171,12 +176,19 @@ pub struct Member {
     pub gate: Arc<NodeGate>,
     /// The groups of its copies.
     pub registry: Registry,
+    /// The timeouts that are on its disk and in effect.
+    pub(crate) timing: Mutex<Timing>,
 }
 
 impl Member {
+    /// See [`crate::cluster::timing`].
+    pub fn timing(&self) -> Timing {
+        *self.timing.lock().expect(UNPOISONED)
+    }
+
     /// How long leases last in this DAG.
     pub fn lease_times(&self) -> LeaseTimes {
-        gate::lease_times(self.formation.definition().control_timeouts)
+        self.gate.times()
     }
 }
 
@@ -228,6 +240,7 @@ impl Node {
             reports: PeerReports::default(),
             backups: OwnReports::default(),
             consoles: Consoles::default(),
+            machines: Machines::default(),
             startup: Startup::default(),
             time: Timekeeper::open(&store, &*host),
             watchers: Arc::default(),
@@ -404,9 +417,11 @@ impl Node {
         let chain = links::chain_of(lineage, &beside).map_err(|fault| fault.to_string())?;
         self.journal.set_lineage(lineage);
         let holder = Holder { node: self.id(), store: self.store_id(), boot: self.boot() };
-        let times = gate::lease_times(formation.definition().control_timeouts);
+        let timing = formation.timing();
+        let times = gate::lease_times(Some(timing.control));
         let saved = Saved { chain: chain.clone(), promise: root.promise() };
         let gate = Arc::new(NodeGate::at_boot(self.clock(), holder, times, saved));
+        gate.set_times(timing::lease_times(&timing));
         let own = (holder.node, holder.store, holder.boot);
         let peers = Arc::new(Peers::founded(&formation, own, chain, self.store.addresses.clone()));
         peers.tell_of_chains(gate.clone());
@@ -414,7 +429,7 @@ impl Node {
         let registry = self.host.registry(options, peers.clone(), self.event_sink(), gate.clone());
         registry.serve_seeds(giver::server(self));
         self.host.accept_peers(&registry, self.stopping.clone());
-        let member = Member { formation, peers, gate, registry };
+        let member = Member { formation, peers, gate, registry, timing: Mutex::new(timing) };
         assert!(self.member.set(member).is_ok(), "joined once, under the stage's lock or at start");
         tracing::info!(lineage = %self.lineage(), "member of a DAG");
         self.wake.notify_one();
@@ -754,18 +769,13 @@ fn tell(journal: &dyn Journal, copy: CopyOf, event: &replication::Event) {
 
 /// What groups are run with.
 fn options(formation: &Formation, settings: &NodeSettings) -> replication::Options {
-    let timeouts = formation.definition().database_timeouts.unwrap_or_default();
     let largest = replication::MAX_COMMAND_BYTES as u64;
     // Groups count bytes in 32 bits.
     let most = u64::from(u32::MAX);
     let group_bytes = settings.budget.in_flight_per_database.0.clamp(largest, most);
     let node_bytes = settings.budget.in_flight.0.clamp(group_bytes, most);
     replication::Options {
-        timeouts: replication::Timeouts {
-            heartbeat: timeouts.heartbeat_ms.into(),
-            election_min: timeouts.election_ms_min.into(),
-            election_max: timeouts.election_ms_max.into(),
-        },
+        timeouts: timing::group_timeouts(&formation.timing()),
         node_bytes: node_bytes as usize,
         group_bytes: group_bytes as usize,
         purge: replication::Purge { awaits_retention: true, ..replication::Purge::default() },

@@ -170,9 +170,19 @@ groups:
           description: "Run `dagctl status` to see the copy and the cause, and then `dagctl db erase`."
           runbook: docs/erasure.md
 
+      - alert: HoldfastPostfixFailing
+        expr: max by (code) (holdfast_health{code=~"POSTFIX_STOPPED|POSTFIX_QUEUE_OLD"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A server's Postfix has stopped, or does not deliver its queue ({{ $labels.code }})"
+          description: "Run `dagctl status` to see the server. Mail in its queue is on one disk."
+          runbook: docs/upkeep.md
+
       # These conditions do not stop mail and may be intentional, so the alert waits for a day.
       - alert: HoldfastNeedsCare
-        expr: max by (code) (holdfast_health{code=~"ADDRESSES_DEFERRED|BACKUP_BEHIND|BACKUP_DRILL_FAILED|BACKUP_INCOMPLETE|CLOCKS_JUMPED|CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|DATABASE_TIME_AHEAD|DISK_SLOW|DUPLICATE_NODE|FORGOTTEN|INDEX_STALLED|INSECURE_LISTENER|MAIL_TO_RESTORE|MAJORITY_DISTANT|NODE_BLOCKED|NO_FAILOVER_TARGET|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|REPLAY_QUEUE_LONG|RESTORE_UNFINISHED|SITE_GIVEN_UP|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED"}) > 0
+        expr: max by (code) (holdfast_health{code=~"ADDRESSES_DEFERRED|BACKUP_BEHIND|BACKUP_DRILL_FAILED|BACKUP_INCOMPLETE|CLOCKS_JUMPED|CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|DATABASE_TIME_AHEAD|DISK_SLOW|DUPLICATE_NODE|FORGOTTEN|INDEX_STALLED|INSECURE_LISTENER|MAIL_TO_RESTORE|MAJORITY_DISTANT|NODE_BLOCKED|NO_FAILOVER_TARGET|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|POSTFIX_DIFFERS|REPLAY_QUEUE_LONG|RESTORE_UNFINISHED|SITE_GIVEN_UP|TIMEOUTS_CHANGING|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED|UPKEEP_FAILING"}) > 0
         for: 1d
         labels:
           severity: info

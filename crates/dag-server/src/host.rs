@@ -59,7 +59,7 @@ pub struct Machine {
     /// What it shows and whom it trusts; none without TLS.
     pub tls: Option<Arc<Tls>>,
     /// What its listener for HTTP shows; none without a certificate of its own.
-    pub web: Option<Arc<WebTls>>,
+    pub web: OnceLock<Arc<WebTls>>,
     /// Who decides on calls; set before the node joins.
     pub guard: OnceLock<Arc<Guard>>,
     /// Takes its inventory; set before the node's tasks start.
@@ -87,7 +87,7 @@ impl Machine {
         Self {
             dial: Dial::new(tls.clone()),
             tls,
-            web,
+            web: web.map(OnceLock::from).unwrap_or_default(),
             guard: OnceLock::new(),
             surveyor: OnceLock::new(),
             channels: Mutex::default(),
@@ -229,7 +229,7 @@ impl Host for Machine {
     }
 
     fn protection(&self) -> Protection {
-        let (tls, web) = (self.tls.as_ref(), self.web.as_ref());
+        let (tls, web) = (self.tls.as_ref(), self.web.get());
         let ends = [("node", tls.map(|tls| tls.ends())), ("web", web.map(|web| web.ends()))];
         let certificates = tls.into_iter().flat_map(|tls| tls.warnings());
         let warnings = certificates.chain(web.into_iter().flat_map(|web| web.warnings()));

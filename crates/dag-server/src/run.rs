@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use daemon::Signals;
 use dag_api::access::v1::identity_service_server;
+use dag_api::admin::v1::machine_service_server;
 use dag_api::admin::v1::{
     backup_service_server, dag_admin_service_server, snapshot_service_server,
 };
@@ -23,6 +24,7 @@ use dag_api::mailbox::v1::{
 use dag_node::admin::AdminService;
 use dag_node::admin::backup::BackupServer;
 use dag_node::admin::consoles::ConsoleServer;
+use dag_node::admin::machines::MachineServer;
 use dag_node::admin::restore::RestoreServer;
 use dag_node::copies::leave;
 use dag_node::formation::{LoadError, Stage};
@@ -185,14 +187,16 @@ fn bind(name: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
     bound.map_err(|source| Error::Listen { name, address, source })
 }
 
-const FOR_FRONT_ENDS: [&str; 5] = [
+const FOR_FRONT_ENDS: [&str; 6] = [
+    machine_service_server::SERVICE_NAME,
     account_service_server::SERVICE_NAME,
     front_end_service_server::SERVICE_NAME,
     mailbox_service_server::SERVICE_NAME,
     identity_service_server::SERVICE_NAME,
     "grpc.health.v1.Health",
 ];
-const FOR_OPERATORS: [&str; 6] = [
+const FOR_OPERATORS: [&str; 7] = [
+    machine_service_server::SERVICE_NAME,
     dag_api::admin::v1::console_service_server::SERVICE_NAME,
     backup_service_server::SERVICE_NAME,
     dag_admin_service_server::SERVICE_NAME,
@@ -236,6 +240,7 @@ async fn serve(
         .add_service(IdentityServer::service(node.clone()))
         .add_service(mailboxes.account_service())
         .add_service(FrontEndServer::service(node.clone()))
+        .add_service(MachineServer::service(node.clone()))
         .add_service(NodeHealth::service(node.clone(), &FOR_FRONT_ENDS))
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1().map_err(unreadable)?)
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1alpha().map_err(unreadable)?);
@@ -245,6 +250,7 @@ async fn serve(
         .add_service(RestoreServer::service(node.clone()))
         .add_service(BackupServer::service(node.clone()))
         .add_service(ConsoleServer::service(node.clone()))
+        .add_service(MachineServer::service(node.clone()))
         .add_service(reflection(&FOR_OPERATORS).build_v1().map_err(unreadable)?)
         .add_service(reflection(&FOR_OPERATORS).build_v1alpha().map_err(unreadable)?);
     let stopping = || node.stopping.clone();
@@ -256,7 +262,7 @@ async fn serve(
     let operators =
         tokio::spawn(door::serve(server(), operators, listener(admin)?, door, None, stopping()));
     if let Some(web) = web {
-        let door = Door::for_web(machine.web.clone());
+        let door = Door::for_web(machine.web.get().cloned());
         tokio::spawn(web::serve(node.clone(), listener(web)?, door));
     }
     let settings = Arc::new(settings);

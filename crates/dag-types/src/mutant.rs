@@ -114,6 +114,8 @@ pub enum Mutant {
     MoveSkipsTable,
     /// A merge leaves out the subscriptions of folders.
     MergeSkipsProperty,
+    /// While the timeouts change, a takeover waits only for the shorter lease.
+    ShorterLeaseAwaited,
 }
 
 impl Mutant {
@@ -139,7 +141,7 @@ impl Mutant {
     ];
 
     /// Those of the gate, the lineage and Active Manager: what an exploration of the protocol hunts.
-    pub const PROTOCOL: [Self; 10] = [
+    pub const PROTOCOL: [Self; 11] = [
         Self::GateOpenAtBoot,
         Self::LeaseFromReceipt,
         Self::LatestSendingTime,
@@ -150,6 +152,7 @@ impl Mutant {
         Self::LineageByNumber,
         Self::OlderLineageApplied,
         Self::StaleStepAccepted,
+        Self::ShorterLeaseAwaited,
     ];
 
     /// Those of a witness that votes in databases.

@@ -206,9 +206,13 @@ pub enum Command {
     /// Exchange equivalent: role groups.
     #[command(subcommand)]
     Access(access::Access),
-    /// Create TLS certificates for nodes, people and front ends
+    /// List, renew, install and create TLS certificates
     #[command(subcommand)]
-    Cert(cert::Cert),
+    Cert(cert::CertCommand),
+    /// Run the service that renews certificates and watches Postfix
+    ///
+    /// The package runs this as holdfast-upkeep on every machine. It does not end by itself.
+    Upkeep(crate::command::upkeep::UpkeepArgs),
     /// Connect this machine's Postfix to its gateway
     #[command(subcommand)]
     Postfix(crate::command::postfix::Postfix),
@@ -316,7 +320,7 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
         Command::Link(args) => crate::command::link::run(args, &cli.target, deadline, form).await,
         Command::Node(command) => nodes::run(command, &admin()?, form).await,
         Command::Witness(command) => members::witness(command, &admin()?, form).await,
-        Command::Site(command) => site::run(command, &admin()?, form).await,
+        Command::Site(command) => site::run(command, &cli.target, &admin()?, form).await,
         Command::Copy(command) => nodes::run_copy(command, &admin()?, form).await,
         Command::Events(args) => events::run(&args, &admin()?, form).await,
         Command::Ops { what } => ops::run(what.unwrap_or(ops::Ops::List), &admin()?, form).await,
@@ -328,10 +332,12 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
             mailbox::run(command, &admin()?.because(reason), form).await
         }
         Command::User(command) => crate::command::user::run(command, &admin()?, form).await,
-        Command::Domain(command) => crate::command::domain::run(command, &admin()?, form).await,
+        Command::Domain(command) => {
+            crate::command::domain::run(command, &cli.target, &admin()?, form).await
+        }
         Command::Forward(command) => crate::command::forward::run(command, &admin()?, form).await,
         Command::Snapshot(command) => snapshot::run(command, &admin()?, form).await,
-        Command::Backup(command) => backup::run(command, known, &cli.target.tls, form).await,
+        Command::Backup(command) => backup::run(command, known, &cli.target, form).await,
         Command::Baseline(command) => {
             crate::command::baseline::run(command, &cli.target, deadline, form).await
         }
@@ -339,7 +345,11 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
             mail::run(command, &admin()?.because(reason), form).await
         }
         Command::Access(command) => access::run(command, &admin()?, form).await,
-        Command::Cert(command) => cert::run(command, &cli.target, form),
+        Command::Cert(cert::CertCommand::Files(command)) => cert::run(command, &cli.target, form),
+        Command::Cert(cert::CertCommand::Running(command)) => {
+            cert::running::run(command, &cli.target, &admin()?, form).await
+        }
+        Command::Upkeep(args) => crate::command::upkeep::run(&args, &cli.target).await,
         Command::Postfix(command) => crate::command::postfix::run(command, form),
         Command::Demo(args) => demo::run(args, form).await,
         Command::Completion { shell } => completion::script(shell),

@@ -158,6 +158,20 @@ impl Invocation {
     }
 }
 
+/// The arguments of another command that this one runs, with its defaults.
+pub fn arguments<T: clap::Args>(words: &[&str]) -> anyhow::Result<T> {
+    parse(T::augment_args(clap::Command::new("dagctl")), words)
+}
+
+/// The same for one of a group of commands.
+pub fn subcommand<T: clap::Subcommand>(words: &[&str]) -> anyhow::Result<T> {
+    parse(T::augment_subcommands(clap::Command::new("dagctl")), words)
+}
+
+fn parse<T: clap::FromArgMatches>(command: clap::Command, words: &[&str]) -> anyhow::Result<T> {
+    Ok(T::from_arg_matches(&command.no_binary_name(true).try_get_matches_from(words)?)?)
+}
+
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory as _;

@@ -47,6 +47,7 @@ mod repository;
 mod restore;
 mod suggestion;
 mod target;
+mod upkeep;
 mod usage;
 mod waiting;
 mod way;

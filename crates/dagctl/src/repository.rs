@@ -140,7 +140,13 @@ pub struct FromBackupArgs {
 impl SettingsArgs {
     /// The configuration file.
     pub fn path(&self) -> PathBuf {
-        self.backup_settings.clone().unwrap_or_else(|| INSTALLED.into())
+        let mut typed = Invocation::current().target.iter();
+        let root = typed.find(|it| it.0 == "cluster").map(|it| it.1.clone().into());
+        let root = root.or_else(|| std::env::var_os("HOLDFAST_CLUSTER"));
+        let enrolled = root.map(|it| Path::new(&it).join(INSTALLED.trim_start_matches('/')));
+        // The directory of a local cluster stands for no machine.
+        let enrolled = enrolled.filter(|it| it.parent().is_some_and(Path::exists));
+        self.backup_settings.clone().or(enrolled).unwrap_or_else(|| INSTALLED.into())
     }
 
     /// Reads the configuration file.

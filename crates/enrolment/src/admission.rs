@@ -19,8 +19,9 @@ pub struct Receipt {
     pub name: String,
     #[prost(uint64, tag = "4")]
     id: u64,
+    /// What it joined as.
     #[prost(enumeration = "Kind", tag = "5")]
-    kind: i32,
+    pub kind: i32,
     #[prost(enumeration = "Purpose", tag = "6")]
     purpose: i32,
 }

@@ -23,6 +23,17 @@ pub enum Kind {
     Server = 1,
     /// It runs only `dagctl`.
     Operator = 2,
+    /// It runs the backup agent, possibly beside other services.
+    Backup = 3,
+    /// It runs a console and the status page, likewise.
+    Console = 4,
+}
+
+impl Kind {
+    /// Whether it runs a node.
+    pub fn is_node(self) -> bool {
+        matches!(self, Self::Witness | Self::Server)
+    }
 }
 
 /// Why a machine is invited.
@@ -57,6 +68,16 @@ pub enum Port {
     Clients = 7402,
     /// A node's `listen.admin`.
     Admin = 7403,
+    /// A node's metrics and health checks.
+    NodeWeb = 7404,
+    /// The backup agent's metrics.
+    BackupMetrics = 7406,
+    /// A console's pages.
+    Console = 7407,
+    /// A console's metrics.
+    ConsoleMetrics = 7408,
+    /// The public status page.
+    StatusPage = 7409,
     /// The gateway's metrics and health checks.
     GatewayWeb = 7405,
     /// The gateway's password changes.
@@ -98,7 +119,7 @@ impl Machine {
 
     /// Whether it runs a node.
     pub fn is_node(&self) -> bool {
-        self.kind() != Kind::Operator
+        self.kind().is_node()
     }
 
     /// The common name of its gateway.
@@ -106,12 +127,12 @@ impl Machine {
         (self.kind() == Kind::Server).then(|| format!("{GATEWAY_PREFIX}{}", self.name))
     }
 
-    /// The common name in its saved profile.
+    /// The common name in its saved profile, or of its agent or console.
     pub fn operator(&self) -> Option<String> {
         match self.kind() {
             Kind::Witness => None,
             Kind::Server => Some(format!("{ROOT_PREFIX}{}", self.name)),
-            Kind::Operator => Some(self.name.clone()),
+            Kind::Operator | Kind::Backup | Kind::Console => Some(self.name.clone()),
         }
     }
 
@@ -138,6 +159,12 @@ impl Machine {
         }
         problems
     }
+}
+
+/// The server to whose gateway or root user this name of a grant belongs.
+pub fn server_of(name: &str) -> Option<&str> {
+    let gateway = name.strip_prefix("clients/").and_then(|it| it.strip_prefix(GATEWAY_PREFIX));
+    gateway.or_else(|| name.strip_prefix(ROOT_PREFIX))
 }
 
 /// Whether this can name a machine or a site.
@@ -225,14 +252,20 @@ impl Layout {
     pub fn terms(&self, machine: &Machine, purpose: Purpose, with_ca: bool) -> Terms {
         let layout = match machine.kind() {
             Kind::Witness => Self { port_offset: self.port_offset, ..Self::default() },
-            Kind::Server | Kind::Operator => self.clone(),
+            _ => self.clone(),
         };
         let with_ca = match machine.kind() {
-            Kind::Witness => false,
+            Kind::Witness | Kind::Backup | Kind::Console => false,
             Kind::Server => with_ca || self.with_ca,
             Kind::Operator => with_ca,
         };
-        Terms { machine: machine.clone(), layout, purpose: purpose.into(), with_ca }
+        Terms {
+            machine: machine.clone(),
+            layout,
+            purpose: purpose.into(),
+            with_ca,
+            ..Terms::default()
+        }
     }
 }
 
@@ -269,6 +302,12 @@ pub struct Terms {
     /// Whether it gets the keys of the CAs.
     #[prost(bool, tag = "4")]
     pub with_ca: bool,
+    /// With a renewal, the only server leaves its loopback address for that of `machine`.
+    #[prost(bool, tag = "5")]
+    pub moves: bool,
+    /// The host name under which people open a console, if it has one.
+    #[prost(string, tag = "6")]
+    pub console_host: String,
 }
 
 impl Terms {

@@ -21,6 +21,7 @@
 //! | [`message`] | the requests and responses |
 //! | [`ledger`] | the inviter's response to a request |
 //! | [`admission`] | whether a token may be used on this machine |
+//! | [`renewal`] | which certificates are renewed without an operator |
 //! | [`refusal`] | the reasons for a refusal, with their stable codes |
 //!
 //! Time and random bytes are arguments. Times are seconds since 1970.
@@ -40,6 +41,7 @@ pub mod layout;
 pub mod ledger;
 pub mod message;
 pub mod refusal;
+pub mod renewal;
 #[cfg(test)]
 mod samples;
 pub mod token;

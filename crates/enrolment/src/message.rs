@@ -121,6 +121,9 @@ pub struct Welcome {
     /// The key of the front ends' CA, likewise.
     #[prost(string, tag = "10")]
     pub clients_authority_key: String,
+    /// For a console, whose certificate for browsers is in `mail`.
+    #[prost(string, tag = "11")]
+    pub probe_password: String,
 }
 
 impl Welcome {
@@ -131,9 +134,10 @@ impl Welcome {
         let parts = [
             (&self.authority, true),
             (&self.clients_authority, true),
-            (&self.node, token.kind != Kind::Operator),
+            (&self.node, token.kind.is_node()),
             (&self.gateway, is_server),
-            (&self.mail, is_server),
+            (&self.mail, is_server || token.kind == Kind::Console),
+            (&self.probe_password, token.kind == Kind::Console),
             (&self.operator, token.kind != Kind::Witness),
             (&self.authority_key, *with_ca),
             (&self.clients_authority_key, *with_ca),

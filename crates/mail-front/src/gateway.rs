@@ -1,10 +1,13 @@
 //! What all sessions share.
 
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use certificates::ServerCertificate;
-use dag_client::{Client, Error, Notifications, Options, Place, Queue, Reason, Tls};
+use daemon::members::Members;
+use dag_client::{Client, Error, Notifications, Options, Place, Queue, Reason};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +27,7 @@ const CREATION_POLL: Duration = Duration::from_millis(100);
 pub struct Gateway {
     pub settings: Settings,
     pub client: Client,
+    pub members: Mutex<Members>,
     pub deliveries: dag_client::Session,
     /// For large messages. They have a queue of their own, because one may take minutes on a slow link.
     pub large_deliveries: Client,
@@ -47,22 +51,20 @@ pub struct Gateway {
 
 impl Gateway {
     pub fn new(settings: Settings) -> anyhow::Result<Self> {
-        let tls = settings
-            .nodes_tls
-            .as_ref()
-            .map(|it| Tls::read(&it.authority, Some((&it.certificate, &it.key))));
         let options = Options {
             patience: settings.patience_seconds,
             pause_max: Duration::from_millis(100),
             // The queue limits the deliveries instead.
             session_bytes: usize::MAX,
-            tls: tls.transpose().context("[nodes_tls]")?,
+            tls: settings.read_nodes_tls().context("[nodes_tls]")?,
             ..Options::default()
         };
         let has_tls = options.tls.is_some();
         let endpoint = |node: &String| node_url(node, has_tls);
+        let state = std::env::var_os("STATE_DIRECTORY").map(PathBuf::from);
+        let members = Members::open(state.as_deref(), &settings.nodes);
         let client =
-            Client::connect(settings.nodes.iter().map(endpoint), options).context("nodes")?;
+            Client::connect(members.all().iter().map(endpoint), options).context("nodes")?;
         let metrics = Metrics::new();
         let for_deliveries = || client.with_queue(&Queue::new(256, 128, 32));
         Ok(Self {
@@ -76,6 +78,7 @@ impl Gateway {
             authenticator: Authenticator::new(&settings, &client)?,
             quota_warnings: QuotaWarnings::new(settings.quota_warnings.clone(), client.clone()),
             client,
+            members: Mutex::new(members),
             recent_mailboxes: RecentMailboxes::default(),
             metrics,
             guests: Slots::new(100),
@@ -85,6 +88,11 @@ impl Gateway {
             stopping: CancellationToken::new(),
             settings,
         })
+    }
+
+    /// The configured nodes, and those that they have named.
+    pub fn nodes(&self) -> Vec<String> {
+        self.members.lock().unwrap_or_else(PoisonError::into_inner).all()
     }
 
     /// The reading room must not wait behind the calls that wait for an active copy.

@@ -1,10 +1,10 @@
 //! Reports this gateway's version, configuration, system, certificates and users to the nodes, so that drift is found.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::anyhow;
 use certificates::pem;
 use daemon::inventory::{Inventory, InventoryItem, NOT_SET, System};
 use dag_api::mailbox::v1::ReportFrontEndRequest;
@@ -13,7 +13,6 @@ use dag_client::Tls;
 use futures::future::join_all;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use tonic::transport::Endpoint;
 
 use crate::auth::Census;
 use crate::gateway::Gateway;
@@ -23,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Reports until the process ends. Mail never waits for it.
 pub async fn report(gateway: Arc<Gateway>) {
-    let Settings { drift, nodes, .. } = &gateway.settings;
+    let drift = &gateway.settings.drift;
     let heading = ReportFrontEndRequest {
         name: drift.name.clone().unwrap_or_else(|| default_name(&gateway.settings.listen)),
         group: drift.group.clone().unwrap_or_else(|| default_group(&gateway.settings.listen)),
@@ -39,10 +38,13 @@ pub async fn report(gateway: Arc<Gateway>) {
     };
     let mut had_failed = false;
     loop {
-        let taking = spawn_blocking(move || (surveyor.take(), surveyor.tls(), surveyor));
+        let taking = spawn_blocking(move || {
+            (surveyor.take(), surveyor.gateway.settings.read_nodes_tls(), surveyor)
+        });
         let Ok((items, tls, returned)) = taking.await else { return };
         surveyor = returned;
         let request = ReportFrontEndRequest { items, ..heading.clone() };
+        let nodes = gateway.nodes();
         let sending = nodes.iter().map(|node| async {
             let tls = tls.as_ref().map_err(|error| anyhow!("{error:#}"))?;
             timeout(PATIENCE, send(node, tls.as_ref(), request.clone())).await?
@@ -59,13 +61,8 @@ pub async fn report(gateway: Arc<Gateway>) {
     }
 }
 
-/// Each report has a connection of its own, which therefore uses the current certificate.
 async fn send(node: &str, tls: Option<&Tls>, request: ReportFrontEndRequest) -> anyhow::Result<()> {
-    let mut endpoint = Endpoint::from_shared(crate::gateway::node_url(node, tls.is_some()))?;
-    if let Some(tls) = tls {
-        endpoint = tls.secure(endpoint).map_err(|problem| anyhow!(problem))?;
-    }
-    let channel = endpoint.connect().await.with_context(|| node.to_owned())?;
+    let channel = crate::members::connect(node, tls).await?;
     let response = FrontEndServiceClient::new(channel).report_front_end(request).await;
     response.map(drop).map_err(|status| anyhow!("{node}: {}", status.message()))
 }
@@ -106,6 +103,9 @@ impl Surveyor {
         let Gateway { settings, authenticator, certificate, .. } = &*self.gateway;
         let mut inventory = Inventory::of_program(env!("CARGO_PKG_VERSION"), daemon::COMMIT);
         add_settings(&mut inventory, settings);
+        // A gateway that has learned the servers does not depend on its list.
+        let nodes = self.gateway.members.lock().unwrap_or_else(PoisonError::into_inner).count();
+        inventory.setting("nodes", format_args!("{nodes} listed"));
         inventory.system(&self.system);
         self.census.take(authenticator, &mut inventory);
         if let Some(certificate) = certificate {
@@ -116,11 +116,6 @@ impl Surveyor {
             add_nodes_tls(&mut inventory, files);
         }
         inventory.into_items()
-    }
-
-    fn tls(&self) -> anyhow::Result<Option<Tls>> {
-        let read = |it: &NodesTls| Tls::read(&it.authority, Some((&it.certificate, &it.key)));
-        Ok(self.gateway.settings.nodes_tls.as_ref().map(read).transpose()?)
     }
 }
 
@@ -142,7 +137,7 @@ fn add_nodes_tls(inventory: &mut Inventory, files: &NodesTls) {
 fn add_settings(inventory: &mut Inventory, settings: &Settings) {
     let Settings {
         hostname: _,
-        nodes,
+        nodes: _,
         log_level,
         patience_seconds,
         insecure,
@@ -174,7 +169,6 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
     ] {
         inventory.presence(key, is_set);
     }
-    inventory.setting("nodes", format_args!("{} listed", nodes.len()));
     inventory.setting("log_level", log_level);
     inventory.setting("patience_seconds", patience_seconds.as_secs_f64());
     inventory.setting("insecure", insecure);
@@ -195,14 +189,23 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
 }
 
 fn add_postfix(inventory: &mut Inventory, settings: &crate::settings::Postfix) {
-    let crate::settings::Postfix { directory, auth, lookup, policy, from, domains, connections } =
-        settings;
+    let crate::settings::Postfix {
+        directory,
+        auth,
+        lookup,
+        policy,
+        from,
+        domains,
+        alert_domains,
+        connections,
+    } = settings;
     inventory.presence("postfix.directory", directory.is_some());
     inventory.presence("postfix.auth", auth.is_some());
     inventory.presence("postfix.lookup", lookup.is_some());
     inventory.presence("postfix.policy", policy.is_some());
     inventory.presence("postfix.from", !from.is_empty());
     inventory.set("postfix.domains", domains.iter().map(|it| it.to_lowercase()));
+    inventory.presence("postfix.alert_domains", !alert_domains.is_empty());
     inventory.setting("postfix.connections", connections);
 }
 

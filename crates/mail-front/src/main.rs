@@ -1,4 +1,4 @@
-//! `holdfast-front`: LMTP and IMAP in front of a DAG. It keeps nothing, so several may run and any may die.
+//! `holdfast-front`: LMTP and IMAP in front of a DAG. It keeps no mail, so several may run and any may die.
 //!
 //! | module | job |
 //! | --- | --- |
@@ -13,6 +13,7 @@
 //! | [`queues`] | when an IMAP session's call to the nodes starts |
 //! | [`quota_warning`] | messages about a mailbox that is nearly full |
 //! | [`password`] | changing one's own password from webmail |
+//! | [`members`] | the nodes that have joined since `nodes` was written |
 //! | [`inventory`] | what the nodes compare with the other gateways |
 //! | [`folders`] | a mailbox's folders by their paths |
 //! | [`probe`] | what differs for the console's probes |
@@ -31,6 +32,7 @@ mod imap;
 mod inventory;
 mod lmtp;
 mod login_result;
+mod members;
 mod metrics;
 mod outages;
 mod password;

@@ -7,7 +7,8 @@
 //! | [`sasl`], [`socketmap`], [`policy`] | the three protocols |
 //! | [`store`], [`domains`] | what they ask the nodes; what is remembered |
 //!
-//! Postfix turns a negative response into a permanent rejection, so only the directory's active copy can cause one.
+//! Postfix turns a negative response into a permanent rejection, so only the directory's active copy can cause one,
+//! except in the domains of `postfix.alert_domains`.
 
 mod domains;
 #[cfg(test)]

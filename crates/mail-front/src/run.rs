@@ -60,6 +60,7 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
     let reviewer = gateway.clone();
     tokio::spawn(async move { reviewer.authenticator.review_sessions().await });
     tokio::spawn(crate::inventory::report(gateway.clone()));
+    tokio::spawn(crate::members::learn(gateway.clone()));
     tracing::info!("listening");
     signals.serve(REFRESH, async |_| refresh(&gateway).await).await;
     gateway.stopping.cancel();

@@ -57,13 +57,17 @@ pub struct Listen {
 pub struct KeyPair {
     pub certificate: PathBuf,
     pub key: PathBuf,
+    /// Further certificates, which are chosen by SNI. It is always `front-tls/sni` beside the configuration file.
+    #[serde(skip)]
+    pub directory: Option<PathBuf>,
 }
 
 impl KeyPair {
     /// Loads the certificate that mail clients are shown.
     pub fn open(&self) -> anyhow::Result<ServerCertificate> {
-        let Self { certificate, key } = self.clone();
+        let Self { certificate, key, directory } = self.clone();
         ServerCertificate::open(Source { section: "tls", certificate, key, protocols: &[] })
+            .map(|it| it.with_directory(directory))
             .map_err(|problems| anyhow!(problems.join("; ")))
     }
 }
@@ -235,7 +239,10 @@ impl Default for Lmtp {
 
 impl Settings {
     pub fn load(file: &Path) -> anyhow::Result<Self> {
-        let settings: Self = files::read_toml(file)?;
+        let mut settings: Self = files::read_toml(file)?;
+        if let Some(tls) = &mut settings.tls {
+            tls.directory = Some(file.with_file_name("front-tls/sni"));
+        }
         let Self { listen, auth, tls, .. } = &settings;
         let has_logins = listen.imap.or(listen.imaps).or(listen.reading_room).is_some();
         ensure!(
@@ -302,6 +309,13 @@ impl Settings {
         settings.postfix.check()?;
         settings.drift.check()?;
         Ok(settings)
+    }
+
+    /// The present content of the files in `[nodes_tls]`.
+    pub fn read_nodes_tls(&self) -> anyhow::Result<Option<dag_client::Tls>> {
+        let read =
+            |it: &NodesTls| dag_client::Tls::read(&it.authority, Some((&it.certificate, &it.key)));
+        Ok(self.nodes_tls.as_ref().map(read).transpose()?)
     }
 
     /// For the cluster in a folder of `dagctl local`.

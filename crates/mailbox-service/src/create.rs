@@ -135,8 +135,10 @@ impl MailboxServer {
 
     /// The settings of a mailbox whose creator names none.
     pub(super) fn default_settings(&self) -> Option<api::MailboxSettings> {
-        let retention_ms = self.node.control()?.settings.retention_ms;
-        (retention_ms > 0).then(|| api::MailboxSettings { retention_ms, ..Default::default() })
+        let state = self.node.control()?;
+        let (retention_ms, quota_bytes) = (state.settings.retention_ms, state.settings.quota_bytes);
+        let settings = api::MailboxSettings { retention_ms, quota_bytes, ..Default::default() };
+        (retention_ms > 0 || quota_bytes > 0).then_some(settings)
     }
 
     async fn reserve(

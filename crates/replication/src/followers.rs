@@ -8,9 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dag_api::peer::v1::append_result::Result as AppendResult;
+use dag_types::DatabaseId;
 use dag_types::heartbeat::is_quorum;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+
+use crate::timeouts::SharedTimeouts;
 
 /// Unanswered heartbeats for reads, to one voter. Further reads are confirmed by the periodic heartbeats.
 const READ_WINDOW: u64 = 128;
@@ -30,8 +33,8 @@ pub(crate) struct Followers(Arc<Mutex<Leadership>>);
 #[derive(Default)]
 pub(crate) struct Leadership {
     own: u64,
-    /// After so many beats without a response, a follower is silent.
-    patience: u64,
+    /// What [`Self::patience`] follows from.
+    pace: (SharedTimeouts, DatabaseId),
     term: u64,
     followers: BTreeMap<u64, Follower>,
     /// The number of the last heartbeat.
@@ -80,16 +83,16 @@ pub(crate) struct Ticket {
 }
 
 impl Followers {
-    pub fn new(own: u64, patience: u64) -> Self {
-        Self(Arc::new(Mutex::new(Leadership { own, patience, ..Leadership::default() })))
+    pub fn new(own: u64, pace: (SharedTimeouts, DatabaseId)) -> Self {
+        Self(Arc::new(Mutex::new(Leadership { own, pace, ..Leadership::default() })))
     }
 
     /// The leadership of `term`, which begins with the first call. None if a later one has begun.
     pub fn in_term(&self, term: u64) -> Option<MutexGuard<'_, Leadership>> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.term < term {
-            let (own, patience) = (known.own, known.patience);
-            *known = Leadership { own, patience, term, ..Leadership::default() };
+            let (own, pace) = (known.own, known.pace.clone());
+            *known = Leadership { own, pace, term, ..Leadership::default() };
         }
         (known.term == term).then_some(known)
     }
@@ -99,7 +102,7 @@ impl Followers {
     pub fn ticket(&self, term: u64, replica: u64, purpose: Purpose) -> Option<Ticket> {
         let leadership = &mut *self.in_term(term).filter(|it| !it.hands_over)?;
         let window = match purpose {
-            Purpose::Beat => leadership.patience,
+            Purpose::Beat => leadership.patience(),
             Purpose::Read => READ_WINDOW,
         };
         let follower = leadership.followers.entry(replica).or_default();
@@ -149,6 +152,11 @@ impl Drop for Ticket {
 }
 
 impl Leadership {
+    /// After so many beats without a response, a follower is silent.
+    fn patience(&self) -> u64 {
+        self.pace.0.get().patience(self.pace.1)
+    }
+
     /// Counts one beat. `matched` is the last index that each member has acknowledged, and `is_challenged` says that
     /// another copy has asked for votes recently.
     pub fn beat(
@@ -162,8 +170,9 @@ impl Leadership {
             follower.missed = if follower.matched == matched { follower.missed + 1 } else { 1 };
             follower.matched = matched;
         }
+        let patience = self.patience();
         let responds =
-            |voter: u64| self.followers.get(&voter).is_some_and(|it| it.missed <= self.patience);
+            |voter: u64| self.followers.get(&voter).is_some_and(|it| it.missed <= patience);
         self.lacks_majority = !is_quorum(voter_sets, |it| it == self.own || responds(it));
         let obstructs = self.lacks_majority
             && (is_challenged || voter_sets.iter().flatten().any(|it| responds(*it)));
@@ -174,7 +183,7 @@ impl Leadership {
     /// Whether it must step down: it commits nothing, while it and the minority that hears it deny their votes. A leader
     /// that is merely cut off stays, so that no election is needed when the network returns.
     pub fn obstructs(&self) -> bool {
-        self.obstructing > 2 * self.patience
+        self.obstructing > 2 * self.patience()
     }
 
     /// When the newest heartbeat that a follower accepted was sent.
@@ -215,7 +224,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_late_response_proves_leadership_for_the_time_of_its_sending_only() {
-        let (followers, sent) = (Followers::new(1, 8), Instant::now());
+        let (followers, sent) =
+            (Followers::new(1, (SharedTimeouts::default(), DatabaseId::CONTROL)), Instant::now());
         let of_old_term = followers.ticket(4, 2, Purpose::Beat).unwrap();
         let earlier = followers.ticket(5, 2, Purpose::Beat).unwrap();
         let mut read = followers.in_term(5).unwrap().barrier(vec![[1, 2, 3].into()]);
@@ -231,7 +241,7 @@ mod tests {
     #[test]
     fn a_leader_without_a_majority_steps_down_only_if_it_is_in_the_way() {
         let after_ten_seconds = |responding: &[u64], is_challenged| {
-            let followers = Followers::new(1, 8);
+            let followers = Followers::new(1, (SharedTimeouts::default(), DatabaseId::CONTROL));
             for _ in 0..67 {
                 let (matched, voters) = ((1..=5).map(|it| (it, None)), [(1..=5).collect()]);
                 followers.in_term(1).unwrap().beat(matched, &voters, is_challenged);

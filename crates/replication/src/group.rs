@@ -347,6 +347,7 @@ pub enum InitializeError {
 pub(crate) struct Surroundings {
     pub node: NodeId,
     pub options: Arc<Options>,
+    pub timeouts: crate::timeouts::SharedTimeouts,
     pub registry: Arc<dyn PeerRegistry>,
     pub gate: Option<Arc<dyn ServingGate>>,
     pub peers: Arc<crate::mux::Peers>,
@@ -387,16 +388,16 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             replica,
             peers: around.peers.clone(),
             log: log.clone(),
-            timeouts: options.timeouts,
+            timeouts: around.timeouts.clone(),
             credit: options.credit(),
             offload,
             standing: Mutex::new(Standing::new(
                 spec.candidacy,
-                options.timeouts,
+                around.timeouts.clone(),
                 around.peers.clock.now(),
             )),
             gate: gate.clone(),
-            followers: Followers::new(replica.0, options.timeouts.patience(database)),
+            followers: Followers::new(replica.0, (around.timeouts.clone(), database)),
             election_due: Notify::new(),
             checksums: Checksums::default(),
             copy: state.clone(),
@@ -454,7 +455,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let inner = &*self.inner;
         let quarantine = self.quarantine();
         let name = format!("database {}", inner.spec.database);
-        let timeouts = inner.options.timeouts;
+        let timeouts = inner.link.timeouts.get();
         let config = timeouts.config(&name, self.spec().database);
         let metrics = Metrics::<R>::default();
         let network = Network { link: inner.link.clone(), metrics: metrics.clone() };
@@ -485,7 +486,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     /// A copy that never voted nor held an entry has promised nothing to anybody.
     fn quarantine(&self) -> Option<Instant> {
-        let (log, timeouts) = (&self.inner.log, self.inner.options.timeouts);
+        let (log, timeouts) = (&self.inner.log, self.inner.link.timeouts.get());
         let blank = log.vote().is_none() && log.bounds().last.is_none();
         (!blank).then(|| Instant::now() + timeouts.vote_quarantine())
     }

@@ -40,7 +40,7 @@ use crate::requests::{self, Requests};
 use crate::snapshot::{self, Shipment, Snapshot, SnapshotContent};
 use crate::standing::Standing;
 use crate::state_machine::CopyState;
-use crate::timeouts::Timeouts;
+use crate::timeouts::SharedTimeouts;
 use crate::types::{Member, RaftVote, Types, log_id};
 use crate::wire;
 use crate::witness::{Metrics, WitnessSender};
@@ -52,7 +52,7 @@ pub(crate) struct GroupLink {
     pub replica: ReplicaId,
     pub peers: Arc<Peers>,
     pub log: CopyLog,
-    pub timeouts: Timeouts,
+    pub timeouts: SharedTimeouts,
     pub credit: Credit,
     pub offload: Offload,
     /// How this copy stands for election, as far as its owner decides.
@@ -141,7 +141,7 @@ impl<R: AsyncRuntime> Network<R> {
             witness: replica,
             copy: link.copy.clone(),
             metrics: self.metrics.clone(),
-            timeouts: link.timeouts,
+            timeouts: link.timeouts.clone(),
             epoch: link.peers.epoch,
             after_crash: link.standing().saw_crash(),
             lag: Mutex::default(),
@@ -233,7 +233,7 @@ impl<R: AsyncRuntime> Connection<R> {
         requests: impl Stream<Item = AppendEntriesRequest<Types<R>>> + Send + 's,
     ) -> Result<AppendResults<'s, R>, RpcError<R>> {
         let (link, header) = (&self.link, self.link.header(self.replica));
-        let deadline = Instant::now() + link.timeouts.call();
+        let deadline = Instant::now() + link.timeouts.get().call();
         // A witness may be behind a slow link, where heartbeats wait for what is under way.
         let share = if self.to_witness.is_some() { 8 } else { 1 };
         let credit = Credit { bytes: link.credit.bytes.div_ceil(share), ..link.credit };

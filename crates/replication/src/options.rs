@@ -10,7 +10,7 @@ use crate::timeouts::Timeouts;
 /// Settings of a [`crate::Registry`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// Elections, leases, heartbeats. Equal on all nodes.
+    /// Elections, leases, heartbeats. They apply until [`crate::Registry::set_timeouts`].
     pub timeouts: Timeouts,
     /// Bytes of commands under way, all groups of the node together.
     pub node_bytes: usize,

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::mux::{Heartbeats, Peers};
 use crate::registry::GroupTable;
-use crate::timeouts::Timeouts;
+use crate::timeouts::SharedTimeouts;
 
 /// Longer than any attempt, to which the gate shortens it.
 const WHOLE_ATTEMPT: Duration = Duration::from_secs(60);
@@ -21,11 +21,12 @@ const WHOLE_ATTEMPT: Duration = Duration::from_secs(60);
 pub(crate) async fn run<R: AsyncRuntime>(
     table: Arc<GroupTable<R>>,
     peers: Arc<Peers>,
-    timeouts: Timeouts,
+    timeouts: SharedTimeouts,
 ) {
-    let interval = Duration::from_millis(timeouts.heartbeat);
     let beats = async {
         for beat in 0_u64.. {
+            let timeouts = timeouts.get();
+            let interval = Duration::from_millis(timeouts.heartbeat);
             peers.clock.wind(interval);
             let (next, now) = (sleep(interval), peers.clock.now());
             let mut heartbeats = Heartbeats::new();

@@ -23,6 +23,7 @@ use crate::peer::{PeerRegistry, Refusal};
 use crate::pulse;
 use crate::runtime::GroupRuntime;
 use crate::seeds::{self, SeedServer};
+use crate::timeouts::{SharedTimeouts, Timeouts};
 use crate::wire::WireError;
 
 /// The groups of a node, and its streams to the other nodes.
@@ -127,9 +128,11 @@ impl Registry {
         let (acceptor, arriving) = Acceptor::new();
         let _accepting = R::spawn(accept(dialer.clone(), table.clone(), arriving));
         let peers = Arc::new(Peers::new(dialer, options.snapshots_at_a_time));
-        let pulse = pulse::run(table.clone(), peers.clone(), options.timeouts);
+        let timeouts = SharedTimeouts::from(options.timeouts);
+        let pulse = pulse::run(table.clone(), peers.clone(), timeouts.clone());
         let _pulse = R::spawn(stop.clone().run_until_cancelled_owned(pulse));
         let around = Surroundings {
+            timeouts,
             node: registry.local().node,
             node_room: Arc::new(Semaphore::new(options.node_bytes)),
             journals: Arc::default(),
@@ -143,6 +146,11 @@ impl Registry {
         };
         let changing = tokio::sync::Mutex::new(());
         Self { around, table, acceptor, recheck, changing }
+    }
+
+    /// Gives all groups other timeouts while they run. No safety rule rests on these, only how soon they elect.
+    pub fn set_timeouts(&self, timeouts: Timeouts) {
+        self.around.timeouts.set(timeouts);
     }
 
     /// Where the transport hands over the pipes that other nodes open.

@@ -16,7 +16,7 @@ use std::time::Duration;
 use dag_types::{CampaignOrder, Candidacy, NodeId, ReplicaId, Standby};
 use tokio::time::Instant;
 
-use crate::timeouts::{TURNS, Timeouts};
+use crate::timeouts::{SharedTimeouts, TURNS};
 
 /// For so many of the longest election timeouts a refusal calls a copy to lead.
 const CALLED: u32 = 5;
@@ -54,7 +54,7 @@ struct Vacancy {
 #[derive(Debug)]
 pub(crate) struct Standing {
     candidacy: Candidacy,
-    timeouts: Timeouts,
+    timeouts: SharedTimeouts,
     /// Since when that is allowed.
     since: Instant,
     /// Who campaigns before whom.
@@ -88,10 +88,10 @@ pub(crate) struct Standing {
 
 impl Standing {
     /// Nothing was refused or heard before `now`.
-    pub fn new(candidacy: Candidacy, timeouts: Timeouts, now: Instant) -> Self {
+    pub fn new(candidacy: Candidacy, timeouts: impl Into<SharedTimeouts>, now: Instant) -> Self {
         Self {
             candidacy,
-            timeouts,
+            timeouts: timeouts.into(),
             since: now,
             order: CampaignOrder::default(),
             turn: 0,
@@ -147,27 +147,28 @@ impl Standing {
         let turn = self.order.turn(node, lost).or_else(by_id).unwrap_or(0);
         // The only voter has nobody to wait for.
         self.turn = if voters == [node] { 0 } else { turn.min(TURNS - 1) };
-        let part = self.timeouts.turn() * (replica.0 % STAGGERS) as u32 / STAGGERS as u32;
-        self.stagger = self.turn * self.timeouts.turn() + part;
+        let part = self.timeouts.get().turn() * (replica.0 % STAGGERS) as u32 / STAGGERS as u32;
+        self.stagger = self.turn * self.timeouts.get().turn() + part;
     }
 
     /// Whether it may campaign, and has not heard a leader for so long that its turn may be near.
     pub fn misses_leader(&self, now: Instant) -> bool {
-        let is_led = self.living_leader().is_some() && now - self.heard < self.timeouts.election();
+        let is_led =
+            self.living_leader().is_some() && now - self.heard < self.timeouts.get().election();
         !is_led && self.may_campaign(now)
     }
 
     /// When it asks for votes next, if it may. `last_vote` is when its node last voted in any group.
     pub fn next_campaign(&self, last_vote: Option<Instant>) -> Instant {
         let Vacancy { inquired, unanswered, denied, stood, .. } = self.vacancy;
-        let inquiry = self.timeouts.inquiry();
+        let inquiry = self.timeouts.get().inquiry();
         let again = inquired.map(|at| match self.crashed.map(|crashed| at - crashed) {
             Some(waited) if denied && waited < inquiry => at + waited.max(FIRST_RETRY),
             _ => {
                 at + inquiry * (1 << unanswered.saturating_sub(1).min(DOUBLINGS_MAX)) + self.stagger
             }
         });
-        let counted = stood.map(|at| at + self.timeouts.election() + self.stagger);
+        let counted = stood.map(|at| at + self.timeouts.get().election() + self.stagger);
         [again, counted].into_iter().flatten().fold(self.turn_begins(last_vote), Instant::max)
     }
 
@@ -203,7 +204,7 @@ impl Standing {
     pub fn wants_election(&self, voter: NodeId, now: Instant) -> bool {
         let begun = self.vacancy.stood.max(self.vacancy.deferred);
         self.promised(now).is_none()
-            && begun.is_none_or(|at| now - at >= self.timeouts.election())
+            && begun.is_none_or(|at| now - at >= self.timeouts.get().election())
             && self.vacancy.awaited.get(&voter).is_none_or(|end| now >= *end)
     }
 
@@ -321,10 +322,10 @@ impl Standing {
     /// From when on it campaigns where no leader is heard. Whose log is greater than a candidate's goes at once:
     /// nobody else can be elected.
     fn turn_begins(&self, last_vote: Option<Instant>) -> Instant {
-        let silence = self.timeouts.silence();
+        let silence = self.timeouts.get().silence();
         let silent = self.crashed.or(self.leader.map(|_| self.heard + silence));
         let voted = self.vacancy.voted.map(|(_, at)| at + silence);
-        let deferred = self.vacancy.deferred.map(|at| at + self.timeouts.election());
+        let deferred = self.vacancy.deferred.map(|at| at + self.timeouts.get().election());
         let first = [silent, voted, deferred].into_iter().flatten().fold(self.since, Instant::max);
         // One from before the last leader was heard says nothing of this election.
         if self.turn == 0 || self.refused.is_some_and(|refused| refused > self.heard) {
@@ -332,11 +333,11 @@ impl Standing {
         }
         // The node whose turn is first may still be working through its other databases.
         let waited = last_vote.unwrap_or(first).clamp(first, first + CALLED * self.election_max());
-        waited + self.turn * self.timeouts.turn()
+        waited + self.turn * self.timeouts.get().turn()
     }
 
     fn election_max(&self) -> Duration {
-        Duration::from_millis(self.timeouts.election_max)
+        Duration::from_millis(self.timeouts.get().election_max)
     }
 
     fn is_called(&self, now: Instant) -> bool {
@@ -351,6 +352,7 @@ impl Standing {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::timeouts::Timeouts;
 
     const LEADER: NodeId = NodeId(2);
 

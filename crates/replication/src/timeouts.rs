@@ -2,7 +2,7 @@
 //!
 //! There is one table of shapes for all of Holdfast; a test shape scales everything together.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use dag_types::{DatabaseId, Millis, heartbeat};
@@ -28,6 +28,26 @@ pub struct Timeouts {
     /// How long a follower keeps its promise to a leader that it hears no more, in ms. The first copy campaigns
     /// one heartbeat later.
     pub election_max: u64,
+}
+
+/// The timeouts that all groups of a node use now.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SharedTimeouts(Arc<RwLock<Timeouts>>);
+
+impl SharedTimeouts {
+    pub fn get(&self) -> Timeouts {
+        *self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn set(&self, timeouts: Timeouts) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = timeouts;
+    }
+}
+
+impl From<Timeouts> for SharedTimeouts {
+    fn from(timeouts: Timeouts) -> Self {
+        Self(Arc::new(RwLock::new(timeouts)))
+    }
 }
 
 impl Default for Timeouts {

@@ -92,7 +92,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("files", &[]),
     ("imap-state", &[]),
     ("service-health", &[]),
-    ("daemon", &["certificates", "dag-api", "files"]),
+    ("daemon", &["certificates", "dag-api", "files", "units"]),
     ("units", &[]),
     (
         "mail-front",

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dag_types::Mutant;
 use model::explore::{Bound, explore, hunt};
-use model::lease::Lease;
+use model::lease::{Change, Lease};
 use model::marks::Marks;
 use model::mounting::Mounting;
 use model::sites::Sites;
@@ -23,7 +23,9 @@ fn nothing_breaks_up_to_a_small_bound_and_every_mutant_is_found() {
         explore("steps", Steps, Bound::steps(SHORT, 8)),
         explore("mounting", Mounting, Bound::steps(SHORT, 8)),
         explore("marks", Marks::default(), Bound::steps(SHORT, 8)),
-        explore("lease", Lease { ticks: 6, under_way: 2 }, Bound::steps(SHORT, 8)),
+        explore("lease", Lease { ticks: 6, ..Lease::default() }, Bound::steps(SHORT, 8)),
+        explore("longer lease", Lease::changing(Change::Longer), Bound::steps(SHORT, 8)),
+        explore("shorter lease", Lease::changing(Change::Shorter), Bound::steps(SHORT, 8)),
         explore("sites", Sites::default(), Bound::steps(SHORT, 4)),
         explore("takeover", Sites::takeover(true), Bound::steps(SHORT, 6)),
         explore("takeover without a witness", Sites::takeover(false), Bound::steps(SHORT, 6)),

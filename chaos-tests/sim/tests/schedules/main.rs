@@ -205,6 +205,15 @@ fn a_control_leader_that_nobody_reaches_closes_no_gate_but_its_own() {
 }
 
 #[test]
+fn timeouts_and_sites_change_safely_while_nodes_are_cut_off_and_lose_power() {
+    panics::keep();
+    for seed in 1..=2 {
+        assert_eq!(sim::growth::timeouts(seed), Vec::<String>::new(), "seed {seed}");
+        assert_eq!(sim::growth::site(seed), Vec::<String>::new(), "seed {seed}");
+    }
+}
+
+#[test]
 fn clocks_that_drift_and_a_silent_site_open_no_second_gate() {
     panics::keep();
     for seed in 1..=3 {

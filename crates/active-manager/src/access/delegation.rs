@@ -80,7 +80,8 @@ impl Policy {
             return Err(Refusal::NotDelegable);
         }
         // The methods of gRPC itself list every role.
-        if method.roles == Role::Delegate.into() && person.is_none() {
+        let is_own = method.roles.contains(Role::Delegate) && !method.roles.contains(Role::Viewer);
+        if is_own && person.is_none() {
             return Ok(Role::Delegate);
         }
         let own = allowed(delegate.roles.of_delegate()).ok_or(Refusal::RoleMissing)?;

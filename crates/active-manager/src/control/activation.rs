@@ -265,6 +265,9 @@ pub struct Settings {
     /// How long new mailboxes keep expunged messages; 0: they keep none.
     #[prost(uint64, tag = "10")]
     pub retention_ms: u64,
+    /// The storage quota of new mailboxes; 0: they have none. From DAG version 4.
+    #[prost(uint64, tag = "40")]
+    pub quota_bytes: u64,
     /// Between two scheduled rehearsal checks of a site; 0: none are made. None: a day. From DAG version 3.
     #[prost(uint64, optional, tag = "20")]
     pub rehearsal_check_ms: Option<u64>,
@@ -343,6 +346,7 @@ impl Settings {
         snapshots_kept: None,
         site_failover_ms: 0,
         retention_ms: 0,
+        quota_bytes: 0,
         rehearsal_check_ms: None,
         expunge_junk_ms: 0,
         expunge_trash_ms: 0,

@@ -104,6 +104,8 @@ pub fn apply<V: StateView>(
         Order::BeginRehearsal(order) => super::rehearsal::begin(&mut change, command, order)?,
         Order::FenceDatabase(order) => super::fence::apply(&mut change, at, command, order)?,
         Order::DeferAddresses(order) => super::deferral::apply(&mut change, order)?,
+        Order::ChangeTimeouts(order) => super::timing::change(&mut change, at, *order)?,
+        Order::SettleTimeouts(order) => super::timing::settle(&mut change, at, order)?,
         Order::SetRestoring(order) => restoring::set(&mut change, order)?,
         other => activation::change(&mut change, at, command, other)?,
     };
@@ -224,6 +226,8 @@ fn put_dag<V: StateView>(
             restoring: order.restoring,
             directory_complete: false,
             deferral: None,
+            next_timeouts: None,
+            timeouts_index: 0,
         },
     );
     change.put(

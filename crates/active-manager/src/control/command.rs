@@ -44,7 +44,7 @@ pub struct Command {
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
                 43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92, 100, 101, 110, \
                 120, 121, \
-                130, 131, 132, 137, 138, 142, 152, 162"
+                130, 131, 132, 137, 138, 142, 152, 162, 172, 173"
     )]
     pub order: Option<Order>,
 }
@@ -202,6 +202,12 @@ pub enum Order {
     /// Unknown addresses are deferred until a time, or no longer. From DAG version 4.
     #[prost(message, tag = "162")]
     DeferAddresses(super::deferral::DeferAddresses),
+    /// A change of the timeouts begins, or is cancelled. From DAG version 4.
+    #[prost(message, tag = "172")]
+    ChangeTimeouts(super::Timeouts),
+    /// It completes. From DAG version 4.
+    #[prost(message, tag = "173")]
+    SettleTimeouts(super::timing::SettleTimeouts),
     /// One difference between machines is excused until a date. From DAG version 3.
     #[prost(message, tag = "130")]
     AcceptDifference(Acceptance),
@@ -488,6 +494,9 @@ pub struct RetireNode {
     /// It does not leave after all.
     #[prost(bool, tag = "2")]
     pub stays: bool,
+    /// It may be the last node of its site, which then goes with it. From DAG version 4.
+    #[prost(bool, tag = "4")]
+    pub with_site: bool,
     /// The control term of the leader that asks.
     #[prost(uint64, tag = "3")]
     pub term: u64,
@@ -534,6 +543,9 @@ pub struct AdmitNode {
     /// The witness that leaves when this one has its vote; 0: none.
     #[prost(uint64, tag = "5")]
     pub retires: u64,
+    /// Its site is added with it, unless that exists. From DAG version 4.
+    #[prost(bool, tag = "7")]
+    pub new_site: bool,
     /// The control term of the leader that asks.
     #[prost(uint64, tag = "6")]
     pub term: u64,

@@ -207,7 +207,8 @@ impl Timeouts {
     /// Voters in several sites: heartbeat 300 ms, election 1000 to 2000 ms.
     pub const WAN: Self = Self { heartbeat_ms: 300, election_ms_min: 1000, election_ms_max: 2000 };
 
-    fn problems(&self) -> Vec<String> {
+    /// Everything that is wrong with them.
+    pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if !(5..=10_000).contains(&self.heartbeat_ms) {
             problems.push(format!("heartbeat of {} ms is outside 5 to 10000", self.heartbeat_ms));

@@ -93,6 +93,9 @@ pub fn describe(state: &ControlState, order: &Order) -> String {
                 found.add(&format!("{} {}", it.code, it.description), "accepted", "not accepted");
             }
         }
+        Order::ChangeTimeouts(next) => {
+            found.add("timeouts", state.dag.database_timeouts.unwrap_or_default(), next);
+        }
         Order::RaiseVersion(order) => found.add("version", state.dag.version(), order.version),
         Order::ActivateSite(order) => found.add("site", &state.dag.primary_site, &order.site),
         Order::SetAddresses(order) => {
@@ -142,6 +145,7 @@ pub(super) fn settings(found: &mut Differences, before: &Settings, after: &Setti
     found.add("snapshots_kept", before.snapshot_keep(), after.snapshot_keep());
     found.add("site_failover_ms", before.site_failover_ms, after.site_failover_ms);
     found.add("retention_ms", before.retention_ms, after.retention_ms);
+    found.add("quota_bytes", before.quota_bytes, after.quota_bytes);
     found.add("rehearsal_check_ms", before.rehearsal_check(), after.rehearsal_check());
     found.add("expunge_junk_ms", before.expunge_junk_ms, after.expunge_junk_ms);
     found.add("expunge_trash_ms", before.expunge_trash_ms, after.expunge_trash_ms);

@@ -102,7 +102,7 @@ fn differences(lost: &Settings, now: &Settings, rows: &[AuditRow]) -> Vec<LostSe
 }
 
 /// Each setting with its name in the audit, its option and its value.
-fn values(settings: &Settings) -> [(&'static str, &'static str, u64); 12] {
+fn values(settings: &Settings) -> [(&'static str, &'static str, u64); 13] {
     let &Settings {
         move_block_ms,
         nag_after_ms,
@@ -111,6 +111,7 @@ fn values(settings: &Settings) -> [(&'static str, &'static str, u64); 12] {
         auto_balance,
         site_failover_ms,
         retention_ms,
+        quota_bytes,
         expunge_junk_ms,
         expunge_trash_ms,
         hooks: _,
@@ -131,6 +132,7 @@ fn values(settings: &Settings) -> [(&'static str, &'static str, u64); 12] {
         ("rehearsal_check_ms", "rehearsal-check", settings.rehearsal_check()),
         ("expunge_junk_ms", "expunge-junk", expunge_junk_ms),
         ("expunge_trash_ms", "expunge-trash", expunge_trash_ms),
+        ("quota_bytes", "quota", quota_bytes),
     ]
 }
 

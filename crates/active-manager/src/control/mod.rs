@@ -42,6 +42,7 @@ pub mod rehearsal;
 pub mod response;
 pub mod seed;
 pub mod state;
+pub mod timing;
 
 pub use activation::{
     ActivationPolicy, CopyPolicy, DatabasePolicy, Decided, Hook, Maintenance, MoveCause,

@@ -104,6 +104,12 @@ pub struct DagRecord {
     /// Until when unknown addresses are deferred, if that was set. From DAG version 4.
     #[prost(message, optional, tag = "20")]
     pub deferral: Option<super::deferral::DeferralRecord>,
+    /// The timeouts to which all groups are changing. From DAG version 4.
+    #[prost(message, optional, tag = "21")]
+    pub next_timeouts: Option<Timeouts>,
+    /// The index of the last entry that began, cancelled or completed such a change, or 0.
+    #[prost(uint64, tag = "22")]
+    pub timeouts_index: u64,
 }
 
 impl DagRecord {

@@ -230,6 +230,17 @@ impl ControlState {
         self.sites.iter().all(|known| known.name != site || known.started)
     }
 
+    /// Whether a site of this name can be added.
+    pub fn may_add_site(&self, name: &str) -> bool {
+        self.dag.version() >= dag_types::DagVersion::GROWTH
+            && self.sites.iter().all(|site| !site.name.eq_ignore_ascii_case(name))
+    }
+
+    /// Whether a site can be removed once its nodes hold no copies.
+    pub fn may_remove_site(&self, name: &str) -> bool {
+        self.dag.version() >= dag_types::DagVersion::GROWTH && self.dag.primary_site != name
+    }
+
     /// Seeds whose new copy has its place and is not admitted yet.
     pub fn joining(&self, database: DatabaseId) -> impl Iterator<Item = &SeedRecord> {
         let joins = |seed: &&SeedRecord| seed.phase() == SeedPhase::Joining;

@@ -88,7 +88,7 @@ impl Lint<'_> {
                 1 => format!("1 node, in site {site}"),
                 count => format!("{count} nodes, all in site {site}"),
             };
-            let advice = "add a second site with its own nodes if mail must stay available \
+            let advice = "add a second site with `dagctl site add` if mail must stay available \
                           during a site outage";
             return self.of_dag(Code::SingleSite, &self.state.dag.name, found, advice);
         }
@@ -143,9 +143,8 @@ impl Lint<'_> {
         for (subject, spread, timeouts) in groups {
             let timeouts = timeouts.unwrap_or(Timeouts::DEFAULT);
             if spread && timeouts.election_ms_min < Timeouts::WAN.election_ms_min {
-                let advice = "set `timeouts = \"wan\"` in dag.toml before creating the DAG; if \
-                              the sites are as close as rooms of one building, no change is \
-                              needed";
+                let advice = "run `dagctl dag timeouts wan`; if the sites are as close as rooms of \
+                              one building, no change is needed";
                 self.of_dag(Code::ShortTimeouts, subject, timeouts.to_string(), advice);
             }
         }

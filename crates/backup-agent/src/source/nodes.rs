@@ -1,13 +1,14 @@
 //! The choice of a node for each call.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use backup_rules::{DagTime, Kind};
 use bytes::Bytes;
+use daemon::members::Members;
 use dag_admin::admin;
 use dag_admin::member::{BackupClient as Client, Member, Stub, retry};
 use dag_admin::way::{Service, Way};
@@ -62,7 +63,7 @@ const AGENT: Service = Service {
 pub struct Nodes(Arc<Shared>);
 
 struct Shared {
-    configured: Vec<String>,
+    known: Mutex<Members>,
     /// The files are read again after a connection has failed, so they can be renewed while the agent runs.
     tls: Option<backup::Tls>,
     /// By their addresses.
@@ -72,14 +73,15 @@ struct Shared {
 
 impl Nodes {
     /// Checks the TLS files, and connects to nothing yet.
-    pub fn new(addresses: Vec<String>, tls: Option<backup::Tls>) -> anyhow::Result<Self> {
+    pub fn new(known: Members, tls: Option<backup::Tls>) -> anyhow::Result<Self> {
+        let addresses = known.all();
         ensure!(
             !addresses.is_empty(),
             "`nodes` is empty; list the `listen.admin` address of at least one node"
         );
         let (members, status) = (Mutex::default(), Mutex::default());
-        let nodes = Self(Arc::new(Shared { configured: addresses, tls, members, status }));
-        nodes.0.configured.iter().try_for_each(|address| nodes.member(address).map(drop))?;
+        let nodes = Self(Arc::new(Shared { known: Mutex::new(known), tls, members, status }));
+        addresses.iter().try_for_each(|address| nodes.member(address).map(drop))?;
         Ok(nodes)
     }
 
@@ -143,9 +145,12 @@ impl Nodes {
         let status = self.call(address, BRIEF, call).await?;
         ensure!(status.state() == NodeState::Member, "{address}: it is not a member of a DAG");
         ensure!(!status.is_starting(), "{address}: it is still starting");
-        let is_configured = self.0.configured.iter().any(|it| it == address);
+        let is_configured =
+            self.0.known.lock().expect("no panic while held").is_configured(address);
+        // After a start, the repository decides whether this is the right DAG.
+        let dag_id = &self.status().dag_id;
         ensure!(
-            is_configured || status.dag_id == self.status().dag_id,
+            is_configured || dag_id.is_empty() || status.dag_id == *dag_id,
             "{address}: it has joined another DAG"
         );
         Ok(status)
@@ -153,11 +158,21 @@ impl Nodes {
 
     /// Asks the configured nodes and all that they have named, so the agent follows the DAG to another site.
     async fn best_status(&self) -> anyhow::Result<GetStatusResponse> {
-        let known = self.status();
-        let members = known.nodes.iter().filter(|it| !it.witness).map(|it| &it.admin_address);
-        let addresses: BTreeSet<&String> = self.0.configured.iter().chain(members).collect();
+        let addresses = {
+            let (status, mut known) =
+                (self.status(), self.0.known.lock().expect("no panic while held"));
+            known.learn(
+                status
+                    .nodes
+                    .iter()
+                    .filter(|it| !it.witness)
+                    .map(|it| it.admin_address.clone())
+                    .collect(),
+            );
+            known.all()
+        };
         let mut asked = FuturesUnordered::new();
-        for address in addresses {
+        for address in &addresses {
             asked.push(self.status_of(address));
         }
         let (mut found, mut failures, mut end) =

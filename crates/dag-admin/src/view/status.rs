@@ -5,6 +5,7 @@ use dag_types::DatabaseId;
 use serde::Serialize;
 
 use super::backups::{self, BackupLine};
+use super::certificates::{self, CertificateLine};
 use super::copies::{self, CopyLine};
 use super::databases::{self, DatabaseLine};
 use super::gates;
@@ -86,6 +87,8 @@ pub struct Shown {
     pub copies: Vec<CopyLine>,
     pub witness_logs: Vec<WitnessLine>,
     pub backups: Vec<BackupLine>,
+    /// The first to expire comes first.
+    pub certificates: Vec<CertificateLine>,
     pub warnings: Vec<WarningLine>,
     pub message: String,
     /// The groups without an active copy, and since when.
@@ -185,6 +188,7 @@ pub fn shown(survey: &Survey) -> Shown {
             .map(|log| witness_logs::line(log, &names))
             .collect(),
         backups: status.backups.iter().map(backups::line).collect(),
+        certificates: status.certificates.iter().map(certificates::line).collect(),
         warnings: warning_lines(status, &names),
         message: status.message.clone(),
         interruptions: status.interruptions.iter().map(interruption).collect(),

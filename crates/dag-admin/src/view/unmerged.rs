@@ -356,7 +356,7 @@ fn export(what: &str, place: &OldCopyPlace) -> String {
 fn setting(option: &str, value: u64) -> String {
     match option {
         "auto-balance" => (value != 0).to_string(),
-        "copy-queue-max" | "replay-queue-max" | "snapshots-kept" => value.to_string(),
+        "copy-queue-max" | "replay-queue-max" | "snapshots-kept" | "quota" => value.to_string(),
         _ if value == 0 => "0".into(),
         _ if option == "retention" || value.is_multiple_of(DAY_MS) => {
             format!("{}d", value.div_ceil(DAY_MS))

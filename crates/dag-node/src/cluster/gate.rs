@@ -88,6 +88,16 @@ impl NodeGate {
         }
     }
 
+    /// The times in use.
+    pub fn times(&self) -> LeaseTimes {
+        self.gate().times()
+    }
+
+    /// Uses other times from now on, as holder and as granter.
+    pub fn set_times(&self, times: LeaseTimes) {
+        self.keeper().set_times(&mut self.gate(), times);
+    }
+
     /// Tells the loop. It hears nothing any more when the node stops.
     pub fn tell(&self, heard: Heard) {
         let _ = self.inbox.send(heard);
@@ -175,7 +185,8 @@ pub fn lease_times(control: Option<Timeouts>) -> LeaseTimes {
     let margin = default.margin.0.max(control_election_max.0 / 20);
     let needed = 2 * default.renewal.0 + default.attempt.0 + 4 * control_election_max.0 + margin;
     let lease = default.lease.0.max(needed.next_multiple_of(STEP));
-    LeaseTimes { lease: Millis(lease), margin: Millis(margin), control_election_max, ..default }
+    let lease = Millis(lease);
+    LeaseTimes { lease, longest: lease, margin: Millis(margin), control_election_max, ..default }
 }
 
 const UNPOISONED: &str = "no holder of this lock panics";

@@ -121,6 +121,8 @@ pub struct Facts {
     pub round_trips_us: BTreeMap<NodeId, u64>,
     /// The operator that its own settings name; empty: none.
     pub settings_operator: String,
+    /// The index of the [timing](active_manager::control::timing::Timing) that it has on disk and in effect.
+    pub timeouts_index: u64,
 }
 
 /// What a node answered.
@@ -156,6 +158,7 @@ impl Word {
             version: said.version.clone(),
             commit: said.commit.clone(),
             settings_operator: said.settings_operator.clone(),
+            timeouts_index: said.timeouts_index,
             insecure: said.insecure,
             disk_low: said.disk_low,
             future_times: said

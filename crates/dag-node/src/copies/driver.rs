@@ -38,7 +38,6 @@ use crate::cluster::outages::OutageLog;
 use crate::cluster::reports::{INTERVAL, PATIENCE, SEEDING, STALE};
 use crate::copies::retention::KnownPositions;
 use crate::copies::turned_back;
-use crate::formation::Formation;
 use crate::journal::{CopyOf, Event};
 use crate::node::{Member, Node, journal_opening};
 use crate::store::Opened;
@@ -603,7 +602,7 @@ impl Driver {
     ) {
         let Some(group) = member.registry.get(database) else { return };
         let farewell = match database {
-            DatabaseId::CONTROL => heartbeat(&member.formation) * FAREWELL_HEARTBEATS,
+            DatabaseId::CONTROL => heartbeat(member) * FAREWELL_HEARTBEATS,
             _ => Duration::ZERO,
         };
         self.once(Step::Members(database), async move {
@@ -658,9 +657,8 @@ fn seal_key(node: &Node) -> [u8; 32] {
     )
 }
 
-fn heartbeat(formation: &Formation) -> Duration {
-    let timeouts = formation.definition().database_timeouts.unwrap_or_default();
-    Duration::from_millis(timeouts.heartbeat_ms.into())
+fn heartbeat(member: &Member) -> Duration {
+    Duration::from_millis(member.timing().groups().heartbeat_ms.into())
 }
 
 async fn propose_order(node: &Node, group: &Group, order: Order) {

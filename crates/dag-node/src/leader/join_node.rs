@@ -22,7 +22,7 @@ use std::time::Duration;
 use active_manager::control::command::{AdmitNode, DismissNode, SeedCopy, SeenOpening, SettleNode};
 use active_manager::control::definition::NodeDefinition;
 use active_manager::control::{
-    ControlState, NodeRecord, Operation, OperationKind, OperationState, Order, Outcome,
+    ControlState, NodeRecord, Operation, OperationKind, OperationState, Order, Outcome, SiteRecord,
     last_opening,
 };
 use active_manager::course::{Next, Row, UNDO};
@@ -31,7 +31,7 @@ use active_manager::report::Reports;
 use active_manager::salvage;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, NodeId, StoreId};
+use dag_types::{DagVersion, DatabaseId, NodeId, StoreId};
 use replication::GroupStatus;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -76,6 +76,9 @@ pub struct Join {
     /// Databases that get a copy there, and their names: the directory, and those that the lost
     /// store had.
     pub copies: Vec<(u64, String)>,
+    /// It is the first node of its site.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub new_site: bool,
 }
 
 /// Whose place a node takes.
@@ -157,6 +160,7 @@ impl Join {
         match step {
             JoinStep::Admit => match self.place {
                 Place::Store => format!("give the lost store of {name} up for the new one"),
+                Place::New if self.new_site => format!("add site {} with {name}", self.site),
                 Place::New => format!("put {name} on the list of site {}", self.site),
                 Place::Witness(old) => {
                     format!("admit {name} as the witness that follows node {old}")
@@ -298,6 +302,13 @@ impl Leader {
         let given_up = begun(&lead.state, given_up).map(|(operation, _)| operation);
         let given_up = given_up.filter(|operation| is_running(&lead.state, *operation));
         lead.state.operations.retain(|known| Some(known.operation) != given_up);
+        let site = &found.candidate.node.site;
+        if request.new_site {
+            self.node.check_dag_version(DagVersion::GROWTH)?;
+            if lead.state.may_add_site(site) && !found.candidate.node.witness {
+                lead.state.sites.push(SiteRecord { name: site.clone(), started: true });
+            }
+        }
         let reports = self.node.ask_all(STALE).await;
         let joining = self.judge(&reports, &lead, &found).await?;
         let plan = planned(&lead.state, &found, joining.voters.clone(), &request.request_id);
@@ -424,8 +435,11 @@ impl Leader {
             let Some(matched) = matched(state, status, node) else { return false };
             let last = status.durable.map_or(0, |at| at.index);
             let level = matched >= record.joining_since && matched + NEAR >= last;
-            let listed = record.witness
-                || on_both_lists(state, status, &record.site, record.joining_since, own);
+            let is_concerned = |site: &&SiteRecord| planned.new_site || site.name == record.site;
+            let knows = |site: &SiteRecord| {
+                on_both_lists(state, status, &site.name, record.joining_since, own)
+            };
+            let listed = record.witness || state.sites.iter().filter(is_concerned).all(knows);
             level && listed
         };
         let what = "it has the log, and a majority of its site's nodes have recorded its admission";
@@ -557,6 +571,10 @@ fn planned(
         voters: voters.unwrap_or_default().into_iter().map(|node| node.0).collect(),
         earlier_voters: control_voters(state),
         copies: missing_copies(state, node, store),
+        new_site: found.place == Place::New
+            && !node.witness
+            && state.dag.version() >= DagVersion::GROWTH
+            && state.data_nodes(&node.site).all(|other| other.0 == node.node),
     }
 }
 
@@ -594,6 +612,7 @@ fn admission(planned: &Join, term: u64) -> AdmitNode {
         replaces: planned.place == Place::Store,
         opening: Some(opening),
         retires: planned.place.witness(),
+        new_site: planned.new_site,
         term,
     }
 }
@@ -621,6 +640,7 @@ mod tests {
             voters: vec![1, 2, 6],
             earlier_voters: vec![1, 2, 3],
             copies: vec![(2, "directory".into())],
+            new_site: false,
         }
     }
 

@@ -91,6 +91,7 @@ fn a_cancelled_move_goes_back_and_one_that_is_done_stays_done() {
 
 fn leave() -> Leave {
     Leave {
+        with_site: false,
         request: "r".into(),
         node: 4,
         name: "b2".into(),

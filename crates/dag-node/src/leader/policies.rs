@@ -69,6 +69,9 @@ impl Leader {
         if wish.retention_ms > Some(0) && state.dag.version() < DagVersion::DEFAULT_RETENTION {
             return Err(status::older_nodes(state.dag.version(), DagVersion::DEFAULT_RETENTION));
         }
+        if wish.quota_bytes > Some(0) && state.dag.version() < DagVersion::GROWTH {
+            return Err(status::older_nodes(state.dag.version(), DagVersion::GROWTH));
+        }
         if wish.rehearsal_check_ms.is_some() && state.dag.version() < DagVersion::REHEARSALS {
             return Err(status::older_nodes(state.dag.version(), DagVersion::REHEARSALS));
         }
@@ -90,6 +93,7 @@ impl Leader {
             snapshots_kept: wish.snapshots_kept.or(before.snapshots_kept),
             site_failover_ms: wish.site_failover_ms.unwrap_or(before.site_failover_ms),
             retention_ms: wish.retention_ms.unwrap_or(before.retention_ms),
+            quota_bytes: wish.quota_bytes.unwrap_or(before.quota_bytes),
             rehearsal_check_ms: wish.rehearsal_check_ms.or(before.rehearsal_check_ms),
             expunge_junk_ms: wish.expunge_junk_ms.unwrap_or(before.expunge_junk_ms),
             expunge_trash_ms: wish.expunge_trash_ms.unwrap_or(before.expunge_trash_ms),
@@ -177,6 +181,7 @@ fn shown(settings: &Settings) -> api::DagSettings {
         snapshots_kept: settings.snapshot_keep(),
         site_failover_ms: settings.site_failover_ms,
         retention_ms: Some(settings.retention_ms),
+        quota_bytes: Some(settings.quota_bytes),
         rehearsal_check_ms: Some(settings.rehearsal_check()),
         expunge_junk_ms: Some(settings.expunge_junk_ms),
         expunge_trash_ms: Some(settings.expunge_trash_ms),

@@ -17,7 +17,7 @@ use active_manager::course::{Next, Row, UNDO};
 use active_manager::removal::plan_removal;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, NodeId};
+use dag_types::{DagVersion, DatabaseId, NodeId};
 use replication::GroupStatus;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -39,6 +39,9 @@ pub struct Leave {
     pub voters: Vec<u64>,
     /// Those that voted before.
     pub earlier_voters: Vec<u64>,
+    /// Its whole site is being removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub with_site: bool,
 }
 
 /// A step of a departure.
@@ -129,7 +132,8 @@ impl Steps for Leave {
         match step {
             LeaveStep::Retire | LeaveStep::Stay => {
                 let stays = *step == LeaveStep::Stay;
-                let order = RetireNode { node: node.0, stays, term: at.term };
+                let order =
+                    RetireNode { node: node.0, stays, with_site: self.with_site, term: at.term };
                 leader.order_at(at, Order::RetireNode(order)).await?;
                 let own = leader.node.id();
                 let listed = |lead: &Leadership, status: &GroupStatus| {
@@ -161,8 +165,11 @@ impl Leader {
             let text = format!("there is no node {}", request.node_id);
             Problem::new(Reason::NodeNotFound, text).next("dagctl status")
         })?;
+        if request.with_site {
+            self.node.check_dag_version(DagVersion::GROWTH)?;
+        }
         let reports = self.node.ask_all(STALE).await;
-        let removal = plan_removal(&lead.state, &reports, node);
+        let removal = plan_removal(&lead.state, &reports, node, request.with_site);
         let voters = removal.voters.unwrap_or_default();
         let plan = Leave {
             request: request.request_id.clone(),
@@ -170,6 +177,7 @@ impl Leader {
             name: node.name.clone(),
             voters: voters.into_iter().map(|node| node.0).collect(),
             earlier_voters: control_voters(&lead.state),
+            with_site: request.with_site,
         };
         let checks = show_checks(&removal.checks);
         let response = api::RemoveNodeResponse { checks, steps: plan.all_words(), operation: 0 };

@@ -21,7 +21,7 @@ use std::time::Duration;
 use crate::admin::Admin;
 use crate::failure::Result;
 use crate::output::{Form, span};
-use crate::way::TlsArgs;
+use crate::target::TargetArgs;
 
 /// What can be done with a repository.
 #[derive(Debug, clap::Subcommand)]
@@ -89,11 +89,11 @@ pub enum BackupCommand {
 pub async fn run(
     command: BackupCommand,
     admin: &Result<Admin>,
-    tls: &TlsArgs,
+    target: &TargetArgs,
     form: Form,
 ) -> Result {
     match command {
-        BackupCommand::Init(args) => init::run(&args, admin, tls, form).await,
+        BackupCommand::Init(args) => init::run(&args, admin, target, form).await,
         BackupCommand::Policy(args) => policy::run(&args, form),
         BackupCommand::TestLock(args) => test_lock::run(&args, form).await,
         BackupCommand::Status(args) => status::run(&args, admin, form).await,

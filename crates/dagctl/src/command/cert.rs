@@ -1,4 +1,6 @@
-//! `dagctl cert`: certificates for nodes, operators and front ends. Only files are read and written.
+//! `dagctl cert`: certificates for nodes, operators and front ends. Only [`running`] contacts a node.
+
+pub mod running;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -25,6 +27,15 @@ use crate::output::{Form, table};
 use crate::target::TargetArgs;
 use crate::time::time;
 use crate::way::check_private;
+
+/// What can be done.
+#[derive(Debug, clap::Subcommand)]
+pub enum CertCommand {
+    #[command(flatten)]
+    Running(running::Running),
+    #[command(flatten)]
+    Files(Cert),
+}
 
 /// What can be made.
 #[derive(Debug, clap::Subcommand)]

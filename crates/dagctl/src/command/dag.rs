@@ -1,7 +1,7 @@
 //! `dagctl dag`: makes a DAG of nodes that belong to none.
 
 mod deferral;
-mod restore;
+pub mod restore;
 mod time;
 mod version;
 
@@ -23,6 +23,7 @@ use crate::command::dag::restore::RestoreArgs;
 use crate::command::dag::time::TimeArgs;
 use crate::command::dag::version::VersionArgs;
 use crate::command::site::recover::{self, RecoverArgs};
+use crate::command::timeouts;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::invocation::Invocation;
@@ -68,6 +69,10 @@ pub enum Dag {
     /// After a recovery that may have lost addresses, such mail is deferred for three days instead
     /// of being rejected. Add the addresses that are missing before you end the deferral.
     Deferral(DeferralArgs),
+    /// Show or change the timeout profile
+    ///
+    /// The change needs every node and takes about 15 seconds. Mail is served meanwhile.
+    Timeouts(timeouts::TimeoutsArgs),
     /// Resume service on the surviving nodes after the permanent loss of a majority
     ///
     /// One node with its data directory is enough. The most recent messages may be missing. Run the
@@ -163,6 +168,9 @@ pub struct SetArgs {
     /// retention
     #[arg(long, value_name = "DAYS", value_parser = units::duration::days)]
     retention: Option<u64>,
+    /// Storage quota of new mailboxes, for example 2GiB. 0 means no limit
+    #[arg(long, value_name = "SIZE")]
+    quota: Option<units::Size>,
     /// Interval between scheduled rehearsal checks of each standby site, from 10s to 40d. A number
     /// without a unit means seconds. 0 disables them
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
@@ -193,6 +201,8 @@ struct SettingsLine {
     site_failover_s: u64,
     /// Of new mailboxes.
     retention_s: u64,
+    /// Of new mailboxes; 0: none.
+    quota_bytes: u64,
     /// 0: no scheduled checks.
     rehearsal_check_s: u64,
     /// 0: messages stay.
@@ -223,6 +233,7 @@ pub async fn set(args: SetArgs, admin: &Admin, form: Form) -> Result {
         snapshots_kept: args.snapshots_kept,
         site_failover_ms: args.site_failover.map(millis),
         retention_ms: args.retention.map(|days| days.saturating_mul(86_400_000)),
+        quota_bytes: args.quota.map(|it| it.0),
         rehearsal_check_ms: args.rehearsal_check.map(millis),
         expunge_junk_ms: args.expunge_junk.map(|age| millis(age.0)),
         expunge_trash_ms: args.expunge_trash.map(|age| millis(age.0)),
@@ -254,6 +265,7 @@ async fn change_settings(
     form.print(&line(&settings), show_settings)?;
     // A node of an earlier release ignores the field.
     let ignored = [
+        ("default quota", request.quota_bytes > Some(0) && settings.quota_bytes.is_none()),
         ("retention period", request.retention_ms > Some(0) && settings.retention_ms.is_none()),
         (
             "interval of the rehearsal check",
@@ -284,6 +296,7 @@ fn line(settings: &DagSettings) -> SettingsLine {
         snapshots_kept: settings.snapshots_kept,
         site_failover_s: settings.site_failover_ms / 1000,
         retention_s: settings.retention_ms() / 1000,
+        quota_bytes: settings.quota_bytes(),
         rehearsal_check_s: settings.rehearsal_check_ms() / 1000,
         expunge_junk_s: settings.expunge_junk_ms() / 1000,
         expunge_trash_s: settings.expunge_trash_ms() / 1000,
@@ -320,6 +333,14 @@ fn show_settings(line: &SettingsLine) -> String {
             ["snapshots-kept".to_owned(), line.snapshots_kept.to_string()],
             ["site-failover".to_owned(), failover],
             ["retention".to_owned(), format!("{} d", line.retention_s / 86_400)],
+            [
+                "quota".to_owned(),
+                if line.quota_bytes == 0 {
+                    "none".into()
+                } else {
+                    units::show::bytes(line.quota_bytes)
+                },
+            ],
             ["rehearsal-check".to_owned(), format!("{} s", line.rehearsal_check_s)],
             ["expunge-junk".to_owned(), age(line.expunge_junk_s)],
             ["expunge-trash".to_owned(), age(line.expunge_trash_s)],
@@ -348,6 +369,7 @@ pub async fn run(dag: Dag, target: &TargetArgs, deadline: &Deadline, form: Form)
         Dag::Create { from, plan } => (from, plan),
         Dag::Settings => return settings(&admin()?, form).await,
         Dag::Hook(command) => return hook(command, &admin()?, form).await,
+        Dag::Timeouts(args) => return timeouts::run(args, &admin()?, form).await,
         Dag::Deferral(args) => return deferral::run(args, &admin()?, form).await,
         Dag::Time(args) => return time::run(args, &admin()?, form).await,
         Dag::Version(args) => return version::run(args, &admin()?, form).await,

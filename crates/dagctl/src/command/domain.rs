@@ -7,9 +7,13 @@ use serde::Serialize;
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, show_plan};
 use crate::command::mailbox::entries;
-use crate::failure::Result;
+use crate::enrol::services::Service;
+use crate::enrol::settings::SettingsFile;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
 use crate::items::{Outcome, name};
 use crate::output::{Form, table, warn};
+use crate::target::TargetArgs;
 
 /// What can be done with domains.
 #[derive(Debug, clap::Subcommand)]
@@ -38,12 +42,15 @@ struct DomainLine {
 }
 
 /// Executes a command.
-pub async fn run(command: DomainCommand, admin: &Admin, form: Form) -> Result {
+pub async fn run(command: DomainCommand, target: &TargetArgs, admin: &Admin, form: Form) -> Result {
     let (args, remove) = match command {
         DomainCommand::Add(args) => (args, false),
         DomainCommand::Remove(args) => (args, true),
         DomainCommand::List => return list(admin, form).await,
     };
+    if remove {
+        expect_unconfigured(&args.domains, target)?;
+    }
     let accounts = Accounts::connect(&admin.clone().because(args.how.reason)).await?;
     let warnings = if remove { stranded(&args.domains, admin).await? } else { Vec::new() };
     let changes =
@@ -60,6 +67,27 @@ pub async fn run(command: DomainCommand, admin: &Admin, form: Form) -> Result {
     let warnings = removed.filter_map(|(warning, _)| warning.as_ref());
     warnings.for_each(|warning| warn(&format!("warning: {warning}")));
     outcome.show(false, form)
+}
+
+/// A gateway hosts the domains of its own configuration whatever the directory says.
+fn expect_unconfigured(domains: &[String], target: &TargetArgs) -> Result {
+    let Some(profile) = target.profile()? else { return Ok(()) };
+    let file = Service::Gateway.settings(&profile.place);
+    let Some(settings) = SettingsFile::read(&file)? else { return Ok(()) };
+    for setting in ["auth.domain", "postfix.domains", "lmtp.create_mailboxes_in"] {
+        let mut values = settings.text(setting).into_iter().chain(settings.texts(setting));
+        if let Some(domain) = values.find(|value| domains.iter().any(|it| key(it) == key(value))) {
+            let failure = Failure::new(Exit::Refused, format!("{domain} was not removed."))
+                .why(format!("`{setting}` in {} would keep it hosted", file.display()))
+                .next("change that key on every server, and restart holdfast-front");
+            return Err(Failure {
+                reason: Some("CHECK_FAILED"),
+                check: Some("domain-in-use".into()),
+                ..failure
+            });
+        }
+    }
+    Ok(())
 }
 
 /// For each domain, a warning if mailboxes have addresses in it. Those without an account do not prevent its removal.

@@ -56,7 +56,8 @@ pub struct ForwardArgs {
     /// Address whose mail is forwarded, or @DOMAIN for a catch-all
     #[arg(value_parser = name)]
     address: String,
-    /// Addresses that receive the mail, in any domain
+    /// Addresses that receive the mail, in any domain. One @DOMAIN turns a catch-all into an alias
+    /// domain, which keeps the local part
     #[arg(required = true, value_delimiter = ',')]
     targets: Vec<String>,
     #[command(flatten)]
@@ -158,7 +159,7 @@ async fn warnings(
         forwards.extend(accounts.forwards(ListForwardsRequest::default()).await?);
         warnings.extend(alias_warning(&forwards, &addresses));
     }
-    for target in others.take(TARGETS_CHECKED) {
+    for target in others.filter(|it| !it.starts_with('@')).take(TARGETS_CHECKED) {
         let found = resolve_if_known(accounts, target).await?;
         if found.is_none_or(|found| found.domain_hosted && found.targets.is_empty()) {
             warnings.push(format!("{target} has no mailbox or forward, so it receives nothing"));

@@ -32,6 +32,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::suggestion;
 use crate::output::Form;
+use crate::repository::{PointArgs, RepositoryArgs, SettingsArgs};
 use crate::suggestion::quoted;
 use crate::way::TlsArgs;
 
@@ -45,24 +46,31 @@ const NODE: &str = "NAME=IP[@SITE]";
 #[derive(Debug, clap::Args)]
 pub struct InitArgs {
     /// The first mail domain, such as example.org
-    #[arg(value_parser = host_name)]
+    #[arg(value_parser = enrol::host_name)]
     domain: String,
     /// A server, which holds mail and runs a gateway. Repeat it for every server, including this
     /// machine. The first server's site is the primary site [default: n1=127.0.0.1]
-    #[arg(long, value_name = NODE, value_parser = node, value_delimiter = ',')]
+    #[arg(long, value_name = NODE, value_parser = enrol::node, value_delimiter = ',')]
     server: Vec<Machine>,
     /// The witness, a small machine that votes but holds no database copies
-    #[arg(long, value_name = NODE, value_parser = node)]
+    #[arg(long, value_name = NODE, value_parser = enrol::node)]
     witness: Option<Machine>,
     /// Add this first user, whose address must be in DOMAIN, and forward the postmaster's mail to
     /// them. The command prompts for the password, or reads it from the first line of standard input
     #[arg(long, value_name = "ADDRESS", value_parser = crate::items::name)]
     user: Option<String>,
+    /// Restore all mail and accounts from the backup that this backup.toml describes, instead of
+    /// creating an empty database. Mail is deferred or accepted meanwhile, and never rejected
+    #[arg(long, value_name = "FILE", conflicts_with = "user")]
+    restore: Option<PathBuf>,
+    /// With --restore, use the last restore point before this time [default: the latest]
+    #[arg(long, value_name = "TIME", requires = "restore", value_parser = crate::moment::moment)]
+    at: Option<jiff::Timestamp>,
     #[command(flatten)]
     mail: MailCertificateArgs,
     /// Name in the provisional certificate that the servers use without --mail-cert [default:
     /// mail.DOMAIN]
-    #[arg(long, value_name = "NAME", value_parser = host_name)]
+    #[arg(long, value_name = "NAME", value_parser = enrol::host_name)]
     hostname: Option<String>,
     /// Configure the Postfix of every server, as `dagctl postfix apply` does
     #[arg(long, conflicts_with = "root")]
@@ -77,7 +85,7 @@ pub struct InitArgs {
     /// Name of the DAG
     #[arg(long, default_value = "mail", value_parser = dag_name)]
     name: String,
-    /// Timeout profile, which cannot be changed later [default: wan for several sites or a distant
+    /// Timeout profile [default: wan for several sites or a distant
     /// witness, otherwise default]
     #[arg(long, value_name = "PROFILE", value_parser = ["fast", "default", "wan"])]
     timeouts: Option<String>,
@@ -92,25 +100,6 @@ pub struct InitArgs {
     /// Add this number to every port, for a test cluster that runs without root
     #[arg(long, value_name = "NUMBER", default_value_t = 0, conflicts_with = "postfix", value_parser = clap::value_parser!(u16).range(..=i64::from(PORT_OFFSET_MAX)))]
     port_offset: u16,
-}
-
-/// Parses `NAME=IP[@SITE]`.
-fn node(text: &str) -> Result<Machine, String> {
-    let (name, rest) = text.split_once('=').ok_or("use NAME=IP, for example n1=192.0.2.1")?;
-    let (address, site) = rest.split_once('@').unwrap_or((rest, ""));
-    let address = enrol::address(address)?.to_string();
-    Ok(Machine {
-        name: name.trim().into(),
-        address,
-        site: site.trim().into(),
-        ..Machine::default()
-    })
-}
-
-fn host_name(text: &str) -> Result<String, String> {
-    let name = idna::domain_to_ascii_strict(text.trim().trim_end_matches('.')).ok();
-    let is_domain = |name: &String| name.contains('.') && name.parse::<IpAddr>().is_err();
-    name.filter(is_domain).ok_or_else(|| "specify a domain name, such as example.org".into())
 }
 
 fn dag_name(text: &str) -> Result<String, String> {
@@ -159,7 +148,7 @@ impl InitArgs {
         for name in self.reissue.iter().filter(|name| layout.node(name).is_none()) {
             why.push(format!("--reissue {name}: {}", suggestion(name, &names, "machines")));
         }
-        let domain_of = |user: &str| host_name(user.rsplit_once('@')?.1).ok();
+        let domain_of = |user: &str| enrol::host_name(user.rsplit_once('@')?.1).ok();
         if let Some(user) =
             self.user.as_ref().filter(|it| domain_of(it).as_ref() != Some(&self.domain))
         {
@@ -177,6 +166,12 @@ impl InitArgs {
                 .next("list this machine too, with --server NAME=IP or --workstation IP")
         })?;
         Ok((layout, own))
+    }
+
+    /// What is restored.
+    fn point(&self) -> Option<PointArgs> {
+        let file = SettingsArgs { backup_settings: Some(self.restore.clone()?) };
+        Some(PointArgs { repository: RepositoryArgs { file, trust_until: None }, at: self.at })
     }
 
     /// The invitations of all machines, this one first.
@@ -219,6 +214,9 @@ pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
         return repeat(args, &place, &ledger, &wanted, form);
     }
     let user = args.user.as_deref().map(FirstUser::read).transpose()?;
+    if let Some(point) = args.point().filter(|_| ledger.phase() != Phase::Creating) {
+        point.open().await?;
+    }
 
     let authorities = place.state(AUTHORITIES);
     make_authorities(&authorities, SystemTime::now() + AUTHORITY_VALIDITY)?;
@@ -289,8 +287,19 @@ async fn create(
     target.way.awaits_new_nodes = true;
     let admin = Admin::within(target, deadline.clone());
     let admin = admin.because("dagctl init".into()).at_least(Duration::from_secs(60));
-    dag::create(&file, admin.way(), false, admin.patience(), Form::Quiet).await?;
     let workstation = Some(own).filter(|own| !own.is_node());
+    if let Some(point) = args.point() {
+        // No role is enforced before the first grant, so the gateways work during the restore.
+        let quiet = if form == Form::Json { Form::Quiet } else { form };
+        let restored = dag::restore::apply(point, &file, admin.way(), quiet).await;
+        let granted = cluster::grant(layout.nodes.iter().chain(workstation), &admin);
+        if restored.is_ok() || admin.get_status().await.is_ok() {
+            granted.await?;
+        }
+        restored?;
+        return cluster::limit_servers(&admin).await;
+    }
+    dag::create(&file, admin.way(), false, admin.patience(), Form::Quiet).await?;
     cluster::grant(layout.nodes.iter().chain(workstation), &admin).await?;
     cluster::furnish(layout, &admin).await?;
     match user {
@@ -371,11 +380,23 @@ fn describe(created: &Created, args: &InitArgs, place: &Place, layout: &Layout) 
         parts.push(format!(
             "Mail clients will warn about the provisional certificate for {}. To install yours:\n  {}",
             layout.hostname,
-            place.command("invite SERVER --renew --mail-cert FILE --mail-key FILE")
+            place.command("cert install CHAIN KEY")
+        ));
+    }
+    if args.server.is_empty() {
+        let command = place.command("invite n1 --renew --address IP");
+        parts.push(format!(
+            "The node listens only on loopback. Before you add a machine, run: {command}"
         ));
     }
     let add = |address: &str| place.command(&format!("user add {address}"));
     parts.push(match (&created.user, &args.user) {
+        _ if args.restore.is_some() => {
+            format!(
+                "The mail is restored. To continue the backup: {}",
+                place.command("invite NAME --backup --address IP")
+            )
+        }
         (Some(user), _) => format!("{user} can log in. To add more users: {}", add("ADDRESS")),
         (None, Some(user)) => format!("If {user} has no account yet: {}", add(&quoted(user))),
         (None, None) => format!("Next: {}", add(&format!("ann@{domain}"))),

@@ -5,17 +5,17 @@ use std::time::{Duration, Instant};
 
 use certificates::authority::{Issued, names_issuer};
 use dag_admin::deadline::Deadline;
-use dag_api::admin::v1::{GetStatusResponse, JoinKind, JoinNodeRequest};
+use dag_api::admin::v1::{GetStatusResponse, JoinKind, JoinNodeRequest, ListAccessRequest};
 use enrolment::layout::{Kind, Layout, Machine, Port, Purpose, Terms, is_name};
 use enrolment::ledger::Ledger;
 use enrolment::refusal::Refusal;
 use files::Access;
 use serde::Serialize;
 
-use crate::admin::Admin;
+use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, typed_command};
-use crate::command::join::kind_name;
-use crate::command::node::members;
+use crate::command::join::{describe, kind_name};
+use crate::command::node::{members, reconnect};
 use crate::command::postfix::apply_packaged;
 use crate::enrol::inspection::is_local;
 use crate::enrol::installation::TERMS;
@@ -30,12 +30,13 @@ use crate::failure::{Failure, Result};
 use crate::names::{Names, suggestion};
 use crate::output::Form;
 use crate::target::TargetArgs;
+use crate::upkeep::{monitoring, shared};
 
 /// How long a node that was just switched off may still count as reachable.
 const NOTICE: Duration = Duration::from_secs(10);
 
 /// The arguments of `dagctl invite`.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[command(group = clap::ArgGroup::new("purpose").required(true))]
 pub struct InviteArgs {
     /// Name of the node, or of the operator
@@ -50,17 +51,31 @@ pub struct InviteArgs {
     /// Give a person's own machine a profile with the role operator, or renew that profile
     #[arg(long, group = "purpose", requires = "address")]
     operator: bool,
+    /// Set up a backup agent, on a machine of its own or on this one
+    #[arg(long, group = "purpose", requires = "address")]
+    backup: bool,
+    /// Set up a console with probes and the status page, and turn on the metrics of all machines.
+    /// Each gateway restarts once
+    #[arg(long, group = "purpose", requires = "address")]
+    console: bool,
+    /// Host name under which people open the console [default: its IP address]
+    #[arg(long, value_name = "NAME", requires = "console", value_parser = enrol::host_name)]
+    hostname: Option<String>,
+    /// Its site is added with it.
+    #[arg(skip)]
+    new_site: bool,
     /// Put an empty machine in the place of a lost node. The old disk can never rejoin
     #[arg(long, group = "purpose")]
     replace: bool,
     /// Give a machine new certificates and keys, even if the old ones have expired
     #[arg(long, group = "purpose")]
     renew: bool,
-    /// IP address of the invited machine [default with --replace: the lost node's address]
-    #[arg(long, value_name = "IP", value_parser = enrol::address, conflicts_with = "renew")]
+    /// IP address of the invited machine [default with --replace: the lost node's address]. With
+    /// --renew, the only server of a cluster moves there from its loopback address
+    #[arg(long, value_name = "IP", value_parser = enrol::address)]
     address: Option<IpAddr>,
     /// Site of the new node [default: the only site, or `elsewhere` for a witness]
-    #[arg(long, conflicts_with_all = ["operator", "replace", "renew"])]
+    #[arg(long, conflicts_with_all = ["operator", "backup", "console", "replace", "renew"])]
     site: Option<String>,
     /// Also send the CA keys, so that the machine can invite others. Not for a witness
     #[arg(long)]
@@ -91,6 +106,31 @@ struct Invited {
 }
 
 impl InviteArgs {
+    /// The invitation of a server for `dagctl site add`.
+    pub fn of_new_site(server: &Machine, tokens: &TokenArgs) -> Self {
+        let (name, address, site) =
+            (server.name.clone(), Some(server.ip()), Some(server.site.clone()));
+        Self {
+            name,
+            address,
+            site,
+            server: true,
+            new_site: true,
+            tokens: tokens.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// What is invited, unless that is a node.
+    fn other_kind(&self) -> Option<Kind> {
+        let kinds = [
+            (self.operator, Kind::Operator),
+            (self.backup, Kind::Backup),
+            (self.console, Kind::Console),
+        ];
+        kinds.into_iter().find_map(|(is_chosen, kind)| is_chosen.then_some(kind))
+    }
+
     fn purpose(&self) -> Purpose {
         if self.renew {
             Purpose::Renewal
@@ -103,7 +143,7 @@ impl InviteArgs {
 
     /// Whether the cluster has to admit a node afterwards.
     fn changes_members(&self) -> bool {
-        !self.renew && !self.operator
+        !self.renew && self.other_kind().is_none()
     }
 
     fn invalid(&self) -> Failure {
@@ -131,8 +171,8 @@ impl InviteArgs {
             return Ok(node.clone());
         }
         if Names::of(status).has_name(&self.name) {
-            let next = if self.operator {
-                "give the operator another name".to_owned()
+            let next = if self.other_kind().is_some() {
+                "choose another name, even if it is on that node's machine".to_owned()
             } else {
                 format!("dagctl invite {} --replace    (or --renew)", self.name)
             };
@@ -140,8 +180,8 @@ impl InviteArgs {
         }
         let address = self.address.map(|address| address.to_string()).unwrap_or_default();
         let machine = Machine { name: self.name.clone(), address, ..Machine::default() };
-        if self.operator {
-            return Ok(Machine { kind: Kind::Operator.into(), ..machine });
+        if let Some(kind) = self.other_kind() {
+            return Ok(Machine { kind: kind.into(), ..machine });
         }
         let ids = status.nodes.iter().filter_map(|node| Some(node.node.as_ref()?.node_id));
         let kind = if self.witness { Kind::Witness } else { Kind::Server };
@@ -156,8 +196,11 @@ impl InviteArgs {
         match (self.site.as_deref().map(str::trim), &sites[..]) {
             (site, _) if self.witness => Ok(site.unwrap_or("elsewhere").into()),
             (None, [only]) => Ok((*only).into()),
-            (Some(site), _) if sites.contains(&site) => Ok(site.into()),
-            _ => Err(self.invalid().why(format!("--site must be one of: {}", sites.join(", ")))),
+            (Some(site), _) if self.new_site || sites.contains(&site) => Ok(site.into()),
+            _ => Err(self
+                .invalid()
+                .why(format!("--site must be one of: {}", sites.join(", ")))
+                .next("for a new site, use `dagctl site add`")),
         }
     }
 
@@ -176,9 +219,39 @@ impl InviteArgs {
             Err(failure) => return Err(failure),
         };
         let machine = self.machine(&mut layout, &saved.machine, &status)?;
+        let moves = self.renew && self.address.is_some();
+        let is_alone = layout.nodes.len() == 1 && machine.name == saved.machine.name;
+        if moves
+            && !(is_alone
+                && (saved.machine.ip().is_loopback() || saved.machine.ip() == machine.ip()))
+        {
+            let failure = self.invalid().why(
+                "--renew --address moves only a cluster's single server, from its loopback address",
+            );
+            return Err(failure.next("see docs/runbooks/network-renumbered.md"));
+        }
+        if saved.machine.is_node()
+            && saved.machine.ip().is_loopback()
+            && !machine.ip().is_loopback()
+            && !moves
+        {
+            let (own, failure) = (&saved.machine.name, self.invalid());
+            let next = format!(
+                "dagctl invite {own} --renew --address IP    (with this machine's address)"
+            );
+            return Err(failure
+                .why(format!("{own} listens only on its loopback address"))
+                .next(next));
+        }
         let mut why = layout.problems(Some(&machine).filter(|it| !it.is_node()));
         if self.with_ca && machine.kind() == Kind::Witness {
             why.push("a witness never gets the CA keys, with which it could read all mail".into());
+        }
+        if self.with_ca && (self.backup || self.console) {
+            why.push("an agent or a console never gets the CA keys".into());
+        }
+        if self.backup || self.console {
+            why.extend(name_in_use(&machine, admin).await?);
         }
         if self.mail.mail_cert.is_some() && machine.kind() != Kind::Server {
             why.push("only a server gets the certificate for mail clients".into());
@@ -189,7 +262,8 @@ impl InviteArgs {
         if self.replace {
             check_lost(&machine, status, admin, form).await?;
         }
-        Ok(layout.terms(&machine, self.purpose(), self.with_ca))
+        let console_host = self.hostname.clone().unwrap_or_default();
+        Ok(Terms { moves, console_host, ..layout.terms(&machine, self.purpose(), self.with_ca) })
     }
 }
 
@@ -204,7 +278,8 @@ pub async fn run(
     let mut signer = read_signer(&place, args.tokens.days)?;
     let admin = Admin::within(target.resolve()?, deadline.clone()).because("dagctl invite".into());
     let _lock = place.lock("inviter", "`init` or `invite`")?;
-    let address = args.listen.unwrap_or_else(|| saved.machine.ip());
+    let address =
+        args.listen.or(args.address.filter(|_| args.renew)).unwrap_or_else(|| saved.machine.ip());
     if !is_local(address) || address.is_unspecified() {
         let failure =
             args.invalid().why(format!("this machine does not have the address {address}"));
@@ -226,10 +301,28 @@ pub async fn run(
             && is_same
     });
     let is_reissued = args.reissue || (confirmed.is_some() && resumed.is_none());
-    let terms = match resumed {
+    if args.new_site
+        && resumed.is_none()
+        && Names::of(&admin.get_status().await?).has_name(&args.name)
+    {
+        return Ok(());
+    }
+    let mut terms = match resumed {
         Some(terms) => terms,
         None => args.terms(&saved, &admin, form).await?,
     };
+    if args.console {
+        form.say("Opening the gateways and the metrics to the console.");
+        signer.probe_password = monitoring::admit(&place, terms.machine.ip(), &admin).await?;
+        let presented = configuration::mail_files(&place)?
+            .and_then(|it| shared::leaf(&std::fs::read(it.certificate).ok()?));
+        if let Some(host) = presented
+            .filter(|it| !it.covers(&terms.layout.hostname))
+            .and_then(|it| it.hosts.into_iter().next())
+        {
+            terms.layout.hostname = host.replace('*', "mail");
+        }
+    }
     let machine = &terms.machine;
     if address.is_loopback() && !machine.ip().is_loopback() {
         return Err(args.invalid().why(format!("{} cannot reach {address}", machine.address)));
@@ -255,7 +348,12 @@ pub async fn run(
     };
     let reissue = Vec::from_iter(is_reissued.then(|| machine.name.clone()));
     let inviter = Inviter::open(setup, ledger, &reissue).await?;
-    let is_own = machine.name == saved.machine.name && machine.ip() == saved.machine.ip();
+    let is_beside = (args.backup || args.console)
+        && saved.machine.is_node()
+        && machine.ip() == saved.machine.ip();
+    let is_own = is_beside
+        || terms.moves
+        || (machine.name == saved.machine.name && machine.ip() == saved.machine.ip());
     let work = async {
         let mut postfix = Ok(());
         if !is_own {
@@ -265,9 +363,17 @@ pub async fn run(
         } else {
             postfix = newcomer::resume(&place, apply_packaged).await?;
         }
+        if terms.moves {
+            // Other nodes would reject a member at an address that no operator has recorded.
+            let moved = Admin::within(target.resolve()?, deadline.clone());
+            moved.get_status().await?;
+            reconnect::reconnect(false, &moved, Form::Quiet).await?;
+        }
         if args.changes_members() {
             let quiet = if form == Form::Json { Form::Quiet } else { form };
-            let added = add_node(&terms, &admin.at_least(Duration::from_secs(120)), quiet).await;
+            let added =
+                add_node(&terms, args.new_site, &admin.at_least(Duration::from_secs(120)), quiet)
+                    .await;
             added.map_err(|it| {
                 it.next(format!("correct the cause, then run: {}", typed_command()))
             })?;
@@ -283,7 +389,10 @@ pub async fn run(
         address: machine.address.clone(),
     };
     form.print_line(&invited, |invited| headline(invited, terms.purpose()))?;
-    if args.server {
+    if is_beside {
+        form.say(describe(&terms, &place));
+    }
+    if args.server && !args.new_site {
         form.say(format!("Next: dagctl copy add {}@{}", cluster::DATABASE, machine.name));
     }
     if args.replace {
@@ -304,18 +413,64 @@ fn headline(invited: &Invited, purpose: Purpose) -> String {
     }
 }
 
+/// Checks that these servers could be invited from this machine.
+pub fn check_servers(
+    servers: &[Machine],
+    target: &TargetArgs,
+    status: &GetStatusResponse,
+) -> Result {
+    let by_hand = |it: Failure| {
+        it.why("without `dagctl init`, use `dagctl dag timeouts wan` and `dagctl node join --new-site`")
+    };
+    let (place, Terms { mut layout, .. }) = find_profile(target).map_err(by_hand)?;
+    read_signer(&place, Duration::ZERO)?;
+    layout.nodes = cluster::nodes(status, layout.offset());
+    layout.nodes.retain(|node| {
+        servers.iter().all(|it| (&it.name, &it.address) != (&node.name, &node.address))
+    });
+    layout
+        .nodes
+        .extend(servers.iter().map(|it| Machine { kind: Kind::Server.into(), ..it.clone() }));
+    let mut why = layout.problems(None);
+    if status.dag_version < dag_types::DagVersion::GROWTH.0 {
+        why.push("this needs DAG version 4; see `dagctl dag version`".into());
+    }
+    if why.is_empty() { Ok(()) } else { Err(Failure { why, ..Failure::new(Exit::Usage, "") }) }
+}
+
+/// A name that has other roles would pass them to the agent or the console.
+async fn name_in_use(machine: &Machine, admin: &Admin) -> Result<Option<String>> {
+    let own = if machine.kind() == Kind::Backup { "backup" } else { "delegate" };
+    let listed = admin
+        .ask("Cannot read the grants.", &ListAccessRequest::default(), Client::list_access)
+        .await?;
+    let is_foreign = |roles: &[String]| match machine.kind() {
+        Kind::Backup => roles.iter().any(|it| it != own),
+        _ => !roles.is_empty() && roles.iter().all(|it| it != own),
+    };
+    let other = listed
+        .grants
+        .into_iter()
+        .find(|it| it.name == machine.name && (it.blocked || is_foreign(&it.roles)));
+    Ok(other
+        .map(|it| format!("the name {} is blocked or has other roles; choose another", it.name)))
+}
+
 /// The place of the saved profile, and what this machine was told when it joined.
 fn find_profile(target: &TargetArgs) -> Result<(Place, Terms)> {
     let missing = || {
         refused(Refusal::AuthorityMissing, "This machine has no profile from `init` or `join`.")
             .next("use the machine that created the cluster; for a cluster that was set up by hand, see docs/tls.md")
     };
-    let place = Profile::find(target.cluster.as_deref())?.ok_or_else(missing)?.place;
+    let place = Profile::find(target.cluster.as_deref())?
+        .map(|it| it.place)
+        .filter(|it| *it != it.of_agent())
+        .ok_or_else(missing)?;
     let saved = place::load(&place.profile().join(TERMS))?.ok_or_else(missing)?;
     Ok((place, saved))
 }
 
-fn read_signer(place: &Place, days: u64) -> Result<Signer> {
+fn read_signer(place: &Place, days: Duration) -> Result<Signer> {
     let directory = place.authorities();
     let missing = |why: &str| {
         refused(Refusal::AuthorityMissing, "This machine does not have the CA keys of its cluster.")
@@ -399,7 +554,7 @@ async fn remember_nodes(place: &Place, mut saved: Terms, admin: &Admin) -> Resul
 }
 
 /// Makes a node that has been set up a member, and waits until it has its copies.
-async fn add_node(terms: &Terms, admin: &Admin, form: Form) -> Result {
+async fn add_node(terms: &Terms, new_site: bool, admin: &Admin, form: Form) -> Result {
     let Terms { machine, layout, .. } = terms;
     let admin_address = layout.address(machine, Port::Admin).to_string();
     let request =
@@ -416,6 +571,7 @@ async fn add_node(terms: &Terms, admin: &Admin, form: Form) -> Result {
         name: machine.name.clone(),
         site: machine.site.clone(),
         witness: machine.kind() == Kind::Witness,
+        new_site,
         ..request
     };
     members::carry(request, how, (&machine.name, "join", "now a member"), admin, form).await?;

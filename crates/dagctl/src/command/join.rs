@@ -3,13 +3,14 @@
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
 use std::path::PathBuf;
 
-use enrolment::layout::{Kind, Purpose, Terms};
+use enrolment::layout::{Kind, Port, Purpose, Terms};
 use enrolment::refusal::Refusal;
 use enrolment::token::{TEXT_MAX, Token, TokenError};
 use serde::Serialize;
 
 use crate::command::postfix::apply_packaged;
 use crate::enrol::place::Place;
+use crate::enrol::services::Service;
 use crate::enrol::{newcomer, refused};
 use crate::failure::Result;
 use crate::output::{Form, warn};
@@ -30,7 +31,7 @@ pub struct JoinArgs {
 struct Joined {
     name: String,
     kind: &'static str,
-    /// Null on a witness.
+    /// Null on a witness, and for an agent or a console.
     profile: Option<PathBuf>,
     has_ca_keys: bool,
 }
@@ -48,7 +49,7 @@ pub async fn run(args: &JoinArgs, form: Form) -> Result {
     let joined = Joined {
         name: token.name.clone(),
         kind: kind_name(token.kind),
-        profile: (token.kind != Kind::Witness).then(|| place.profile()),
+        profile: matches!(token.kind, Kind::Server | Kind::Operator).then(|| place.profile()),
         has_ca_keys: arrival.terms.with_ca,
     };
     form.print(&joined, |_| describe(&arrival.terms, &place))?;
@@ -61,6 +62,8 @@ pub fn kind_name(kind: Kind) -> &'static str {
         Kind::Server => "server",
         Kind::Witness => "witness",
         Kind::Operator => "operator",
+        Kind::Backup => "backup",
+        Kind::Console => "console",
     }
 }
 
@@ -81,7 +84,8 @@ fn read_input() -> Result<String> {
     Ok(text)
 }
 
-fn describe(terms: &Terms, place: &Place) -> String {
+/// What a machine has become, and what comes next there.
+pub fn describe(terms: &Terms, place: &Place) -> String {
     let name = &terms.machine.name;
     let kind = terms.machine.kind();
     if terms.purpose() == Purpose::Renewal {
@@ -91,6 +95,24 @@ fn describe(terms: &Terms, place: &Place) -> String {
         let profile = place.profile();
         let next = place.command("status");
         return format!("The profile of {name} is saved in {}.\nNext: {next}", profile.display());
+    }
+    if kind == Kind::Backup && Service::Backup.settings(place).exists() {
+        return format!(
+            "The agent {name} runs with its new certificate.\nNext: {}",
+            place.command("backup status")
+        );
+    }
+    if kind == Kind::Backup {
+        let next = place.command("backup init DIRECTORY-OR-BUCKET --spare-key FILE");
+        return format!("The agent {name} has its certificate.\nNext: {next}");
+    }
+    if kind == Kind::Console {
+        let own = |port| terms.layout.address(&terms.machine, port);
+        let (console, page) = (own(Port::Console), own(Port::StatusPage));
+        return format!(
+            "The console {name} is probing every server, and the status page is at http://{page}/.\n\
+             To sign in, run this as an operator: dagctl console --at https://{console}"
+        );
     }
     let inviter = if terms.purpose() == Purpose::Founding { "init" } else { "invite" };
     let mut text = format!(

@@ -8,7 +8,9 @@ mod lifecycle;
 pub mod plan;
 mod restore;
 mod retention;
+mod usage;
 
+use dag_admin::addresses::domain_key;
 use dag_admin::connect::{cannot, connect};
 use dag_admin::folders::path;
 use dag_api::admin::v1::{GetStatusResponse, ListMailboxesRequest, MailboxEntry};
@@ -124,6 +126,12 @@ pub enum MailboxCommand {
         /// List only the mailboxes in this database
         #[arg(long, value_name = "DATABASE")]
         db: Option<String>,
+        /// List only the addresses in this domain
+        #[arg(long, value_parser = crate::items::name)]
+        domain: Option<String>,
+        /// Show the size and quota of each mailbox, with totals for each domain
+        #[arg(long)]
+        usage: bool,
     },
 }
 
@@ -168,7 +176,7 @@ pub struct SetQuotaArgs {
 pub async fn run(command: MailboxCommand, admin: &Admin, form: Form) -> Result {
     use MailboxCommand as M;
     match command {
-        M::List { db } => list(db, admin, form).await,
+        M::List { db, domain, usage } => list(db, domain, usage, admin, form).await,
         M::ApplyRetention { plan } => retention::apply(plan, admin, form).await,
         M::Show { address } => show_one(&address, admin, form).await,
         M::Create(args) => create::run(args, admin, form).await,
@@ -433,7 +441,13 @@ pub async fn entries(database: &str, admin: &Admin) -> Result<Vec<MailboxEntry>>
 }
 
 /// Shows the directory.
-pub async fn list(db: Option<String>, admin: &Admin, form: Form) -> Result {
+pub async fn list(
+    db: Option<String>,
+    domain: Option<String>,
+    shows_usage: bool,
+    admin: &Admin,
+    form: Form,
+) -> Result {
     let text = |text: String| Some(text).filter(|text| !text.is_empty());
     let line = |entry: MailboxEntry| MailboxLine {
         address: entry.address,
@@ -446,7 +460,14 @@ pub async fn list(db: Option<String>, admin: &Admin, form: Form) -> Result {
     };
     let db = db.unwrap_or_default();
     let (entries, status) = tokio::join!(entries(&db, admin), admin.get_status());
-    let lines: Vec<MailboxLine> = entries?.into_iter().map(line).collect();
+    let mut entries = entries?;
+    entries.retain(|it| {
+        domain.as_ref().is_none_or(|name| domain_key(name) == domain_key(&it.address))
+    });
+    if shows_usage {
+        return usage::show(entries, admin, form).await;
+    }
+    let lines: Vec<MailboxLine> = entries.into_iter().map(line).collect();
     form.print(&lines, |lines| show(lines))?;
     if status.is_ok_and(|it| it.warnings.iter().any(|it| it.code == "DIRECTORY_NOT_MOUNTED")) {
         form.say(

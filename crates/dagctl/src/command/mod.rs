@@ -31,5 +31,7 @@ pub mod seed;
 pub mod site;
 pub mod snapshot;
 pub mod status;
+pub mod timeouts;
+pub mod upkeep;
 pub mod user;
 pub mod witness_logs;

@@ -1,7 +1,7 @@
 //! `dagctl node` and `dagctl copy`: where databases may become active.
 
 pub mod members;
-mod reconnect;
+pub mod reconnect;
 
 use std::time::{Duration, Instant};
 

@@ -2,6 +2,7 @@
 
 mod setup;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{ErrorKind, Read as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
@@ -14,6 +15,7 @@ use serde::Serialize;
 
 use self::setup::{Plan, Setup, shell};
 use crate::enrol::services::Service;
+use crate::enrol::settings::SettingsFile;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, warn};
@@ -50,6 +52,10 @@ pub enum Postfix {
         /// Also replace existing lookup tables, restrictions, certificates and submission services
         #[arg(long)]
         replace: bool,
+        /// Let mail to the domain of this outside address, and to local users such as root, leave
+        /// while the cluster is down. Can be repeated
+        #[arg(long, value_name = "ADDRESS")]
+        alerts_to: Vec<String>,
     },
 }
 
@@ -74,7 +80,9 @@ pub fn run(command: Postfix, form: Form) -> Result {
             let setup = from.map_or_else(|| Ok(Setup::packaged()), |file| Setup::read(&file))?;
             form.print(&Shown { commands: lines(&setup) }, |it| it.commands.join("\n"))
         }
-        Postfix::Apply { from, replace } => form.print(&apply(&from, replace)?, Applied::describe),
+        Postfix::Apply { from, replace, alerts_to } => {
+            form.print(&apply(&from, replace, &alerts_to)?, Applied::describe)
+        }
     }
 }
 
@@ -85,7 +93,7 @@ pub fn commands() -> String {
 
 /// Does what `dagctl postfix apply` does, and reports on standard error.
 pub fn apply_packaged() -> Result {
-    warn(&apply(Path::new(FRONT_TOML), false)?.describe());
+    warn(&apply(Path::new(FRONT_TOML), false, &[])?.describe());
     Ok(())
 }
 
@@ -93,7 +101,7 @@ fn lines(setup: &Setup) -> Vec<String> {
     setup.plan("", "").commands.iter().chain(&setup::restarts()).map(|words| shell(words)).collect()
 }
 
-fn apply(front_toml: &Path, replace: bool) -> Result<Applied> {
+fn apply(front_toml: &Path, replace: bool, alerts_to: &[String]) -> Result<Applied> {
     let setup = Setup::read(front_toml)?;
     let directory = PathBuf::from(execute(&["postconf", "-h", "config_directory"])?.trim());
     check_gateway(front_toml)?;
@@ -108,6 +116,9 @@ fn apply(front_toml: &Path, replace: bool) -> Result<Applied> {
         let check = Some("postfix-settings".into());
         return Err(Failure { check, ..failure.next("dagctl postfix apply --replace") });
     }
+    if !alerts_to.is_empty() {
+        exempt(front_toml, &setup, alerts_to)?;
+    }
     for name in ["main.cf", "master.cf"] {
         keep_copy(&directory, name)?;
     }
@@ -120,6 +131,56 @@ fn apply(front_toml: &Path, replace: bool) -> Result<Applied> {
         verify(&setup)?;
     }
     Ok(Applied { replaced: changes.into_iter().map(|it| it.old).collect(), restarted })
+}
+
+/// Adds the domains of these addresses, and this machine's own, to `postfix.alert_domains` unless they are hosted.
+fn exempt(front_toml: &Path, setup: &Setup, addresses: &[String]) -> Result {
+    let refused = Failure::new(Exit::Refused, "Cannot exempt the alerts. Nothing was changed.");
+    let table =
+        format!("socketmap:unix:{}:domain", setup.lmtp_socket().with_file_name("lookup").display());
+    // For one key, `postmap` fails in the same way whether it is missing or unknown.
+    let is_hosted = |domain: &str| {
+        let found = execute(&[
+            "sh",
+            "-c",
+            "printf '%s\\n' \"$0\" | postmap -q - \"$1\" 2>&1 || true",
+            domain,
+            &table,
+        ])?;
+        let why = "the gateway cannot tell now which domains are hosted; run `dagctl postfix apply` first, and `dagctl status`";
+        if found.contains("postmap:") {
+            Err(refused.clone().why(why))
+        } else {
+            Ok(!found.is_empty())
+        }
+    };
+    let mut settings = SettingsFile::read(front_toml)?.ok_or_else(|| refused.clone())?;
+    let mut domains: BTreeSet<String> =
+        settings.texts("postfix.alert_domains").into_iter().map(String::from).collect();
+    for address in addresses {
+        let domain = crate::enrol::host_name(address.rsplit('@').next().unwrap_or_default())
+            .map_err(|why| refused.clone().why(why))?;
+        if is_hosted(&domain)? {
+            return Err(refused.why(format!(
+                "{domain} is hosted here, so nobody could read an alert during an outage"
+            )));
+        }
+        domains.insert(domain);
+    }
+    let origin = execute(&["postconf", "-xh", "myorigin"])?;
+    let origin = if origin.starts_with('/') {
+        fs::read_to_string(origin.trim()).unwrap_or_default()
+    } else {
+        origin
+    };
+    for own in [origin, execute(&["postconf", "-xh", "myhostname"])?, "localhost".into()] {
+        let own = own.trim().to_ascii_lowercase();
+        if !own.is_empty() && !is_hosted(&own)? {
+            domains.insert(own);
+        }
+    }
+    settings.set("postfix.alert_domains", toml_edit::Array::from_iter(domains));
+    settings.save()
 }
 
 /// A gateway that runs would not survive its restart with a configuration that it cannot load.

@@ -1,5 +1,6 @@
 //! `dagctl site activate`: a site becomes the one that serves.
 
+mod growth;
 pub mod recover;
 mod rehearse;
 mod site_status;
@@ -16,6 +17,7 @@ use crate::checks::CheckLine;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::output::{Form, span, table};
+use crate::target::TargetArgs;
 
 /// Covers the two lease periods of silence and the reform of the databases, unless `--timeout` is given.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -29,6 +31,13 @@ pub enum Site {
     /// until it returns, and are lost if it never does. Run the command with --plan first to see
     /// what may be missing.
     Activate(ActivateArgs),
+    /// Add a site to a cluster that `dagctl init` created, while mail is served
+    ///
+    /// Changes the timeout profile to wan, prints a `dagctl join` command for each server in turn,
+    /// and gives the site up to two copies of every database. If it is interrupted, run it again.
+    Add(growth::AddArgs),
+    /// Remove a site with its copies and nodes
+    Remove(growth::RemoveArgs),
     /// Test whether a site could take over, and keep a report
     ///
     /// Without options, this checks the activation plan, the differences between the sites and the
@@ -121,9 +130,11 @@ impl Object for Activated {
 }
 
 /// Carries a command about sites out.
-pub async fn run(command: Site, admin: &Admin, form: Form) -> Result {
+pub async fn run(command: Site, target: &TargetArgs, admin: &Admin, form: Form) -> Result {
     match command {
         Site::Activate(args) => activate(args, admin, form).await,
+        Site::Add(args) => growth::add(args, target, admin, form).await,
+        Site::Remove(args) => growth::remove(args, admin, form).await,
         Site::Rehearse(args) => rehearse::run(args, admin, form).await,
         Site::Rehearsals(args) => rehearse::list(args, admin, form).await,
         Site::Status => site_status::run(admin, form).await,

@@ -11,7 +11,7 @@ use dag_admin::view::status::{NodeLine, Shown, shown};
 use dag_api::admin::v1::GetStatusResponse;
 
 use crate::admin::{Admin, Survey};
-use crate::command::{copies, db, witness_logs};
+use crate::command::{cert, copies, db, witness_logs};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, span, table};
@@ -187,6 +187,9 @@ pub fn show(shown: &Shown) -> String {
     }
     text.push_str(&witness_logs::show(&shown.witness_logs));
     text.push_str(&backups::show(&shown.backups));
+    if !shown.certificates.is_empty() {
+        text.push_str(&format!("\n\n{}", cert::running::show(&shown.certificates)));
+    }
     text.push_str(&show_causes(&shown.verdict.causes));
     if has_news(shown) {
         text.push_str(&format!("\n\n{}", shown.message));

@@ -3,6 +3,7 @@
 mod app_password;
 mod export;
 mod password;
+mod send_as;
 mod show;
 mod sync;
 
@@ -14,6 +15,7 @@ use serde::Serialize;
 
 use self::app_password::AppPasswordCommand;
 use self::password::PasswordArgs;
+use self::send_as::SendAsCommand;
 use self::sync::SyncArgs;
 use super::mailbox::{database_in, expect_database, forwards, name_in};
 use crate::admin::Admin;
@@ -80,6 +82,9 @@ pub enum UserCommand {
     /// Manage app passwords, which are additional passwords for single devices or programs
     #[command(subcommand)]
     AppPassword(AppPasswordCommand),
+    /// Manage who may send with the addresses of another mailbox
+    #[command(subcommand)]
+    SendAs(SendAsCommand),
     /// Create, update and disable accounts to match a passwd file or the output of an SQL query
     ///
     /// A value is applied only if it has changed in the file since the last sync, so a password that
@@ -236,6 +241,7 @@ pub async fn run(command: UserCommand, admin: &Admin, form: Form) -> Result {
             Ok(())
         }
         UserCommand::AppPassword(command) => app_password::run(command, admin, form).await,
+        UserCommand::SendAs(command) => send_as::run(command, admin, form).await,
         UserCommand::Sync(args) => sync::run(&args, admin, form).await,
         UserCommand::Export { domain } => export::run(domain, admin, form).await,
     }

@@ -75,7 +75,12 @@ pub async fn grant(machines: impl IntoIterator<Item = &Machine>, admin: &Admin) 
     for machine in machines {
         let gateway = machine.gateway().map(|name| format!("clients/{name}"));
         grants.extend(gateway.map(|name| grant(name, &["mail", "delivery", "login"])));
-        grants.extend(machine.operator().map(|name| grant(name, &["operator"])));
+        let roles: &[&str] = match machine.kind() {
+            Kind::Backup => &["backup"],
+            Kind::Console => &["delegate", "operator"],
+            _ => &["operator"],
+        };
+        grants.extend(machine.operator().map(|name| grant(name, roles)));
     }
     if grants.is_empty() {
         return Ok(());

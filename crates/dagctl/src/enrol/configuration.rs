@@ -3,15 +3,20 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
-use enrolment::layout::{Port, Terms};
+use enrolment::layout::{Machine, Port, Terms};
 use serde::Deserialize;
+use toml_edit::{ArrayOfTables, Item, Table};
 
 use super::place::{self, Place};
 use super::services::Service;
+use super::settings::SettingsFile;
 use crate::failure::Result;
 
 /// Where the gateway creates its sockets, inside Postfix's chroot.
 pub const POSTFIX_SOCKETS: &str = "var/spool/postfix/holdfast";
+
+/// Where a console writes the status page.
+pub const STATUS_PAGE: &str = "var/lib/holdfast-status";
 
 const HEADER: &str = "# Written when this machine joined the cluster. You may edit this file.\n\
                       # /usr/share/doc/holdfast/docs/reference/configuration.md describes every setting.";
@@ -62,7 +67,7 @@ pub fn gateway_listeners(
 }
 
 /// `::` includes IPv4, unless IPv6 is missing or the system keeps the two apart.
-fn every_address() -> IpAddr {
+pub fn every_address() -> IpAddr {
     let is_separate = std::fs::read("/proc/sys/net/ipv6/bindv6only").is_ok_and(|it| it == b"1\n");
     if is_separate || TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_err() {
         Ipv4Addr::UNSPECIFIED.into()
@@ -158,4 +163,88 @@ name = {name}
         sockets = path(place.path(POSTFIX_SOCKETS)),
         name = string(&machine.gateway().unwrap_or_default()),
     )
+}
+
+/// `console.toml`, without the keys that every join sets.
+pub fn console(place: &Place, terms: &Terms) -> String {
+    let Terms { machine, layout, console_host, .. } = terms;
+    let own = |port| layout.address(machine, port);
+    let named = |port| match console_host.is_empty() {
+        true => own(port).to_string(),
+        false => format!("{console_host}:{}", own(port).port()),
+    };
+    format!(
+        r#"{HEADER}
+
+url = "https://{url}"
+other_urls = ["https://{listen}"]
+listen = "{listen}"
+metrics = "{metrics}"
+directory = {directory}
+
+[https]
+certificate = {certificate}
+key = {key}
+
+[probes]
+server_name = {server_name}
+
+[status_page]
+name = {name}
+url = "http://{status_url}/"
+directory = {status_directory}
+"#,
+        url = named(Port::Console),
+        listen = own(Port::Console),
+        metrics = own(Port::ConsoleMetrics),
+        directory = path(place.path("var/lib/holdfast-console")),
+        certificate = path(place.config("console/https.pem")),
+        key = path(place.config("console/https.key")),
+        server_name = string(&layout.hostname),
+        name = string(&format!("{} mail", layout.domain)),
+        status_url = named(Port::StatusPage),
+        status_directory = path(place.path(STATUS_PAGE)),
+    )
+}
+
+/// `public.toml`.
+pub fn status_page(place: &Place, terms: &Terms) -> String {
+    let listen = terms.layout.address(&terms.machine, Port::StatusPage);
+    format!("{HEADER}\n\nlisten = \"{listen}\"\ndirectory = {}\n", path(place.path(STATUS_PAGE)))
+}
+
+/// Gives a console one `[[gateways]]` for each server, and none for a server that has left. Entries with other names
+/// stay, and so does a list that an operator has written on one line. Returns whether anything has changed.
+pub fn list_gateways(console: &mut SettingsFile, servers: &[Machine], offset: u16) -> bool {
+    let mut tables = match console.get("gateways").map(Item::as_array_of_tables) {
+        Some(None) => return false,
+        found => found.flatten().cloned().unwrap_or_else(ArrayOfTables::new),
+    };
+    let text = |table: &Table, key: &str| {
+        table.get(key).and_then(Item::as_str).unwrap_or_default().to_owned()
+    };
+    let metrics = |server: &Machine| Port::GatewayWeb.on(server.ip(), offset).to_string();
+    let is_of = |table: &Table, server: &Machine| text(table, "metrics") == metrics(server);
+    let before = tables.len();
+    tables.retain(|it| {
+        !text(it, "name").starts_with("gateway-") || servers.iter().any(|server| is_of(it, server))
+    });
+    let mut has_changed = tables.len() != before;
+    for server in servers {
+        let name = server.gateway().unwrap_or_default();
+        if tables.iter().all(|it| !is_of(it, server) && text(it, "name") != name) {
+            let at = |port: Port| port.on(server.ip(), offset).to_string();
+            let keys = [
+                ("name", name),
+                ("site", server.site.clone()),
+                ("metrics", metrics(server)),
+                ("lmtp", at(Port::Lmtp)),
+                ("imaps", at(Port::Imaps)),
+            ];
+            tables.push(Table::from_iter(keys));
+            has_changed = true;
+        }
+    }
+    console.set_item("gateways", tables.into());
+    has_changed
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use enrolment::admission::{Findings, Receipt, admit};
-use enrolment::layout::{Kind, Purpose};
+use enrolment::layout::{Kind, Port, Purpose};
 use enrolment::refusal::Refusal;
 use enrolment::token::Token;
 
@@ -29,6 +29,8 @@ pub fn check_system(place: &Place, kind: Kind, with_postfix: bool) -> Result {
         Kind::Operator => return Ok(()),
         Kind::Witness => &[Service::Node],
         Kind::Server => &[Service::Node, Service::Gateway],
+        Kind::Backup => &[Service::Backup],
+        Kind::Console => &[Service::Console],
     };
     let fail = |why: &str, next: &str| Err(not_ready().why(why).next(next));
     if place.has_root() {
@@ -42,7 +44,7 @@ pub fn check_system(place: &Place, kind: Kind, with_postfix: bool) -> Result {
         return Ok(());
     }
     if !rustix::process::geteuid().is_root() {
-        return fail("setting up a node needs root", "run the command with sudo");
+        return fail("setting up a service needs root", "run the command with sudo");
     }
     if !Path::new("/run/systemd/system").exists() {
         return fail("systemd is not running", "add --root DIR to run the daemons without it");
@@ -88,6 +90,10 @@ fn find_data(place: &Place, kind: Kind) -> Result<Option<PathBuf>> {
     if kind == Kind::Operator {
         return Ok(place::read(&place.profile().join(profile::FILE))?.map(|_| place.profile()));
     }
+    // An agent or a console keeps its data, which is of use in a restored cluster too.
+    if !kind.is_node() {
+        return Ok(None);
+    }
     for directory in [place.data()].into_iter().chain(configured_data(place)?) {
         let entries = match fs::read_dir(&directory) {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
@@ -116,7 +122,15 @@ fn configured_data(place: &Place) -> Result<Option<PathBuf>> {
 
 fn check_ports(place: &Place, token: &Token) -> Result {
     let mut listeners = Vec::new();
-    if token.kind != Kind::Operator {
+    if token.kind == Kind::Console && !Service::Console.settings(place).exists() {
+        let ports = [
+            ("listen", Port::Console),
+            ("metrics", Port::ConsoleMetrics),
+            ("status page", Port::StatusPage),
+        ];
+        listeners.extend(ports.map(|(key, port)| (key, port.on(token.address, token.port_offset))));
+    }
+    if token.kind.is_node() {
         listeners.extend(node_listeners(token.address, token.port_offset));
     }
     if token.kind == Kind::Server {

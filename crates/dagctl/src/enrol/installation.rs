@@ -12,6 +12,7 @@ use files::Access;
 use super::configuration::{self, POSTFIX_SOCKETS};
 use super::place::{self, Place, create_directory};
 use super::services::Service;
+use super::settings::SettingsFile;
 use crate::enrol::profile::{self, Profile};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -19,7 +20,7 @@ use crate::failure::{Failure, Result};
 /// The file in the profile's directory that describes the cluster to `dagctl invite`.
 pub const TERMS: &str = "cluster.state";
 
-const PUBLIC: Access = Access::mode(0o644);
+pub(super) const PUBLIC: Access = Access::mode(0o644);
 const PRIVATE: Access = Access::mode(0o600);
 
 /// The keys that a newcomer has created, in PEM. They never leave the machine.
@@ -47,6 +48,9 @@ impl Installation<'_> {
     /// Writes all files. A renewal writes only certificates and keys.
     pub fn write(&self) -> Result {
         let kind = self.terms().machine.kind();
+        if matches!(kind, Kind::Backup | Kind::Console) {
+            return self.write_attendant();
+        }
         if self.is_renewal() && !self.welcome.mail_key.is_empty() {
             self.check_mail_files()?;
         }
@@ -59,6 +63,9 @@ impl Installation<'_> {
         if kind != Kind::Witness {
             self.write_profile()?;
         }
+        if self.terms().moves {
+            self.write_address()?;
+        }
         Ok(())
     }
 
@@ -70,13 +77,22 @@ impl Installation<'_> {
         let node = machine.is_node().then(|| (Service::Node, layout.address(machine, Port::Admin)));
         let gateway = (machine.kind() == Kind::Server).then_some((Service::Gateway, health));
         for (service, address) in node.into_iter().chain(gateway) {
-            if self.is_renewal() {
+            let address = Some(address);
+            if self.terms().moves {
+                service.restart(self.place, address.filter(|_| service == Service::Node)).await?;
+            } else if self.is_renewal() {
                 service.reload(self.place, address).await?;
             } else if is_in_use {
                 service.start(self.place, address).await?;
             } else {
                 service.restart(self.place, address).await?;
             }
+        }
+        if matches!(machine.kind(), Kind::Backup | Kind::Console) {
+            self.activate_attendant().await?;
+        }
+        if machine.kind() != Kind::Operator {
+            Service::Upkeep.start(self.place, None).await?;
         }
         Ok(())
     }
@@ -113,6 +129,33 @@ impl Installation<'_> {
         .next("correct [tls] and run the same command again, or renew without --mail-cert"))
     }
 
+    /// Puts the new address of the only server into the files that have its old one.
+    fn write_address(&self) -> Result {
+        let Terms { machine, layout, .. } = self.terms();
+        let listed =
+            |port| toml_edit::Array::from_iter([layout.address(machine, port).to_string()]);
+        if let Some(mut node) = SettingsFile::read(&Service::Node.settings(self.place))? {
+            for (key, address) in configuration::node_listeners(machine.ip(), layout.offset()) {
+                node.set(&format!("listen.{key}"), address.to_string());
+            }
+            if node.get("listen.web").is_some() {
+                node.set("listen.web", layout.address(machine, Port::NodeWeb).to_string());
+            }
+            node.save()?;
+        }
+        let profile = self.place.profile();
+        for (file, port) in [
+            (Service::Gateway.settings(self.place), Port::Clients),
+            (profile.join(profile::FILE), Port::Admin),
+        ] {
+            if let Some(mut settings) = SettingsFile::read(&file)? {
+                settings.set("nodes", listed(port));
+                settings.save()?;
+            }
+        }
+        place::store(&profile.join(TERMS), self.terms())
+    }
+
     fn write_node(&self) -> Result {
         let (user, group) = self.account(Service::Node);
         let directory = self.place.config("tls");
@@ -131,7 +174,7 @@ impl Installation<'_> {
 
     fn write_gateway(&self) -> Result {
         let Welcome { mail, mail_key, clients_authority, .. } = self.welcome;
-        let shared = Access { mode: 0o640, user: None, group: self.account(Service::Gateway).1 };
+        let shared = Service::Gateway.access(self.place);
         let directory = self.place.config("front-tls");
         create_directory(&directory, Access { mode: 0o750, ..shared })?;
         self.put(directory.join("gateway.key"), &self.keys.gateway, shared)?;
@@ -186,7 +229,7 @@ impl Installation<'_> {
         self.put(directory.join(profile::FILE), &Profile::text(&self.terms().layout), PRIVATE)
     }
 
-    fn put(&self, path: PathBuf, text: &str, access: Access) -> Result {
+    pub(super) fn put(&self, path: PathBuf, text: &str, access: Access) -> Result {
         if !self.is_renewal() {
             keep_copy(&path, text)?;
         }

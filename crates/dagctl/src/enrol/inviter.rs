@@ -34,14 +34,26 @@ const CROWD: usize = 256;
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The options of every command that prints tokens.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 pub struct TokenArgs {
     /// Time for which a token can be used, from 1s to 7d
     #[arg(long, value_name = "TIME", default_value = "15m", value_parser = token_validity)]
     pub valid_for: u64,
-    /// Validity period of the certificates, in days or with a unit such as 52w
-    #[arg(long, default_value_t = 365, value_parser = validity_days)]
-    pub days: u64,
+    /// Validity period of the certificates, in days or with a unit such as 52w. Renewals keep it
+    #[arg(long, default_value = "365", value_parser = validity)]
+    pub days: Duration,
+}
+
+/// Less than a day is for tests of the renewal.
+fn validity(text: &str) -> Result<Duration, String> {
+    let short = text
+        .parse()
+        .ok()
+        .map(|units::Span(span)| span)
+        .filter(|it| (120..86_400).contains(&it.as_secs()));
+    validity_days(text)
+        .map(|days| Duration::from_secs(days * 86_400))
+        .or_else(|error| short.ok_or(error))
 }
 
 fn token_validity(text: &str) -> Result<u64, String> {

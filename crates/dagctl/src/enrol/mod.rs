@@ -8,12 +8,15 @@
 //! | [`newcomer`] | presents a token, and resumes an interrupted attempt |
 //! | [`inspection`] | examines a machine before its token is used |
 //! | [`installation`] | writes certificates, keys and the profile |
+//! | `attendant` | the same for a backup agent or a console |
+//! | [`settings`] | changes single keys of a configuration file |
 //! | [`profile`] | the nodes and the certificate that `init` or `join` has saved |
 //! | [`configuration`] | the texts of `holdfast.toml` and `front.toml` |
 //! | [`services`] | starts the daemons, with or without systemd |
 //! | [`place`] | paths, locks and durable files |
 //! | [`wire`] | TLS with a pinned CA, and frames |
 
+mod attendant;
 pub mod cluster;
 pub mod configuration;
 pub mod inspection;
@@ -23,12 +26,14 @@ pub mod newcomer;
 pub mod place;
 pub mod profile;
 pub mod services;
+pub mod settings;
 pub mod signer;
 pub mod wire;
 
 use std::net::IpAddr;
 use std::time::SystemTime;
 
+use enrolment::layout::Machine;
 use enrolment::refusal::Refusal;
 
 use crate::exit::Exit;
@@ -69,4 +74,24 @@ fn random() -> [u8; 32] {
         .fill(&mut bytes)
         .expect("the kernel provides random bytes");
     bytes
+}
+
+/// Parses `NAME=IP[@SITE]`.
+pub fn node(text: &str) -> Result<Machine, String> {
+    let (name, rest) = text.split_once('=').ok_or("use NAME=IP, for example n1=192.0.2.1")?;
+    let (ip, site) = rest.split_once('@').unwrap_or((rest, ""));
+    let address = address(ip)?.to_string();
+    Ok(Machine {
+        name: name.trim().into(),
+        address,
+        site: site.trim().into(),
+        ..Machine::default()
+    })
+}
+
+/// Parses a domain name.
+pub fn host_name(text: &str) -> Result<String, String> {
+    let name = idna::domain_to_ascii_strict(text.trim().trim_end_matches('.')).ok();
+    let is_domain = |name: &String| name.contains('.') && name.parse::<IpAddr>().is_err();
+    name.filter(is_domain).ok_or_else(|| "specify a domain name, such as example.org".into())
 }

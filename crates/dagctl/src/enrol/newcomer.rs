@@ -17,8 +17,6 @@ use crate::admin::get_node;
 use crate::failure::{Failure, Result};
 use crate::way::Way;
 
-/// Holds the [`Receipt`] of the last join that finished.
-const JOINED: &str = "joined.state";
 /// Holds the [`Attempt`] of a join that has not finished.
 const JOINING: &str = "joining.state";
 
@@ -70,8 +68,8 @@ pub struct Arrival {
 }
 
 /// The last join that finished in this place.
-fn receipt(place: &Place) -> Result<Option<Receipt>> {
-    place::load(&place.state(JOINED))
+fn receipt(place: &Place, kind: Kind) -> Result<Option<Receipt>> {
+    place::load(&place.receipt(kind))
 }
 
 /// Checks, without changing anything, that the token may be used here. Returns whether the machine has data.
@@ -79,7 +77,7 @@ pub fn check(place: &Place, token: &Token) -> Result<bool> {
     check_system(place, token.kind, token.with_postfix)?;
     let attempt = place::load::<Attempt>(&place.state(JOINING))?;
     let interrupted = attempt.filter(|it| it.owns_data).map(|it| it.receipt);
-    check_token(place, token, receipt(place)?, interrupted)
+    check_token(place, token, receipt(place, token.kind)?, interrupted)
 }
 
 /// Sets this machine up.
@@ -96,7 +94,9 @@ pub async fn join(
     let _lock = place.lock("newcomer", "`dagctl join`")?;
     let file = place.state(JOINING);
     let earlier = place::load::<Attempt>(&file)?;
-    let is_spent = |attempt: &Attempt| receipt(place) == Ok(Some(attempt.receipt.clone()));
+    let is_spent = |attempt: &Attempt| {
+        receipt(place, attempt.receipt.kind()) == Ok(Some(attempt.receipt.clone()))
+    };
     if earlier.as_ref().is_some_and(is_spent) {
         place::forget(&file)?;
     }
@@ -125,7 +125,7 @@ pub async fn join(
     let postfix = if token.with_postfix { configure_postfix() } else { Ok(()) };
 
     confirm(place, token, &attempt).await?;
-    place::store(&place.state(JOINED), &attempt.receipt)?;
+    place::store(&place.receipt(attempt.receipt.kind()), &attempt.receipt)?;
     place::forget(&file)?;
     Ok(Arrival { terms: welcome.terms, postfix })
 }
@@ -136,7 +136,7 @@ pub async fn resume(place: &Place, configure_postfix: fn() -> Result) -> Result<
     let _lock = place.lock("newcomer", "`dagctl join`")?;
     let file = place.state(JOINING);
     if let Some(attempt) = place::load::<Attempt>(&file)?.filter(|it| it.is_installed) {
-        place::store(&place.state(JOINED), &attempt.receipt)?;
+        place::store(&place.receipt(attempt.receipt.kind()), &attempt.receipt)?;
         place::forget(&file)?;
     }
     let terms = place::load::<Terms>(&place.profile().join(TERMS))?.unwrap_or_default();
@@ -171,7 +171,7 @@ async fn confirm(place: &Place, token: &Token, attempt: &Attempt) -> Result {
         Ok(response) if response.is_confirmed => return Ok(()),
         Ok(response) => explain(token, &response),
         // The inviter may have finished after a confirmation whose response was lost.
-        Err(_) if token.kind == Kind::Operator || token.purpose == Purpose::Renewal => {
+        Err(_) if !token.kind.is_node() || token.purpose == Purpose::Renewal => {
             return Ok(());
         }
         Err(failure) => failure,

@@ -2,10 +2,11 @@
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::ErrorKind;
-use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use enrolment::layout::Kind;
 use enrolment::refusal::Refusal;
 use files::{Access, sync_parent};
 
@@ -15,25 +16,29 @@ use crate::failure::{Failure, Result};
 use crate::invocation::Invocation;
 use crate::suggestion::quoted;
 
+const ADMIN: &str = "admin";
+
 /// A machine, a directory that stands for one, or a user's configuration directory.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     /// The value of `--root`.
     root: Option<PathBuf>,
     /// Such as `/etc/holdfast`.
     base: PathBuf,
+    /// The directory of the profile, below `base`.
+    profile: &'static str,
 }
 
 impl Place {
     /// This machine, as the package sets it up.
     pub fn system() -> Self {
-        Self { root: None, base: "/etc/holdfast".into() }
+        Self { root: None, base: "/etc/holdfast".into(), profile: ADMIN }
     }
 
     /// The same paths below a directory.
     pub fn below(root: &Path) -> Result<Self> {
         let root = std::path::absolute(root).context("Cannot use an empty path as a directory.")?;
-        Ok(Self { base: root.join("etc/holdfast"), root: Some(root) })
+        Ok(Self { base: root.join("etc/holdfast"), root: Some(root), profile: ADMIN })
     }
 
     /// The user's own configuration directory.
@@ -41,7 +46,11 @@ impl Place {
         let variable =
             |name| std::env::var_os(name).map(PathBuf::from).filter(|it| it.is_absolute());
         let home = || variable("HOME").map(|home| home.join(".config"));
-        Some(Self { root: None, base: variable("XDG_CONFIG_HOME").or_else(home)?.join("holdfast") })
+        Some(Self {
+            root: None,
+            base: variable("XDG_CONFIG_HOME").or_else(home)?.join("holdfast"),
+            profile: ADMIN,
+        })
     }
 
     /// Where a machine with or without a node is set up.
@@ -83,7 +92,21 @@ impl Place {
 
     /// The directory of the saved profile.
     pub fn profile(&self) -> PathBuf {
-        self.config("admin")
+        self.config(self.profile)
+    }
+
+    /// The same place, with the profile of its backup agent.
+    pub fn of_agent(&self) -> Self {
+        Self { profile: "backup", ..self.clone() }
+    }
+
+    /// The record of the last join of this kind that finished. An agent and a console have their own.
+    pub fn receipt(&self, kind: Kind) -> PathBuf {
+        self.state(match kind {
+            Kind::Backup => "joined-backup.state",
+            Kind::Console => "joined-console.state",
+            _ => "joined.state",
+        })
     }
 
     /// The directory of the CAs' keys.
@@ -138,6 +161,17 @@ pub fn create_directory(path: &Path, access: Access) -> Result {
 pub fn write(path: &Path, content: &[u8], access: Access) -> Result {
     Ok(files::replace(path, content, access)
         .with_context(|| format!("Cannot write {}.", path.display()))?)
+}
+
+/// Replaces the content of a file, which keeps its owner and its mode.
+pub fn rewrite(path: &Path, content: &[u8]) -> Result {
+    let found = fs::canonicalize(path).and_then(|path| Ok((path.metadata()?, path)));
+    let (old, path) = found.with_context(|| format!("Cannot read {}.", path.display()))?;
+    write(
+        &path,
+        content,
+        Access { mode: old.mode() & 0o777, user: Some(old.uid()), group: Some(old.gid()) },
+    )
 }
 
 /// The content of a file, if it exists.

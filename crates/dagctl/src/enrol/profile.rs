@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use daemon::members::Members;
 use dag_admin::target::{Known, Target};
 use enrolment::layout::{Layout, Port};
 use serde::Deserialize;
@@ -35,12 +36,13 @@ struct Settings {
 }
 
 impl Profile {
-    /// The profile below this root. Without one, the user's own, or else this machine's.
+    /// The profile below this root. Without one, the user's own, or else this machine's, or its agent's.
     pub fn find(root: Option<&Path>) -> Result<Option<Self>> {
-        let places = match root {
+        let mut places: Vec<Place> = match root {
             Some(root) => vec![Place::below(root)?],
             None => Place::personal().into_iter().chain([Place::system()]).collect(),
         };
+        places.extend(places.last().map(Place::of_agent));
         places.into_iter().find_map(|place| Self::read(place).transpose()).transpose()
     }
 
@@ -50,6 +52,8 @@ impl Profile {
         let failure =
             Failure::new(Exit::Failed, format!("Cannot read the profile {}.", file.display()));
         let text = match files::read_text(&file) {
+            // The package creates the agent's directory on every machine, and only its group can look inside.
+            Err(_) if place == place.of_agent() && !file.exists() => return Ok(None),
             Ok(text) => text,
             // A home directory that cannot be entered, as after `su`, has no profile.
             Err(_) if !place.profile().exists() => return Ok(None),
@@ -84,8 +88,16 @@ impl Profile {
 
     /// Its nodes, reached with its certificate unless the command line names another.
     pub fn target(&self, tls: &TlsArgs) -> Result<Target> {
-        let nodes = self.settings.nodes.iter().map(Known::at).collect();
+        // The upkeep service has saved the nodes that joined later.
+        let members = Members::open(Some(&self.place.state("")), &self.settings.nodes).all();
+        let nodes =
+            members.iter().filter_map(|it| it.parse().ok()).map(|it| Known::at(&it)).collect();
         Ok(Target { nodes, folder: None, way: way::find(&self.complete(tls), None)? })
+    }
+
+    /// The nodes that its file lists.
+    pub fn listed(&self) -> Vec<Known> {
+        self.settings.nodes.iter().map(Known::at).collect()
     }
 
     /// Whether these nodes may belong to its cluster, which can have grown. Unlisted loopback addresses are those of

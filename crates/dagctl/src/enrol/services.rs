@@ -14,7 +14,8 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use super::place::{Place, create_directory};
+use super::place::{self, Place, create_directory};
+use super::settings::SettingsFile;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 
@@ -26,25 +27,55 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub enum Service {
     Node,
     Gateway,
+    Backup,
+    Console,
+    StatusPage,
+    Upkeep,
 }
 
 impl Service {
-    /// The name of its program and of its unit.
+    /// The name of its unit.
     pub fn name(self) -> &'static str {
         match self {
             Self::Node => "holdfastd",
             Self::Gateway => "holdfast-front",
+            Self::Backup => "holdfast-backup",
+            Self::Console => "holdfast-console",
+            Self::StatusPage => "holdfast-public",
+            Self::Upkeep => "holdfast-upkeep",
         }
     }
 
     /// Its configuration file.
     pub fn settings(self, place: &Place) -> PathBuf {
-        place.config(if self == Self::Node { "holdfast.toml" } else { "front.toml" })
+        match self {
+            Self::Node => place.config("holdfast.toml"),
+            Self::Upkeep => place.path(""),
+            _ => place.config(&format!("{}.toml", self.name().trim_start_matches("holdfast-"))),
+        }
+    }
+
+    /// For a file that it may read and not change. Below `--root`, it runs as the user who runs this command.
+    pub fn access(self, place: &Place) -> Access {
+        Access {
+            mode: 0o640,
+            user: None,
+            group: self.account().filter(|_| !place.has_root()).map(|it| it.1),
+        }
+    }
+
+    /// Its program, and the arguments before [`Self::settings`].
+    fn command_line(self) -> (&'static str, &'static [&'static str]) {
+        match self {
+            Self::StatusPage => ("holdfast-console", &["--public", "--config"]),
+            Self::Upkeep => ("dagctl", &["upkeep", "--cluster"]),
+            _ => (self.name(), &["--config"]),
+        }
     }
 
     /// The IDs of the user and the group that the package has created for it.
     pub fn account(self) -> Option<(u32, u32)> {
-        let user = if self == Self::Node { "holdfast" } else { "holdfast-front" };
+        let user = if self == Self::Node { "holdfast" } else { self.name() };
         let users = fs::read_to_string("/etc/passwd").ok()?;
         let line = users.lines().find(|line| line.split(':').next() == Some(user))?;
         let mut ids = line.split(':').skip(2).map(str::parse);
@@ -56,11 +87,13 @@ impl Service {
         let own = std::env::current_exe().ok().and_then(|it| it.parent().map(Path::to_owned));
         let path = std::env::var_os("PATH").unwrap_or_default();
         let directories = own.into_iter().chain(std::env::split_paths(&path));
-        directories.map(|directory| directory.join(self.name())).find(|file| file.is_file())
+        directories
+            .map(|directory| directory.join(self.command_line().0))
+            .find(|file| file.is_file())
     }
 
     /// Makes it run with its present configuration, and waits until it listens on `address`.
-    pub async fn restart(self, place: &Place, address: SocketAddr) -> Result {
+    pub async fn restart(self, place: &Place, address: Option<SocketAddr>) -> Result {
         if !place.has_root() {
             self.systemctl("enable").await?;
             return self.systemctl("restart").await;
@@ -77,7 +110,7 @@ impl Service {
     }
 
     /// Starts it unless it runs.
-    pub async fn start(self, place: &Place, address: SocketAddr) -> Result {
+    pub async fn start(self, place: &Place, address: Option<SocketAddr>) -> Result {
         if !place.has_root() {
             return self.systemctl("start").await;
         }
@@ -89,7 +122,7 @@ impl Service {
 
     /// Makes it use new certificates. It may have failed to start with expired ones, so it is started unless
     /// systemd knows that it was stopped on purpose.
-    pub async fn reload(self, place: &Place, address: SocketAddr) -> Result {
+    pub async fn reload(self, place: &Place, address: Option<SocketAddr>) -> Result {
         if !place.has_root() {
             let has_failed = self.systemctl("is-failed").await.is_ok();
             return self
@@ -100,6 +133,48 @@ impl Service {
             Some(process) => Ok(process.signal(Signal::HUP).map(drop)?),
             None => self.spawn(place, address).await,
         }
+    }
+
+    /// Restarts it if it runs.
+    pub async fn try_restart(self, place: &Place, address: Option<SocketAddr>) -> Result {
+        match place.has_root() {
+            false => self.systemctl("try-restart").await,
+            true if self.process(place).is_some() => self.restart(place, address).await,
+            true => Ok(()),
+        }
+    }
+
+    /// Makes it read its files again, if it runs.
+    pub async fn hang_up(self, place: &Place) -> Result {
+        match place.has_root() {
+            false => self.systemctl("try-reload-or-restart").await,
+            true => {
+                self.process(place).map_or(Ok(()), |it| Ok(it.signal(Signal::HUP).map(drop)?))
+            }
+        }
+    }
+
+    /// Checks that it would start with a configuration that has not been saved yet.
+    pub async fn check(self, place: &Place, settings: &SettingsFile) -> Result {
+        let draft = settings.file.with_added_extension("draft");
+        place::write(&draft, settings.content().as_bytes(), Access::mode(0o644))?;
+        let mut command =
+            Command::new(self.program().with_context(|| format!("Cannot find {}.", self.name()))?);
+        command
+            .arg("--check")
+            .args((self == Self::Gateway).then_some("--only-start"))
+            .arg("--config")
+            .arg(&draft);
+        if place.has_root() && rustix::process::geteuid().is_root() {
+            command.args(["--user", "root"]);
+        }
+        let output =
+            timeout(PATIENCE, command.stdin(Stdio::null()).kill_on_drop(true).output()).await;
+        place::forget(&draft)?;
+        let output = output.map_err(anyhow::Error::from)??;
+        let failure =
+            self.failure("reconfigure").why(String::from_utf8_lossy(&output.stderr).trim());
+        if output.status.success() { Ok(()) } else { Err(failure) }
     }
 
     fn failure(self, verb: &str) -> Failure {
@@ -135,8 +210,8 @@ impl Service {
         ProcessName::of(pid, program).ok().filter(|_| is_ours)
     }
 
-    async fn spawn(self, place: &Place, address: SocketAddr) -> Result {
-        for directory in ["run/holdfast", "var/log/holdfast"] {
+    async fn spawn(self, place: &Place, address: Option<SocketAddr>) -> Result {
+        for directory in ["run/holdfast", "var/log/holdfast", "var/lib/holdfast-front"] {
             create_directory(&place.path(directory), Access::mode(0o750))?;
         }
         let log = place.path(&format!("var/log/holdfast/{}.log", self.name()));
@@ -145,11 +220,19 @@ impl Service {
         // The child records its own ID, so it is found again even if this process is killed right now.
         let mut command = Command::new("/bin/sh");
         command.args(["-c", "echo $$ >\"$0\" && exec \"$@\""]).arg(self.pid_file(place));
-        command.arg(program).arg("--config").arg(self.settings(place));
+        command.arg(program).args(self.command_line().1).arg(self.settings(place));
+        command.env("STATE_DIRECTORY", place.path("var/lib/holdfast-front"));
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0);
         let mut child = command.spawn()?;
         let end = Instant::now() + PATIENCE;
         while child.try_wait()?.is_none() && Instant::now() < end {
+            let Some(address) = address else {
+                if self.process(place).is_some() {
+                    return Ok(());
+                }
+                sleep(Duration::from_millis(50)).await;
+                continue;
+            };
             if let Ok(Ok(_)) = timeout(Duration::from_secs(1), TcpStream::connect(address)).await {
                 return Ok(());
             }

@@ -13,7 +13,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 
 /// The options that supply the certificate for mail clients.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct MailCertificateArgs {
     /// Certificate chain (PEM) that the servers present to mail clients
     #[arg(long, value_name = "FILE", requires = "mail_key")]
@@ -67,17 +67,20 @@ pub struct Signer {
     pub clients_authority: Authority,
     /// The certificate for mail clients. Without one, each server gets a provisional certificate.
     pub mail: Option<Issued>,
+    /// For a console.
+    pub probe_password: String,
     validity: Duration,
 }
 
 impl Signer {
-    /// Reads the CAs in a directory. Certificates will be valid for this many days.
-    pub fn read(directory: &Path, days: u64) -> Result<Self> {
+    /// Reads the CAs in a directory. Certificates will be valid for this long.
+    pub fn read(directory: &Path, validity: Duration) -> Result<Self> {
         let signer = Self {
             authority: Authority::read(directory, AUTHORITY)?,
             clients_authority: Authority::read(directory, CLIENTS_AUTHORITY)?,
             mail: None,
-            validity: Duration::from_secs(days * 86_400),
+            probe_password: String::new(),
+            validity,
         };
         if signer.end()? <= SystemTime::now() {
             let what = format!("The CA in {} has expired.", directory.display());
@@ -113,6 +116,17 @@ impl Signer {
         if let Some(name) = machine.gateway() {
             let key = PublicKey(&keys.gateway);
             welcome.gateway = clients_authority.certify(&key, &name, vec![], end)?;
+        }
+        if machine.kind() == Kind::Console {
+            let hosts =
+                [&terms.console_host, &machine.address].into_iter().filter(|it| !it.is_empty());
+            welcome.mail = authority.certify_server(
+                &PublicKey(&keys.mail),
+                &machine.name,
+                hosts.cloned().collect(),
+                end,
+            )?;
+            welcome.probe_password.clone_from(&self.probe_password);
         }
         match &self.mail {
             _ if machine.kind() != Kind::Server => {}

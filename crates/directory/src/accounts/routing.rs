@@ -6,6 +6,10 @@
 //! 2. the same two without the `+detail`;
 //! 3. the catch-all of its domain, and then the mailbox with the address `*@domain`.
 //!
+//! A catch-all that lists `@domain` makes its own domain an *alias domain*, whose mail goes to the same local part there.
+//! The forward of an address with the detail [`SEND_AS`] forwards nothing, and lists the users who may send as that
+//! address. Both are ordinary rows, so they follow renames, merges and backups as every forward does.
+//!
 //! A forward that lists its own source means the source's mailbox. Every other way back to a forward is a loop, and
 //! is refused when it is set. A loop can still arise when a mailbox is purged or a site is merged, so [`resolve`]
 //! follows each forward only once.
@@ -26,6 +30,9 @@ use crate::record::MailboxRecord;
 
 /// The most addresses that one address may lead to, counting those of forwards on the way.
 pub const ADDRESSES_MAX: usize = 5_000;
+
+/// The detail that turns the forward of a mailbox's address into its send-as grants.
+pub const SEND_AS: &str = "+holdfast-send-as";
 
 /// What a mail server needs to know about an address.
 #[derive(Debug, Default, PartialEq)]
@@ -108,7 +115,8 @@ impl<V: StateView> Router<'_, V> {
     /// `from` is the source of the forward that lists the address.
     fn step(&self, folded: &str, from: &str) -> Result<Step, Fault<V::Error>> {
         for name in self.names(folded) {
-            let forward = self.forward(&name)?;
+            let is_grant = self.proposed.is_none() && local_of(&name).ends_with(SEND_AS);
+            let forward = self.forward(&name)?.filter(|_| !is_grant);
             if (forward.is_none() || name == from) && self.exact_mailbox(&name)?.is_some() {
                 return Ok(Step::Mailbox);
             }
@@ -117,7 +125,15 @@ impl<V: StateView> Router<'_, V> {
             }
         }
         let source = format!("@{}", domain_of(folded));
-        if let Some(catch_all) = self.forward(&source)? {
+        if let Some(mut catch_all) = self.forward(&source)? {
+            // Each address of an alias domain is followed on its own, and only the domains are checked for loops.
+            if let ([target], None) = (&mut catch_all.targets[..], self.proposed)
+                && target.folded.starts_with('@')
+            {
+                target.address.insert_str(0, local_of(folded));
+                target.folded.insert_str(0, local_of(folded));
+                catch_all.source = folded.into();
+            }
             return Ok(Step::Forward(catch_all));
         }
         let folded = format!("*{source}");
@@ -133,12 +149,21 @@ impl<V: StateView> Router<'_, V> {
     ) -> Result<Vec<String>, Fault<V::Error>> {
         let mut mailboxes = Vec::from_iter(mailbox.cloned());
         let granting = forward.filter(|it| mailbox.is_none() && !it.source.starts_with('@'));
-        for target in granting.iter().flat_map(|forward| &forward.targets) {
+        let granted = |it: &MailboxRecord| {
+            let address = it.address.to_ascii_lowercase();
+            self.forward(&format!("{}{SEND_AS}@{}", local_of(&address), domain_of(&address)))
+        };
+        let granted = mailbox.map(granted).transpose()?.flatten();
+        for target in granting.into_iter().chain(&granted).flat_map(|forward| &forward.targets) {
             mailboxes.extend(self.mailbox(&target.folded)?);
         }
         let owners: BTreeSet<String> = mailboxes.into_iter().map(|it| it.address).collect();
         Ok(owners.into_iter().collect())
     }
+}
+
+fn local_of(address: &str) -> &str {
+    address.rsplit_once('@').map_or("", |(local, _)| local)
 }
 
 fn domain_of(address: &str) -> &str {

@@ -55,6 +55,11 @@ impl Domains {
         Ok(is_hosted)
     }
 
+    /// Whether the last answer about a canonical domain was that it is hosted.
+    pub fn was_hosted(&self, domain: &str) -> bool {
+        self.answers().hosted.contains_key(domain)
+    }
+
     fn last(&self, domain: &str) -> Option<(bool, Instant)> {
         let answers = self.answers();
         let hosted = answers.hosted.get(domain).map(|at| (true, *at));

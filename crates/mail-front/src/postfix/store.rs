@@ -86,11 +86,20 @@ impl Store for Backend {
         let lookup = async {
             timeout(LOOKUP_MAX, Box::pin(entry(&self.gateway, key))).await.map_err(unavailable)?
         };
-        if key.contains('@') {
-            return lookup.await;
-        }
-        let is_hosted = self.domains.is_hosted(key, async { Ok(lookup.await?.is_hosted) }).await?;
-        Ok(Entry { is_hosted, ..Entry::default() })
+        let found = match key.contains('@') {
+            true => lookup.await,
+            false => {
+                let is_hosted =
+                    self.domains.is_hosted(key, async { Ok(lookup.await?.is_hosted) }).await;
+                is_hosted.map(|is_hosted| Entry { is_hosted, ..Entry::default() })
+            }
+        };
+        // Alerts about an outage must leave during it, so the operator's word replaces the directory's.
+        let domain = canonical(key.rsplit('@').next().unwrap_or(key));
+        let is_outside =
+            self.gateway.settings.postfix.alert_domains.iter().any(|it| canonical(it) == domain)
+                && !self.domains.was_hosted(&domain);
+        found.or_else(|error| if is_outside { Ok(Entry::default()) } else { Err(error) })
     }
 
     async fn admit(&self, mailbox: &Mailbox, bytes: u64) -> Result<bool, Unavailable> {

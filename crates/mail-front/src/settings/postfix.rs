@@ -17,6 +17,7 @@ pub struct Postfix {
     pub policy: Option<SocketAddr>,
     pub from: Networks,
     pub domains: Vec<String>,
+    pub alert_domains: Vec<String>,
     pub connections: usize,
 }
 
@@ -29,6 +30,7 @@ impl Default for Postfix {
             policy: None,
             from: Networks::default(),
             domains: Vec::new(),
+            alert_domains: Vec::new(),
             connections: 2_000,
         }
     }

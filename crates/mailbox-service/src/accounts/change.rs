@@ -147,8 +147,14 @@ impl MailboxServer {
         let stamp = self.node.account_stamp();
         let order = move |changes| Order::SetForwards(SetForwards { stamp, changes, add_domains });
         let now_ms = self.node.directory_stamp().0;
+        let version = self.node.dag_version();
         let evaluate = move |view: &View<'_>| {
-            Batch::evaluate(view, now_ms, changes.iter().map(input::forward).collect(), order)
+            Batch::evaluate(
+                view,
+                now_ms,
+                changes.iter().map(|it| input::forward(it, version)).collect(),
+                order,
+            )
         };
         let Seen { value: mut batch, mut token, .. } = self.read_directory(end, evaluate).await?;
         if !dry_run {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::store::machine::View;
-use dag_types::{MailboxId, parking};
+use dag_types::{DagVersion, MailboxId, parking};
 use directory::accounts::{
     APP_PASSWORDS_MAX, AccountChange, Expectation, ForwardChange, NewAppPassword, Target, TextList,
 };
@@ -92,14 +92,24 @@ pub(super) fn source(text: &str) -> Result<String, Problem> {
     Ok(folded)
 }
 
-pub(super) fn forward(change: &api::ForwardChange) -> Result<ForwardChange, Problem> {
+pub(super) fn forward(
+    change: &api::ForwardChange,
+    version: DagVersion,
+) -> Result<ForwardChange, Problem> {
     if change.targets.len() > TARGETS_MAX {
         return Err(invalid("targets", format!("a forward may have {TARGETS_MAX} targets")));
     }
     let mut targets = Vec::new();
     let mut known = BTreeSet::new();
     for text in &change.targets {
-        let target = address(text)?;
+        let is_alias_domain = text.trim().starts_with('@')
+            && change.source.trim().starts_with('@')
+            && change.targets.len() == 1
+            && version >= DagVersion::GROWTH;
+        let target = match is_alias_domain {
+            true => source(text).map(|folded| Target { address: folded.clone(), folded })?,
+            false => address(text)?,
+        };
         probe::check_not_reserved(&target.folded)?;
         if known.insert(target.folded.clone()) {
             targets.push(target);

@@ -111,7 +111,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             return Ok(None);
         }
         // First while writes go on: they do not wait for a server that is away or far behind.
-        let patience = self.inner.options.timeouts.call();
+        let patience = self.inner.link.timeouts.get().call();
         await_level(raft, voters, patience).await?;
         let no_writes = self.inner.writing.write().await;
         await_level(raft, voters, patience).await?;

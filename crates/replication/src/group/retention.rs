@@ -94,7 +94,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let of_follower = |follower: &FollowerStatus| {
             let is_witness =
                 |replica| status.members.iter().any(|it| it.replica == replica && it.log_only);
-            let patience = self.inner.options.timeouts.election_max;
+            let patience = self.inner.link.timeouts.get().election_max;
             let limit = match follower.silent_ms {
                 // It can be given a position instead of the entries.
                 _ if is_witness(follower.replica) => LogLimit { entries: 0, ..absent },

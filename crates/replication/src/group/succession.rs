@@ -200,7 +200,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let link = &self.inner.link;
         let (peer, header) = (link.peers.get(voter.node), link.header(voter.replica.0));
         let probing = if complaint.is_some() { self.probe_limit() } else { Duration::ZERO };
-        let deadline = Instant::now() + link.timeouts.call() + self.round_trip() + probing;
+        let deadline = Instant::now() + link.timeouts.get().call() + self.round_trip() + probing;
         let ailment = complaint.map_or(0, dag_api::ailment::to_number);
         let call = Call::Readiness(pb::ReadinessCall { ailment, ..Default::default() });
         match peer.control.call(header, call, deadline).await {
@@ -261,7 +261,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     }
 
     fn probe_limit(&self) -> Duration {
-        Duration::from_millis(self.inner.options.timeouts.election_max).max(PROBE_MIN)
+        Duration::from_millis(self.inner.link.timeouts.get().election_max).max(PROBE_MIN)
             + PROBE_ROUND_TRIPS * self.round_trip()
     }
 
@@ -270,7 +270,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let link = &self.inner.link;
         let trips =
             self.other_voters().into_iter().map(|it| link.peers.get(it.node).control.round_trip());
-        trips.max().unwrap_or_default().min(link.timeouts.round_trip_max())
+        trips.max().unwrap_or_default().min(link.timeouts.get().round_trip_max())
     }
 
     fn other_voters(&self) -> Vec<MemberStatus> {

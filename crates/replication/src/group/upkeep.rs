@@ -152,7 +152,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             }
             standing.order().nearer(self.inner.node, lost.node).collect()
         };
-        let patience = Duration::from_millis(self.inner.options.timeouts.election_min);
+        let patience = Duration::from_millis(self.inner.link.timeouts.get().election_min);
         for follower in self.status().followers {
             if !nearer.contains(&follower.node) {
                 continue;
@@ -267,7 +267,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let chain = inner.registry.chain();
         let (lineage, links) = (chain.last(), links::beside(&chain));
         let envelope = Envelope { lineage, body: Body::Mount { node: inner.node, term, links } };
-        let patience = Duration::from_millis(inner.options.timeouts.election_max);
+        let patience = Duration::from_millis(inner.link.timeouts.get().election_max);
         let write = async {
             let _ = tokio::time::timeout(patience, self.await_first_response(term)).await;
             self.write(envelope.encode(), term, Instant::now() + patience).await
@@ -286,7 +286,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             }
             Err(error) => {
                 tracing::debug!(db = %inner.spec.database, %error, "not mounted yet");
-                self.wake_after(Duration::from_millis(inner.options.timeouts.heartbeat));
+                self.wake_after(Duration::from_millis(inner.link.timeouts.get().heartbeat));
             }
         }
     }

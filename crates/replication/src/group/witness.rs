@@ -42,7 +42,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         if self.leading().is_none() {
             return;
         }
-        let (status, timeouts) = (self.status(), self.inner.options.timeouts);
+        let (status, timeouts) = (self.status(), self.inner.link.timeouts.get());
         let mut copies = status.followers;
         copies.retain(|copy| {
             self.is_voter(copy.replica)

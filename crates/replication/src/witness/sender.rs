@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::membership::is_witness;
 use crate::state_machine::CopyState;
-use crate::timeouts::Timeouts;
+use crate::timeouts::SharedTimeouts;
 use crate::types::{Payload, Types, log_id};
 
 /// What a Raft instance publishes. Its network is made before it.
@@ -50,7 +50,7 @@ pub(crate) struct WitnessSender<R: AsyncRuntime> {
     pub witness: u64,
     pub copy: Arc<CopyState>,
     pub metrics: Metrics<R>,
-    pub timeouts: Timeouts,
+    pub timeouts: SharedTimeouts,
     /// The same for all groups of a node: they send together, and the witness syncs once for all.
     pub epoch: Instant,
     /// This leader replaces one that crashed, so it does not wait for a server that it has never heard.
@@ -101,13 +101,13 @@ impl<R: AsyncRuntime> WitnessSender<R> {
         let patience = Millis(if self.after_crash && released.is_none() {
             0
         } else {
-            self.timeouts.heartbeat
+            self.timeouts.get().heartbeat
         });
         votes && self.lag.lock().expect("no panic while held").is_lagging(now, progress, patience)
     }
 
     async fn pause(&self) {
-        let period = self.timeouts.witness_batch();
+        let period = self.timeouts.get().witness_batch();
         let begun = self.epoch.elapsed().as_nanos() % period.as_nanos();
         tokio::time::sleep(period - Duration::from_nanos(begun as u64)).await;
     }

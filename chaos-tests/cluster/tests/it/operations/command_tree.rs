@@ -26,6 +26,7 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("dag hook add", "database-moved pager"),
     ("dag hook remove", "database-moved pager"),
     ("dag set", "--snapshots-kept 3"),
+    ("dag timeouts", "default"),
     ("db move", "DB1 --to-site beta"),
     ("db reform", "DB1"),
     ("db restore", "DB1 --from-snapshot <ID>"),
@@ -45,8 +46,11 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("report", "<ADDRESS> --without-console"),
     ("site activate", "beta"),
     ("site rehearse", "beta"),
+    ("site remove", "beta"),
     ("user app-password add", "<ADDRESS> phone"),
     ("user app-password remove", "<ADDRESS> phone"),
+    ("user send-as add", "<ADDRESS> <ADDRESS>"),
+    ("user send-as remove", "<ADDRESS> <ADDRESS>"),
     ("user set", "<ADDRESS> --services imap"),
     ("user sync", "<USERS>"),
 ];
@@ -147,11 +151,12 @@ fn cases(stage: &Stage) -> anyhow::Result<Vec<Case>> {
     for section in reference.split("Usage: dagctl ").skip(1) {
         let usage = section.lines().next().unwrap_or_default();
         let (path, rest) = usage.split_once(" [OPTIONS]").context("a usage line")?;
-        if OFFLINE
-            .iter()
-            .chain(&["init", "invite", "join"])
-            .chain(&["baseline", "link", "notice", "postfix"])
-            .any(|name| path.split(' ').next() == Some(name))
+        if path == "site add"
+            || OFFLINE
+                .iter()
+                .chain(&["init", "invite", "join", "upkeep"])
+                .chain(&["baseline", "link", "notice", "postfix"])
+                .any(|name| path.split(' ').next() == Some(name))
         {
             continue;
         }

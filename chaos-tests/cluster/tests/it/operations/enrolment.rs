@@ -1,5 +1,7 @@
 //! `dagctl init`, `join` and `invite`. Each machine is a directory and a loopback address.
 
+mod first_year;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -137,7 +139,13 @@ impl Fleet {
     }
 
     fn power_off(&self, machine: &str) {
-        for name in ["holdfast-front", "holdfastd"] {
+        let others = ["holdfast-upkeep", "holdfast-backup", "holdfast-console", "holdfast-public"];
+        self.kill(machine, &others);
+        self.kill(machine, &["holdfast-front", "holdfastd"]);
+    }
+
+    fn kill(&self, machine: &str, services: &[&str]) {
+        for name in services {
             let process = || {
                 let file = self.root(machine).join(format!("run/holdfast/{name}.pid"));
                 let pid: u32 = fs::read_to_string(file).ok()?.trim().parse().ok()?;

@@ -68,6 +68,9 @@ const INDEPENDENT: &[&[Case]] = &[
         ("user set una@example.net --services imap", true),
         ("user app-password add una@example.net phone", true),
         ("user app-password remove una@example.net phone", true),
+        ("user send-as add una@example.net nobody@example.net", false),
+        ("user send-as add una@example.net ann@example.org", true),
+        ("user send-as remove una@example.net ann@example.org", true),
         ("user disable una@example.net", true),
         ("user enable nobody@example.net", false),
         ("user enable una@example.net", true),
@@ -87,7 +90,7 @@ const INDEPENDENT: &[&[Case]] = &[
         ("mailbox join ivy@example.org --into nobody@example.org", false),
         ("mailbox join ivy@example.org --into ann@example.org", true),
     ],
-    &[("site release", true)],
+    &[("site release", true), ("site remove alpha", false), ("site remove nowhere", false)],
     &[("user sync LIST", false), ("user sync USERS", true)],
     &[("mail recover ann@example.org --item 77", false)],
     &[("dag restore", false), ("mailbox restore ann@example.org --from-backup", false)],
@@ -200,6 +203,7 @@ const IN_ORDER: &[Case] = &[
     ("site activate beta", true),
     ("site activate beta", true),
     ("db create DB5 --copies a1,a2", true),
+    ("dag timeouts default", true),
 ];
 
 /// Without `--apply`, these only plan.

@@ -12,7 +12,7 @@ use cluster::trial::client;
 use cluster::{ANN, ask};
 use credentials::Password;
 use dag_client::Client;
-use dag_client::v1::ChangePasswordRequest;
+use dag_client::v1::{ChangePasswordRequest, ResolveAddressRequest};
 use serde_json::{Value, json};
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -187,5 +187,64 @@ async fn a_sync_resumes_guards_against_bad_files_and_keeps_later_passwords() -> 
     run("user sync - --missing remove --max-removals 2999", &one, 0, "2999 removed")?;
     ensure!(login(&mail, ANN).await?.is_none() && mail.inbox(ANN).await?.exists == 1);
     ensure!(admits(&mail, "own@example.org", &own).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sync_carries_aliases_forwards_alias_domains_and_quotas() -> anyhow::Result<()> {
+    let cluster = Scratch::shape("single-node").formed().await?;
+    ask::json(&cluster, "db create DB1")?;
+    let run = |line: &str, code, text| run(&cluster, line, "", code, text).map(drop);
+    let folder = tempfile::tempdir()?;
+    let sync = |lists: &[(&str, &str)]| {
+        let users = format!("{ANN}|{HASH}\nbob@example.org|{HASH}\n");
+        let mut line = "user sync".to_owned();
+        for (option, rows) in [("", &*users)].iter().chain(lists) {
+            let file = folder.path().join(format!("list{option}"));
+            fs::write(&file, rows)?;
+            write!(line, " {option} {}", file.display())?;
+        }
+        anyhow::Ok(line)
+    };
+    run("dag set --quota 1GB", 0, "")?;
+    let line = sync(&[
+        ("--aliases", "anna@example.org|ann@example.org\nb@example.org|bob@example.org\n"),
+        ("--forwards", "team@example.org|anna@example.org,bob@example.org\n"),
+        ("--alias-domains", "example.net|example.org\n"),
+        ("--quotas", "ann@example.org|5MB\n"),
+    ])?;
+    run(&format!("{line} --plan"), 10, "alias domain @example.net: @example.org")?;
+    run(&line, 0, "quota ann@example.org: 5000000")?;
+    run(&format!("{line} --plan"), 0, "2 unchanged")?;
+    run("forward resolve team@example.net", 0, "goes to anna@example.org, bob@example.org")?;
+    run("forward resolve nobody@example.net", 0, "is rejected")?;
+    let usage = ask::json(&cluster, "mailbox list --usage --domain example.org")?;
+    ensure!(usage["domains"][0]["quota_bytes"] == json!(1_005_000_000), "{usage}");
+
+    // The forward stays as its list has it, although its target moves to another mailbox.
+    let moved = [
+        ("--aliases", "anna@example.org|bob@example.org\nb@example.org|bob@example.org\n"),
+        ("--forwards", "team@example.org|anna@example.org\n"),
+    ];
+    run(&sync(&moved)?, 0, "alias anna@example.org: bob@example.org")?;
+    run("forward resolve team@example.net", 0, "goes to anna@example.org.")?;
+    run(&sync(&[("--aliases", "")])?, 4, "2 of 2 aliases and forwards")?;
+    run(&sync(&[("--forwards", "team@example.org|nobody\n")])?, 4, "forward list")?;
+    run(&sync(&[("--quotas", "cat@example.org|1MB\n")])?, 1, "cat@example.org: quota")?;
+
+    // A grant is no forward, and follows a renamed mailbox.
+    let mail = client(&cluster, CALM)?;
+    let owners = async |address: &str| {
+        let request = ResolveAddressRequest { address: address.into(), delimiters: "+".into() };
+        anyhow::Ok(mail.resolve_address(request).await?.owners)
+    };
+    run("user send-as add ann@example.org b@example.org", 0, "granted")?;
+    ensure!(owners("b@example.org").await? == [ANN, "bob@example.org"]);
+    ensure!(owners(ANN).await? == [ANN]);
+    ensure!(!ask::json(&cluster, "forward list")?.to_string().contains("send-as"));
+    run("mailbox remove-address bob@example.org bob@example.org", 0, "")?;
+    ensure!(owners("b@example.org").await?.contains(&ANN.to_owned()));
+    run("user send-as remove ann@example.org b@example.org", 0, "withdrawn")?;
+    ensure!(!owners("b@example.org").await?.contains(&ANN.to_owned()));
     Ok(())
 }

@@ -27,7 +27,7 @@ use crate::control::activation::OPENINGS;
 use crate::control::command::{AdmitNode, DismissNode, Founder, SettleNode};
 use crate::control::definition::{NodeDefinition, is_host_and_port, is_name};
 use crate::control::record::{
-    COUNTERS, Counters, NODES, NodeRecord, ReplicaRecord, SiteRecord, number_key,
+    COUNTERS, Counters, NODES, NodeRecord, ReplicaRecord, SITES, SiteRecord, number_key, text_key,
 };
 use crate::control::response::{FailedCheck, NoDag, Rejection};
 use crate::control::state::ControlState;
@@ -79,6 +79,10 @@ pub(super) fn admit<V: StateView>(
         None => group.replicas.push(copy),
     }
     put_database(change, &group);
+    if state.sites.iter().all(|site| site.name != node.site) && !node.witness {
+        let site = SiteRecord { name: node.site.clone(), started: true };
+        change.put(text_key(SITES, &site.name), &site);
+    }
     change.put(number_key(NODES, node.node), &record);
     change.delete(number_key(OPENINGS, node.node));
     if let Some(witness) = state.node(NodeId(order.retires)) {
@@ -189,7 +193,8 @@ fn misplaced(
     };
     // In a site that was given up new machines take the place of lost ones.
     let taken = |site: &SiteRecord| site.name == node.site && (site.started || order.replaces);
-    if !node.witness && !state.sites.iter().any(taken) {
+    let is_added = order.new_site && state.may_add_site(&node.site);
+    if !node.witness && !is_added && !state.sites.iter().any(taken) {
         return failed("site-known", node.site.clone(), "a started site of this DAG");
     }
     let other = state.nodes.iter().find(|other| other.witness && other.node != node.node);

@@ -35,6 +35,29 @@ fn admit(word: &str) -> Order {
     Order::AdmitNode(order(word, 99))
 }
 
+#[test]
+fn a_site_comes_with_its_first_node_and_goes_with_its_last() {
+    let found = |word| Order::AdmitNode(AdmitNode { new_site: true, ..order(word, 99) });
+    let sites = |scene: &Scene| scene.control.registry().unwrap().sites.len();
+    assert_eq!(Scene::of_version(3, "A1 A2 A3", &[]).refused(found("B4")), "site-known");
+    let mut scene = Scene::of_version(4, "A1 A2 A3", &[]);
+    assert_eq!([scene.refused(admit("B4")), scene.refused(found("a4"))], ["site-known"; 2]);
+    scene.done(found("B4"));
+    assert_eq!(sites(&scene), 2);
+    scene.done(dismiss(4, 0));
+    assert_eq!(sites(&scene), 1);
+
+    scene.done(found("B4"));
+    scene.done(settle(4));
+    let retire =
+        |with_site| Order::RetireNode(RetireNode { node: 4, stays: false, with_site, term: TERM });
+    assert_eq!(scene.refused(retire(false)), "site-keeps-a-node");
+    scene.done(retire(true));
+    assert_eq!(scene.control.lists("B"), [[dag_types::NodeId(4)].into()]);
+    scene.done(Order::RemoveNode(crate::control::command::RemoveNode { node: 4, term: TERM }));
+    assert_eq!(sites(&scene), 1);
+}
+
 fn settle(node: u64) -> Order {
     Order::SettleNode(SettleNode { node, term: TERM })
 }
@@ -126,7 +149,8 @@ fn every_node_that_cannot_join_is_refused_by_its_own_check() {
     let mut scene = Scene::new(shape, &[]);
     scene.done(admit("A6"));
     assert_eq!(scene.refused(admit("A7")), "one-at-a-time");
-    let retire = |node| Order::RetireNode(RetireNode { node, stays: false, term: TERM });
+    let retire =
+        |node| Order::RetireNode(RetireNode { node, stays: false, with_site: false, term: TERM });
     assert_eq!(scene.refused(retire(2)), "one-at-a-time");
     assert_eq!(scene.refused(Order::AdmitNode(replace(&scene, 2, 9))), "one-at-a-time");
     scene.done(settle(6));

@@ -23,7 +23,8 @@ use super::{Verdict, put_database};
 use crate::control::activation::{CopyPolicy, NODE_POLICIES, OPENINGS};
 use crate::control::command::{PlaceControlVoters, RebuildControlCopy, RemoveNode, RetireNode};
 use crate::control::record::{
-    COUNTERS, Counters, DatabaseRecord, NODES, NodeRecord, ReplicaRecord, number_key,
+    COUNTERS, Counters, DatabaseRecord, NODES, NodeRecord, ReplicaRecord, SITES, number_key,
+    text_key,
 };
 use crate::control::response::{FailedCheck, NoDag, Rejection, UnknownNode};
 use crate::control::state::ControlState;
@@ -45,7 +46,7 @@ pub(super) fn retire<V: StateView>(
         return Ok(Verdict::was_so());
     }
     if !order.stays
-        && let Some(check) = cannot_leave(&state, &node)
+        && let Some(check) = cannot_leave(&state, &node, order.with_site)
     {
         return Ok(Verdict::failed(check));
     }
@@ -113,6 +114,10 @@ pub(super) fn forget<V: StateView>(
     group.replicas.retain(|copy| copy.node != node.node);
     put_database(change, &group);
     change.delete(number_key(NODES, node.node));
+    // Before DAG version 4, a site's last node could not leave.
+    if state.data_nodes(&node.site).eq([node.id()]) {
+        change.delete(text_key(SITES, &node.site));
+    }
     change.delete(number_key(NODE_POLICIES, node.node));
     change.delete(number_key(OPENINGS, node.node));
     for policy in state.copy_policies.iter().filter(|policy| policy.node == node.node) {
@@ -145,7 +150,7 @@ pub(super) fn control(state: &ControlState) -> &DatabaseRecord {
 }
 
 /// Why a node cannot begin to leave.
-fn cannot_leave(state: &ControlState, node: &NodeRecord) -> Option<FailedCheck> {
+fn cannot_leave(state: &ControlState, node: &NodeRecord, with_site: bool) -> Option<FailedCheck> {
     let failed = |check: &str, value: String, limit: &str| {
         Some(FailedCheck::new(check, node.name.clone(), value, limit))
     };
@@ -165,7 +170,8 @@ fn cannot_leave(state: &ControlState, node: &NodeRecord) -> Option<FailedCheck> 
     }
     let beside =
         |other: &&NodeRecord| !other.witness && other.site == node.site && other.node != node.node;
-    if !state.nodes.iter().any(|other| beside(&other)) {
+    let site_leaves = with_site && state.may_remove_site(&node.site);
+    if !site_leaves && !state.nodes.iter().any(|other| beside(&other)) {
         let value = format!("the only data node of site {}", node.site);
         return failed("site-keeps-a-node", value, "another data node in its site");
     }
@@ -201,6 +207,10 @@ pub(super) fn is_free(state: &ControlState, node: &NodeRecord) -> Option<FailedC
     let held = held(state, node.id(), |database| database.id() != DatabaseId::CONTROL);
     if !held.is_empty() {
         return failed("holds-no-copies", format!("copies of {}", held.join(", ")), "none");
+    }
+    if node.site == state.dag.primary_site && state.data_nodes(&node.site).eq([node.id()]) {
+        let value = format!("the only data node of site {}", node.site);
+        return failed("site-keeps-a-node", value, "another data node in the primary site");
     }
     None
 }

@@ -10,7 +10,7 @@ use crate::scene::{Scene, TERM};
 const THREE: &str = "A1 A2 A3 A4";
 
 fn retire(node: u64) -> Order {
-    Order::RetireNode(RetireNode { node, stays: false, term: TERM })
+    Order::RetireNode(RetireNode { node, stays: false, with_site: false, term: TERM })
 }
 
 pub(crate) fn place(nodes: &[u64]) -> Order {
@@ -59,7 +59,8 @@ fn every_order_of_a_departure_may_come_twice() {
     for order in [retire(3), retire(3), place(&[1, 2, 4]), place(&[1, 2, 4])] {
         scene.done(order);
     }
-    let stays = || Order::RetireNode(RetireNode { node: 3, stays: true, term: TERM });
+    let stays =
+        || Order::RetireNode(RetireNode { node: 3, stays: true, with_site: false, term: TERM });
     scene.done(stays());
     scene.done(stays());
     assert_eq!(lists(&scene), [[1, 2, 3, 4]]);

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use active_manager::claim::MOVE_DELAY;
 use active_manager::eligibility;
+use dac::Closed;
 use dac::hearing::Unreached;
 use dac::keeper::{Action, Heard, Lease, Posture, Seen};
 use dac::listening::{self, Peer};
-use dac::{Closed, LeaseTimes};
 use dag_api::admin::v1::GateState;
 use dag_format::links;
 use dag_types::{ActivationId, Candidacy, DagVersion, DatabaseId, GrantId, LineageChain, NodeId};
@@ -50,7 +50,6 @@ pub async fn run(node: Arc<Node>) {
 struct Keeper {
     node: Arc<Node>,
     gate: Arc<NodeGate>,
-    times: LeaseTimes,
     /// The control group, while it is led here.
     office: Option<Office>,
 }
@@ -69,8 +68,7 @@ impl Keeper {
         };
         let gate = member.gate.clone();
         let arriving = gate.arriving.lock().expect(UNPOISONED).take();
-        let times = member.lease_times();
-        let keeper = Self { node: node.clone(), gate, times, office: None };
+        let keeper = Self { node: node.clone(), gate, office: None };
         Some((keeper, arriving.expect("one loop per node")))
     }
 
@@ -102,7 +100,7 @@ impl Keeper {
         let (group, term) = look(&self.node, &self.gate);
         self.office = group.zip(term).map(|(group, term)| {
             let (node, gate) = (self.node.clone(), self.gate.clone());
-            let patience = Duration::from_millis(self.times.lease.0);
+            let patience = Duration::from_millis(self.gate.times().lease.0);
             Office { node, gate, group, term, patience }
         });
     }

@@ -17,12 +17,18 @@ impl Node {
     pub(super) fn own_certificate_warnings(&self) -> Vec<api::Warning> {
         let (name, severity) = (&self.settings.name, api::Severity::Warning);
         let own = self.host.protection().warnings.into_iter();
+        // A machine's own report knows the lifetime of a certificate, and whether it is renewed.
+        let is_reported = self.machines.has_reported(name);
+        let own = own.filter(|(code, _)| *code != "TLS_CERTIFICATE_ENDS" || !is_reported);
         let own = own.map(|(code, text)| {
             warning(code, severity, &format!("{name}: {text}"), self.id().0, 0)
         });
         let front_ends = self.access.seen.front_end_expiries().into_iter();
         let front_ends = front_ends.filter_map(|((name, address), expiry)| {
             let when = soon(expiry.saturating_sub(self.wall()))?;
+            if self.machines.has_reported(name.to_string().trim_start_matches("clients/")) {
+                return None;
+            }
             let text = format!(
                 "the certificate of the front end {name} at {address} {when}; renew it as \
                  described in docs/runbooks/certificate-renewed.md"

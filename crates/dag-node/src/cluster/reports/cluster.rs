@@ -94,6 +94,7 @@ impl Node {
             reads: ReadableVersions::OURS,
             running: self.running(),
             settings_operator: self.settings_operator(),
+            timeouts_index: self.timeouts_index(),
             round_trips_us: self.reports.round_trips_us(),
             mail_to_restore: self.snapshots.to_restore(),
             snapshots: self.snapshots.newest(),

@@ -255,6 +255,7 @@ impl Node {
             commit: self.settings.commit.to_owned(),
             access_revision: self.access.revision(),
             settings_operator: self.settings_operator(),
+            timeouts_index: self.timeouts_index(),
             certificate_warnings: self.own_certificate_warnings(),
             consoles: self.consoles.heard(&self.access.policy()),
             backups: self.backups.all().iter().map(|it| it.encode_to_vec().into()).collect(),
@@ -335,6 +336,7 @@ impl Node {
         let nodes = members.iter().map(|(id, peer)| self.node_status(*id, peer, &response.copies));
         response.nodes = nodes.collect();
         response.gates = self.gates(member);
+        response.certificates = self.certificate_expiries();
         response.witness_logs = self.explained_witness_logs(member, &response);
         response.warnings = self.warnings(member, &response.copies, &response.gates);
         response
@@ -395,6 +397,7 @@ impl Node {
         let found = self.findings(member, copies, gates, &warnings);
         warnings.extend(found);
         warnings.extend(self.console_warnings());
+        warnings.extend(self.machine_warnings());
         warnings
     }
 

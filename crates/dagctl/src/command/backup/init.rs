@@ -14,15 +14,21 @@ use backup_restore::repository::cannot_use;
 use backup_target::{CONFIG, ErrorKind, Location};
 use dag_admin::identity::who_am_i;
 use dag_types::DagId;
+use enrolment::layout::{Port, Terms};
 use serde::Serialize;
 
 use super::lock::Lock;
 use crate::admin::Admin;
+use crate::enrol::installation::TERMS;
+use crate::enrol::place::{self, Place};
+use crate::enrol::profile::Profile;
+use crate::enrol::services::Service;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::Form;
 use crate::repository::SettingsArgs;
 use crate::suggestion::quoted;
+use crate::target::TargetArgs;
 use crate::way::TlsArgs;
 
 /// The metrics address of an installed agent.
@@ -33,9 +39,10 @@ const METRICS: ([u8; 4], u16) = ([127, 0, 0, 1], 7406);
 pub struct InitArgs {
     /// An empty directory, or s3://BUCKET with an optional /PREFIX
     location: String,
-    /// File for the secret key. If the file exists, its key is used
+    /// File for the secret key. If the file exists, its key is used [default: backup/backup.key
+    /// beside the configuration file]
     #[arg(long, value_name = "FILE", visible_alias = "key")]
-    key_out: PathBuf,
+    key_out: Option<PathBuf>,
     /// File for a spare copy of the key, for example on a removable drive. Without this option, the
     /// command asks you to paste the key from your own copy
     #[arg(long, value_name = "FILE")]
@@ -95,7 +102,14 @@ struct Outcome {
 }
 
 /// Executes the command. `admin` is the DAG that the configuration file will refer to.
-pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Form) -> Result {
+pub async fn run(
+    args: &InitArgs,
+    admin: &Result<Admin>,
+    target: &TargetArgs,
+    form: Form,
+) -> Result {
+    let invited = Invited::find(args, target)?;
+    let (admin, tls) = invited.as_ref().map_or((admin, &target.tls), |it| (&it.admin, &it.tls));
     // No DAG has to be known, but a mistake in the options that select one is an error.
     let admin = match admin {
         Err(failure) if failure.exit != Exit::Unreachable => return Err(failure.clone()),
@@ -105,7 +119,8 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
     let original = args.copy_of.as_deref().map(absolute).transpose()?;
     let original = original.as_deref().map(Settings::read).transpose();
     let original = original.map_err(cannot_use("open the original"))?;
-    let wanted = args.settings(&path, original.as_ref())?;
+    let mut wanted = args.settings(&path, original.as_ref())?;
+    wanted.metrics = invited.as_ref().map(|it| it.metrics).or(wanted.metrics);
     let written = path.try_exists()?.then(|| args.written_settings(&path, &wanted)).transpose()?;
     let mut settings = written.clone().unwrap_or(wanted);
     let location = settings.repository.location.to_string();
@@ -203,7 +218,11 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
     };
 
     let file = quoted(&path.display().to_string());
-    let next = match (exists, args.file.is_installed()) {
+    let agent = invited.as_ref().filter(|_| original.is_none());
+    if let Some(Invited { place, metrics, .. }) = agent {
+        Service::Backup.restart(place, Some(*metrics)).await?;
+    }
+    let next = match (exists || agent.is_some(), args.file.is_installed()) {
         _ if original.is_some() => format!("dagctl backup verify --backup-settings {file}"),
         (true, true) => "dagctl backup status".to_owned(),
         (true, false) => format!("dagctl backup status --backup-settings {file}"),
@@ -222,6 +241,33 @@ pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Fo
         next,
     };
     form.print(&outcome, Outcome::page)
+}
+
+/// The agent that `dagctl invite --backup` has prepared on this machine.
+struct Invited {
+    place: Place,
+    admin: Result<Admin>,
+    tls: TlsArgs,
+    metrics: std::net::SocketAddr,
+}
+
+impl Invited {
+    /// None if the options name other nodes, another certificate or another configuration file.
+    fn find(args: &InitArgs, target: &TargetArgs) -> Result<Option<Self>> {
+        let place = target.cluster.as_deref().map_or(Ok(Place::system()), Place::below)?.of_agent();
+        let is_meant = target.nodes.is_empty()
+            && target.tls.tls_certificate.is_none()
+            && absolute(args.file.path())? == Service::Backup.settings(&place);
+        let Some(profile) = is_meant.then(|| Profile::read(place.clone())).transpose()?.flatten()
+        else {
+            return Ok(None);
+        };
+        let Terms { machine, layout, .. } =
+            place::load(&place.profile().join(TERMS))?.unwrap_or_default();
+        let tls = profile.complete(&TlsArgs::default());
+        let admin = profile.target(&tls).map(|it| Admin::new(it, None));
+        Ok(Some(Self { place, admin, tls, metrics: layout.address(&machine, Port::BackupMetrics) }))
+    }
 }
 
 impl InitArgs {
@@ -243,7 +289,12 @@ impl InitArgs {
             proxy: self.proxy.clone(),
             virtual_host: self.virtual_host,
         };
-        let mut settings = Settings::new(repository, absolute(&self.key_out)?);
+        let mut settings = Settings::new(
+            repository,
+            absolute(
+                self.key_out.clone().unwrap_or_else(|| path.with_file_name("backup/backup.key")),
+            )?,
+        );
         if let Some(original) = original {
             let Settings { key, mirror, repository, .. } = settings;
             settings = Settings { key, mirror, repository, ..original.clone() };

@@ -1,6 +1,6 @@
 //! `dagctl dag restore`: creates a DAG and fills it from the backup.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use backup_restore::dag::restore;
 use backup_restore::report::Report;
@@ -17,6 +17,7 @@ use crate::restore::outcome::conclude;
 use crate::restore::{JobArgs, progress};
 use crate::target::{Known, Target, TargetArgs};
 use crate::waiting;
+use crate::way::Way;
 
 /// Which point is restored onto which nodes.
 #[derive(Debug, clap::Args)]
@@ -53,16 +54,35 @@ pub async fn run(
             .next("dagctl dag restore --from dag.toml    (docs/enrolment.md shows one)"));
     }
     let (dag, way) = (DagFile::read(&file)?, target.way_to(&file)?.within(deadline.clone()));
+    if restore_onto(&args, &dag, way, form).await? {
+        form.say(
+            "\nNext: dagctl status --wait-healthy, and start holdfast-backup with the new nodes",
+        );
+    }
+    Ok(())
+}
+
+/// Restores a point onto the nodes of a definition, with the default options.
+pub async fn apply(point: PointArgs, file: &Path, way: &Way, form: Form) -> Result {
+    let args = RestoreArgs { point, ..crate::invocation::arguments(&["--apply"])? };
+    restore_onto(&args, &DagFile::read(file)?, way.clone(), form).await.map(drop)
+}
+
+/// Returns false if an earlier run had finished.
+async fn restore_onto(args: &RestoreArgs, dag: &DagFile, way: Way, form: Form) -> Result<bool> {
+    let deadline = &way.deadline.clone();
     let nodes = dag.members().map(|(node, _)| known(node)).collect();
     let admin = Invocation::current().admin(Target { nodes, folder: None, way }, deadline);
     let (admin, again) = (admin.because(args.how.reason.clone()), typed_command());
     let (mut report, progress) = (Report::default(), progress::shown(form));
     let request = args.job.request(&args.point, args.apply, &progress)?;
-    let work = restore(&request, &dag, args.with_grants, &again, &admin, &mut report);
+    let work = restore(&request, dag, args.with_grants, &again, &admin, &mut report);
     let outcome = waiting::tell(&admin, form, work).await;
     drop(progress);
     if report.was_complete {
-        return form.print(&report, |_| format!("DAG {} has already been restored.", dag.name));
+        return form
+            .print(&report, |_| format!("DAG {} has already been restored.", dag.name))
+            .map(|()| false);
     }
     conclude(&report, outcome, form)?;
     if let Some(marks) = &args.job.marks {
@@ -71,8 +91,7 @@ pub async fn run(
             marks.display()
         ));
     }
-    form.say("\nNext: dagctl status --wait-healthy, and start holdfast-backup with the new nodes");
-    Ok(())
+    Ok(true)
 }
 
 fn known(node: &NodeEntry) -> Known {

@@ -90,8 +90,11 @@ impl Contents {
             !mailboxes.has(it) && folded_by_postfix(it).is_some_and(|it| !sources.has(&it))
         });
         let dangling = self.forwards.iter().flat_map(|Forward { source, targets }| {
-            let exists =
-                |it: &str| mailboxes.has(it) || (sources.has(it) && key(it) != key(source));
+            let exists = |it: &str| {
+                it.starts_with('@')
+                    || mailboxes.has(it)
+                    || (sources.has(it) && key(it) != key(source))
+            };
             let missing = targets.iter().filter(|it| match directory::address::is_parked(it) {
                 // A live one is reported as parked, and its own forward applies to no mail.
                 true => !mailboxes.has(it) && key(it) != key(source),

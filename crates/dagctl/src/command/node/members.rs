@@ -33,6 +33,9 @@ pub struct JoinArgs {
     /// Add the node as a witness, which votes but holds no database copies
     #[arg(long)]
     witness: bool,
+    /// Add the site too, with this node as its first
+    #[arg(long, conflicts_with = "witness")]
+    new_site: bool,
     /// Read the node's ID, addresses and site from this dag.toml
     #[arg(long, value_name = "FILE", conflicts_with_all = ["address", "site", "witness"])]
     from: Option<PathBuf>,
@@ -152,7 +155,7 @@ pub async fn join(args: JoinArgs, admin: &Admin, form: Form) -> Result {
             ..JoinNodeRequest::default()
         },
     };
-    let request = JoinNodeRequest { kind: JoinKind::New.into(), ..entry };
+    let request = JoinNodeRequest { kind: JoinKind::New.into(), new_site: args.new_site, ..entry };
     let ends = "now a member; add copies with `dagctl copy add DB@NODE`";
     carry(request, args.how, (&args.node, "join", ends), admin, form).await
 }
@@ -225,10 +228,25 @@ pub async fn carry(
 
 /// Removes a node, and waits until it is gone.
 pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
-    let RemoveArgs { node, how } = args;
+    leave(args, false, admin, form).await
+}
+
+/// Removes a node of a site that is being removed.
+pub async fn remove_with_site(node: &str, reason: &str, admin: &Admin, form: Form) -> Result {
+    let how = ChangeArgs { plan: false, reason: reason.into() };
+    leave(RemoveArgs { node: node.into(), how }, true, admin, form).await
+}
+
+async fn leave(
+    RemoveArgs { node, how }: RemoveArgs,
+    with_site: bool,
+    admin: &Admin,
+    form: Form,
+) -> Result {
     let names = Names::of(&admin.get_status().await?);
     let request = RemoveNodeRequest {
         node_id: names.number(&node)?,
+        with_site,
         plan_only: how.plan,
         request_id: uuid::Uuid::new_v4().to_string(),
         reason: how.reason,

@@ -125,11 +125,16 @@ struct AccountPage {
     #[serde(flatten)]
     account: AccountLine,
     forwards: Vec<ForwardLine>,
+    /// The other mailboxes with whose addresses the user may send.
+    sends_as: Vec<String>,
 }
 
 impl AccountPage {
     fn page(&self) -> String {
-        let page = self.account.page();
+        let mut page = self.account.page();
+        if !self.sends_as.is_empty() {
+            page = format!("{}\n\nMay send as {}.\n", page.trim_end(), self.sends_as.join(", "));
+        }
         if self.forwards.is_empty() {
             return page;
         }
@@ -147,7 +152,10 @@ pub async fn one(address: &str, admin: &Admin, form: Form) -> Result {
     let mut warnings = diversions(&all, &AddressSet::of([&account.address]));
     warnings.extend(alias_warning(&all, &names));
     let forwards = all.into_iter().filter(|it| own.is_named_by(it)).map(ForwardLine::of).collect();
-    form.print(&AccountPage { account, forwards }, AccountPage::page)?;
+    let grants = accounts.grants().await?.into_iter();
+    let grants = grants.filter(|it| it.targets.iter().any(|user| own.has(user)));
+    let sends_as = grants.map(|it| it.source).collect();
+    form.print(&AccountPage { account, forwards, sends_as }, AccountPage::page)?;
     forwards::show(warnings);
     Ok(())
 }

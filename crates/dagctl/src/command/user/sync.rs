@@ -3,9 +3,11 @@
 //! The whole file is checked before anything changes. Nothing is kept on this machine: a rerun compares again, and
 //! finds what is left to do.
 
+mod addressing;
 mod difference;
 #[cfg(test)]
 mod difference_test;
+mod lists;
 mod report;
 mod source;
 #[cfg(test)]
@@ -21,10 +23,13 @@ use std::time::{Duration, Instant};
 use dag_admin::accounts::{Accounts, Mode, is_retryable, key, rejection};
 use dag_admin::addresses::arrivals;
 use dag_admin::check::refused;
-use dag_client::v1::{ExportAccountsRequest, ItemResult, ListForwardsRequest};
+use dag_admin::connect::connect;
+use dag_client::v1::{ExportAccountsRequest, ItemResult, ListAccountsRequest, ListForwardsRequest};
 use futures::stream::{self, StreamExt as _};
 
+use self::addressing::{Addressing, Calls};
 use self::difference::{Difference, Policy, Step};
+use self::lists::{Kind, ListArgs, Lists};
 use self::report::{InvalidLine, Rejected, Report};
 use self::source::{ReadArgs, Secret, Source};
 use crate::admin::Admin;
@@ -56,11 +61,13 @@ pub struct SyncArgs {
     #[command(flatten)]
     policy: Policy,
     /// The most accounts that this run may disable or remove [default: a tenth of the enabled ones,
-    /// and at least 1]
+    /// and at least 1]. Aliases, forwards and alias domains together have the same limit
     #[arg(long, value_name = "COUNT")]
     max_removals: Option<usize>,
     #[command(flatten)]
     read: ReadArgs,
+    #[command(flatten)]
+    lists: ListArgs,
     /// Proceed even if this check fails. Accounts with an invalid line stay as they are
     #[arg(long, value_name = "CHECK", value_parser = [VALID_LINES, COMPLETE_FILE])]
     skip: Vec<String>,
@@ -71,13 +78,21 @@ pub struct SyncArgs {
 pub async fn run(args: &SyncArgs, admin: &Admin, form: Form) -> Result {
     let source = read(&args.file).map_err(|error| error.to_string());
     let source = source.and_then(|bytes| Source::parse(&bytes, &args.read));
-    let source = source.map_err(|why| {
-        let what = format!("Cannot read {}; nothing was changed.", args.name());
-        let failure = Failure::new(Exit::Failed, what).why(why);
-        Failure { reason: Some("SYNC_FILE_INVALID"), ..failure }
-    })?;
+    let unreadable = |name: String, why: String| {
+        let failure =
+            Failure::new(Exit::Failed, format!("Cannot read {name}; nothing was changed."));
+        Failure { reason: Some("SYNC_FILE_INVALID"), ..failure.why(why) }
+    };
+    let source = source.map_err(|why| unreadable(args.name(), why))?;
+    let mut lists = Lists::default();
+    for (kind, path) in args.lists.files() {
+        // Standard input would appear empty after the users.
+        let bytes = File::open(path).and_then(read_from).map_err(|error| error.to_string());
+        let added = bytes.and_then(|bytes| lists.add(kind, &bytes));
+        added.map_err(|why| unreadable(path.display().to_string(), why))?;
+    }
     let mut report = Report::default();
-    args.check(&source, None, &mut report, form)?;
+    args.check((&source, &lists), None, &mut report, form)?;
     let clear = source.entries.iter().filter(|it| matches!(it.secret, Secret::Clear(_))).count();
     if clear >= MANY_CLEAR {
         form.say(format!("Hashing {clear} clear-text passwords."));
@@ -85,7 +100,7 @@ pub async fn run(args: &SyncArgs, admin: &Admin, form: Form) -> Result {
 
     let admin = admin.clone().because(args.how.reason.clone());
     let accounts = Accounts::connect(&admin).await?;
-    let sync = Transfer { args, source: &source, accounts: &accounts, form };
+    let sync = Transfer { args, source: &source, lists: &lists, accounts: &accounts, form };
     let difference = sync.compare().await?;
     report.unchanged = difference.unchanged;
     report.kept.clone_from(&difference.kept);
@@ -95,10 +110,15 @@ pub async fn run(args: &SyncArgs, admin: &Admin, form: Form) -> Result {
         let forwards = accounts.forwards(ListForwardsRequest::default()).await?;
         report.warnings.extend(arrivals(&forwards, &created));
     }
-    args.check(&source, Some(&difference), &mut report, form)?;
+    report.skipped = [&difference.deleted[..], &difference.unhosted].concat();
+    let addressing = sync.compare_lists().await?;
+    args.check((&source, &lists), Some((&difference, &addressing)), &mut report, form)?;
 
     report.applied = !args.how.plan;
-    let outcome = sync.apply(difference.steps, admin.patience(), &mut report).await;
+    let mut outcome = sync.apply(difference.steps, admin.patience(), &mut report).await;
+    if outcome.is_ok() && !lists.kinds.is_empty() {
+        outcome = sync.apply_lists(addressing, &admin, &mut report).await;
+    }
     report.added_domains.sort();
     report.added_domains.dedup();
     form.print(&report, Report::page)?;
@@ -106,8 +126,10 @@ pub async fn run(args: &SyncArgs, admin: &Admin, form: Form) -> Result {
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let input: Box<dyn Read> =
-        if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    if path == Path::new("-") { read_from(io::stdin()) } else { read_from(File::open(path)?) }
+}
+
+fn read_from(input: impl Read) -> io::Result<Vec<u8>> {
     let mut input = input.take(FILE_BYTES_MAX);
     let mut bytes = Vec::new();
     // A device or a large binary file is recognised by its start.
@@ -145,16 +167,27 @@ impl SyncArgs {
     /// Makes the checks of the file, and with `difference` also those that need the accounts.
     fn check(
         &self,
-        source: &Source,
-        difference: Option<&Difference>,
+        (source, lists): (&Source, &Lists),
+        differences: Option<(&Difference, &Addressing)>,
         report: &mut Report,
         form: Form,
     ) -> Result {
+        let (difference, addressing) = differences.unzip();
         let problems = source.problems.iter().chain(difference.iter().flat_map(|it| &it.problems));
         let invalid = problems.map(|it| InvalidLine { line: it.line, why: it.text.clone() });
         report.invalid_lines = invalid.collect();
-        report.checks = self.checks(source, report.invalid_lines.len());
-        report.checks.extend(difference.map(|it| self.removal_check(it)));
+        let invalid =
+            lists.problems.iter().map(|(line, why)| InvalidLine { line: *line, why: why.clone() });
+        report.invalid_lines.extend(invalid);
+        report.checks = self.checks(source, lists, report.invalid_lines.len());
+        report.checks.extend(difference.map(|it| {
+            let found = format!("accounts to disable or remove, with {} enabled", it.enabled);
+            self.removal_check("mass-removal", it.losses(), it.enabled, &found)
+        }));
+        report.checks.extend(addressing.filter(|_| !lists.kinds.is_empty()).map(|it| {
+            let found = format!("of {} aliases and forwards to remove", it.existing);
+            self.removal_check("mass-address-removal", it.losses(), it.existing, &found)
+        }));
         let what = format!("Cannot sync {}; nothing was changed.", self.name());
         let Some(mut failure) = refused(&report.checks, what) else { return Ok(()) };
         let failed = report.checks.iter().find(|check| check.fails()).map(|it| it.name.clone());
@@ -164,6 +197,7 @@ impl SyncArgs {
         if self.how.plan {
             let steps = difference.iter().flat_map(|it| &it.steps);
             steps.for_each(|step| report.add(step.clone()));
+            report.list_changes.extend(addressing.iter().flat_map(|it| it.changes.clone()));
             if difference.is_some() || form == Form::Json {
                 form.print(report, Report::page)?;
             }
@@ -173,7 +207,7 @@ impl SyncArgs {
         Err(Failure { reason: Some("CHECK_FAILED"), check: failed, ..failure })
     }
 
-    fn checks(&self, source: &Source, invalid: usize) -> Vec<CheckLine> {
+    fn checks(&self, source: &Source, lists: &Lists, invalid: usize) -> Vec<CheckLine> {
         let skippable = |check: CheckLine, advice: &str| CheckLine {
             skippable: true,
             skipped: !check.passed && self.skip.contains(&check.name),
@@ -182,7 +216,7 @@ impl SyncArgs {
         };
         let users = source.entries.iter().filter(|it| self.policy.covers(&it.address)).count();
         let scope = if self.policy.domain.is_empty() { "" } else { " in the domains of --domain" };
-        let end = source.truncation.as_deref();
+        let end = source.truncation.as_deref().or(lists.truncation.as_deref());
         vec![
             CheckLine {
                 advice: "check the query or the program that wrote the file".into(),
@@ -209,17 +243,15 @@ impl SyncArgs {
         ]
     }
 
-    fn removal_check(&self, difference: &Difference) -> CheckLine {
-        let losses = difference.losses();
-        let limit = self.max_removals.unwrap_or((difference.enabled / 10).max(1));
-        let value =
-            format!("{losses} accounts to disable or remove, with {} enabled", difference.enabled);
+    fn removal_check(&self, name: &str, losses: usize, total: usize, found: &str) -> CheckLine {
+        let limit = self.max_removals.unwrap_or((total / 10).max(1));
+        let value = format!("{losses} {found}");
         CheckLine {
             advice: format!(
                 "if that is intended, add --max-removals {losses}. If the file lists only some \
                  users, add --missing keep or --domain"
             ),
-            ..CheckLine::new("mass-removal", value, &format!("at most {limit}"), losses <= limit)
+            ..CheckLine::new(name, value, &format!("at most {limit}"), losses <= limit)
         }
     }
 
@@ -234,11 +266,12 @@ impl SyncArgs {
         }
         if !report.failed.is_empty() {
             let verb = if self.how.plan { "would be" } else { "were" };
-            let what = format!("The changes of {} accounts {verb} rejected.", report.failed.len());
+            let items = if self.lists.files().next().is_some() { "items" } else { "accounts" };
+            let what = format!("The changes of {} {items} {verb} rejected.", report.failed.len());
             let failure = Failure { why: report.rejected(), ..Failure::new(Exit::Failed, what) };
             return Err(Failure { reason: Some("SYNC_INCOMPLETE"), ..failure });
         }
-        if self.how.plan && !report.changes.is_empty() {
+        if self.how.plan && !(report.changes.is_empty() && report.list_changes.is_empty()) {
             return Err(
                 Failure::new(Exit::WouldChange, "Nothing was changed.").next(typed_command())
             );
@@ -251,6 +284,7 @@ impl SyncArgs {
 struct Transfer<'a> {
     args: &'a SyncArgs,
     source: &'a Source,
+    lists: &'a Lists,
     accounts: &'a Accounts,
     form: Form,
 }
@@ -264,6 +298,39 @@ impl Transfer<'_> {
             difference.skip_unhosted(hosted, &self.args.policy);
         }
         Ok(difference)
+    }
+
+    async fn compare_lists(&self) -> Result<Addressing> {
+        if self.lists.kinds.iter().all(|kind| *kind == Kind::Quota) {
+            return Ok(Addressing::default());
+        }
+        let accounts = self.accounts.list(ListAccountsRequest::default()).await?;
+        let forwards = self.accounts.forwards(ListForwardsRequest::default()).await?;
+        Ok(Addressing::between(
+            (self.source, self.lists),
+            (&accounts, &forwards),
+            &self.args.policy,
+        ))
+    }
+
+    async fn apply_lists(
+        &self,
+        addressing: Addressing,
+        admin: &Admin,
+        report: &mut Report,
+    ) -> Result {
+        let (client, is_plan) = (&connect(admin).await?, self.args.how.plan);
+        let calls = Calls { accounts: self.accounts, client, policy: &self.args.policy, is_plan };
+        let mut changes = calls.host(addressing.changes, report).await?;
+        calls.aliases(&changes, report).await?;
+        // The forwards that named a removed alias have followed its mailbox.
+        if !is_plan && changes.iter().any(|it| it.kind == Kind::Alias && !it.before.is_empty()) {
+            let rejected: HashSet<&str> = report.failed.iter().map(|it| &*it.address).collect();
+            changes = self.compare_lists().await?.changes;
+            changes.retain(|it| !rejected.contains(&*it.name));
+        }
+        calls.forwards(&changes, report).await?;
+        calls.quotas(self.lists, report).await
     }
 
     /// Sends the steps. Those that may succeed later are compared and sent again, while there is progress.

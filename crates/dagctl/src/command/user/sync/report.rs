@@ -3,6 +3,7 @@
 use dag_admin::text;
 use serde::Serialize;
 
+use super::addressing::Change;
 use super::difference::{Action, Kept, Step};
 use crate::checks::CheckLine;
 use crate::items::first_few;
@@ -19,7 +20,12 @@ pub struct Report {
     pub unchanged: usize,
     pub added_domains: Vec<String>,
     pub changes: Vec<Step>,
+    /// The changes of aliases, forwards, alias domains and quotas.
+    pub list_changes: Vec<Change>,
     pub kept: Vec<Kept>,
+    /// Users who get no mailbox.
+    #[serde(skip)]
+    pub skipped: Vec<String>,
     /// Accounts whose change the nodes rejected.
     pub failed: Vec<Rejected>,
     /// Lines that cannot be used.
@@ -51,6 +57,13 @@ impl Report {
             Action::Remove => &mut self.removed,
         } += 1;
         self.changes.push(step);
+    }
+
+    /// Records the change of a list's item, or why it was rejected.
+    pub fn record(&mut self, change: Change, rejection: Option<String>) {
+        let Some(why) = rejection else { return self.list_changes.push(change) };
+        let why = format!("{}: {why}", change.kind.noun());
+        self.failed.push(Rejected { address: change.name, line: change.line, why });
     }
 
     pub fn invalid(&self) -> Vec<String> {
@@ -92,6 +105,14 @@ impl Report {
             let steps = self.changes.iter().filter(|step| step.action == action);
             section(title, first_few(steps.map(describe).collect()));
         }
+        let change = |it: &Change| match &it.after[..] {
+            [] => format!("{} {}: removed", it.kind.noun(), it.name),
+            after => format!("{} {}: {}", it.kind.noun(), it.name, after.join(", ")),
+        };
+        section(
+            "Aliases, forwards and quotas",
+            first_few(self.list_changes.iter().map(change).collect()),
+        );
         section("New hosted domains", first_few(self.added_domains.clone()));
         let kept = self.kept.iter().map(|it| format!("{}: {}", it.address, it.fields.join(", ")));
         section(

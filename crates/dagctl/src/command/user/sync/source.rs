@@ -3,6 +3,7 @@
 //! What is not understood makes its line invalid. No problem quotes a cell other than an address or a title, because
 //! any cell may be a password.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 
 use credentials::{Password, passwd};
@@ -88,8 +89,7 @@ impl Source {
         if bytes.starts_with(b"SQLite format 3\0") {
             return Err("it is an SQLite database; pass the output of a query instead".into());
         }
-        let decoded = is_utf16(bytes).then(|| from_utf16(bytes)).transpose()?;
-        let bytes = decoded.as_ref().map_or(bytes, String::as_bytes);
+        let bytes = &*decoded(bytes)?;
         let start = passwd::lines(bytes)?.take(PREAMBLE_LINES_MAX);
         let start: Vec<_> = start.map(|(_, line)| String::from_utf8_lossy(line)).collect();
         let lines = passwd::lines(bytes)?.skip(preamble(&start, &args.ignore));
@@ -254,6 +254,11 @@ pub fn is_utf16(bytes: &[u8]) -> bool {
     bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff")
 }
 
+/// Converts UTF-16 to UTF-8, and leaves other bytes as they are.
+pub fn decoded(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
+    Ok(if is_utf16(bytes) { from_utf16(bytes)?.into_bytes().into() } else { bytes.into() })
+}
+
 fn from_utf16(bytes: &[u8]) -> Result<String, String> {
     let unit = if bytes[0] == 0xff { u16::from_le_bytes } else { u16::from_be_bytes };
     let (pairs, rest) = bytes.as_chunks();
@@ -319,12 +324,12 @@ fn check_lock(stored: &str, args: &ReadArgs) -> Result<(), String> {
 }
 
 /// The rules that SQL clients draw, and the empty rows of spreadsheets.
-fn is_decoration(text: &str) -> bool {
+pub fn is_decoration(text: &str) -> bool {
     text.chars().all(|it| "-+|,; \t".contains(it))
 }
 
 /// The count in psql's last line, such as `(2 rows)`.
-fn stated_rows(text: &str) -> Option<usize> {
+pub fn stated_rows(text: &str) -> Option<usize> {
     let (count, word) = text.strip_prefix('(')?.strip_suffix(')')?.split_once(' ')?;
     count.parse().ok().filter(|_| word.chars().all(char::is_alphabetic))
 }

@@ -1,0 +1,216 @@
+//! Watches the Postfix that is connected to this machine's gateway, and gives it the certificates for SNI.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use dag_api::admin::v1::PostfixState;
+use files::Access;
+use serde::Deserialize;
+
+use super::shared::{certificate_files, leaf};
+use crate::enrol::place::{self, Place};
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+
+/// Settings that decide which mail is accepted, and that have no reason to differ between servers.
+const COMPARED: [&str; 13] = [
+    "body_checks",
+    "header_checks",
+    "message_size_limit",
+    "milter_default_action",
+    "recipient_delimiter",
+    "smtpd_client_restrictions",
+    "smtpd_end_of_data_restrictions",
+    "smtpd_helo_restrictions",
+    "smtpd_recipient_restrictions",
+    "smtpd_relay_restrictions",
+    "smtpd_sender_restrictions",
+    "smtpd_tls_security_level",
+    "virtual_alias_maps",
+];
+/// Filters, whose addresses may differ. Only their number is compared.
+const COUNTED: [&str; 3] = ["content_filter", "non_smtpd_milters", "smtpd_milters"];
+const OTHERS: [&str; 4] =
+    ["config_directory", "daemon_directory", "tls_server_sni_maps", "virtual_mailbox_maps"];
+const SNI_MAP: &str = "holdfast-sni";
+const QUEUE_INTERVAL: Duration = Duration::from_secs(30);
+const TIME_LIMIT: Duration = Duration::from_secs(30);
+
+/// What is remembered from look to look.
+#[derive(Default)]
+pub struct Watch {
+    was_stopped: bool,
+    /// When the queue was read, with the number of late messages and the age of the oldest.
+    queue: Option<(Instant, (u64, u64))>,
+}
+
+/// A line of `postqueue -j`.
+#[derive(Deserialize)]
+struct Queued {
+    queue_name: String,
+    arrival_time: u64,
+    recipients: Vec<Recipient>,
+}
+
+#[derive(Deserialize)]
+struct Recipient {
+    #[serde(default)]
+    delay_reason: String,
+}
+
+impl Watch {
+    /// None unless a Postfix is connected. Mail that has waited for longer than `limit` is late.
+    pub async fn look(&mut self, place: &Place, limit: Duration) -> Result<Option<PostfixState>> {
+        let Some(settings) = settings(place).await? else { return Ok(None) };
+        let is_stopped = !is_running(&settings).await?;
+        // A restart is no finding.
+        let running = !(std::mem::replace(&mut self.was_stopped, is_stopped) && is_stopped);
+        if self.queue.is_none_or(|(read, _)| read.elapsed() >= QUEUE_INTERVAL) {
+            let now = jiff::Timestamp::now().as_second().unsigned_abs();
+            self.queue =
+                Some((Instant::now(), late(&run(&["postqueue", "-j"]).await?, now, limit)));
+        }
+        let (late_messages, oldest_ms) = self.queue.map(|it| it.1).unwrap_or_default();
+        let words = |name: &str| settings[name].split([',', ' ', '\t']).filter(|it| !it.is_empty());
+        let digest = |name| {
+            let hash = blake3::hash(words(name).collect::<Vec<_>>().join(" ").as_bytes());
+            u64::from_be_bytes(std::array::from_fn(|at| hash.as_bytes()[at]))
+        };
+        let compared = COMPARED.map(|name| (name.into(), digest(name)));
+        let counted = COUNTED.map(|name| (name.into(), words(name).count() as u64));
+        Ok(Some(PostfixState {
+            running,
+            late_messages,
+            oldest_ms,
+            settings: compared.into_iter().chain(counted).collect(),
+        }))
+    }
+}
+
+/// The number of late messages, and the age of the oldest in milliseconds. Mail that is held, or that another server
+/// defers, is not late.
+fn late(listing: &str, now: u64, limit: Duration) -> (u64, u64) {
+    let is_ours = |it: &Recipient| {
+        ["holdfast", "]:24", "lookup", "resolver failure", "transport unavailable"]
+            .iter()
+            .any(|word| it.delay_reason.contains(word))
+    };
+    let is_stuck = |it: &Queued| {
+        ["maildrop", "incoming"].contains(&&*it.queue_name) || it.recipients.iter().any(is_ours)
+    };
+    let queued = listing.lines().filter_map(|line| serde_json::from_str::<Queued>(line).ok());
+    let ages = queued
+        .filter(|it| it.queue_name != "hold" && is_stuck(it))
+        .map(|it| now.saturating_sub(it.arrival_time));
+    ages.filter(|age| *age >= limit.as_secs())
+        .fold((0, 0), |(count, oldest), age| (count + 1, oldest.max(age * 1_000)))
+}
+
+/// Makes Postfix choose among the installed certificates as the gateway does. It changes nothing if Postfix does so.
+pub async fn offer_certificates(place: &Place) -> Result {
+    let Some(settings) = settings(place).await? else { return Ok(()) };
+    let mut found = Vec::new();
+    for file in certificate_files(place) {
+        found.extend(
+            place::read(&file)?.and_then(|text| Some((leaf(&text)?, blake3::hash(&text), file))),
+        );
+    }
+    found.sort_by_key(|it| it.0.expiry);
+    let mut lines = BTreeMap::new();
+    for (details, digest, file) in &found {
+        for host in &details.hosts {
+            let key = host.trim_start_matches('*');
+            lines.insert(key, format!("# {digest}\n{key} {}\n", file.display()));
+        }
+    }
+    let source = Path::new(&settings["config_directory"]).join(SNI_MAP);
+    let (text, table) =
+        (lines.into_values().collect::<String>(), format!("hash:{}", source.display()));
+    let (applied, tables) = (place.state(SNI_MAP), &settings["tls_server_sni_maps"]);
+    if place::read(&applied)?.unwrap_or_default() == text.as_bytes()
+        && (text.is_empty() || tables.contains(&table))
+    {
+        return Ok(());
+    }
+    // The table contains the keys, and gets the mode of its source.
+    place::write(&source, text.as_bytes(), Access::mode(0o600))?;
+    run(&["postmap", "-F", &table]).await?;
+    if !tables.contains(&table) {
+        run(&["postconf", "-e", &format!("tls_server_sni_maps={table} {tables}")]).await?;
+    }
+    if is_running(&settings).await? {
+        run(&["postfix", "reload"]).await?;
+    }
+    place::write(&applied, text.as_bytes(), Access::mode(0o600))
+}
+
+/// The settings that matter here, if a Postfix is connected to the gateway.
+async fn settings(place: &Place) -> Result<Option<BTreeMap<&'static str, String>>> {
+    if *place != Place::system()
+        || !Path::new("/usr/sbin/postconf").exists()
+        || !Path::new("/etc/postfix/main.cf").exists()
+    {
+        return Ok(None);
+    }
+    let names: Vec<&str> = COMPARED.into_iter().chain(COUNTED).chain(OTHERS).collect();
+    let text = run(&[&["postconf"][..], &names].concat()).await?;
+    let value =
+        |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(" ="));
+    let settings: BTreeMap<_, _> = names
+        .into_iter()
+        .map(|name| (name, value(name).unwrap_or_default().trim().to_owned()))
+        .collect();
+    Ok(settings["virtual_mailbox_maps"].contains("/lookup:recipient").then_some(settings))
+}
+
+/// `postfix status` would write to the mail log each time. `master -t` succeeds if no master is running.
+async fn is_running(settings: &BTreeMap<&str, String>) -> Result<bool> {
+    Ok(!output(&[&format!("{}/master", settings["daemon_directory"]), "-t"])
+        .await?
+        .status
+        .success())
+}
+
+async fn run(words: &[&str]) -> Result<String> {
+    let output = output(words).await?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(failed(words).why(String::from_utf8_lossy(&output.stderr).trim())),
+    }
+}
+
+async fn output(words: &[&str]) -> Result<std::process::Output> {
+    let mut command = tokio::process::Command::new(Path::new("/usr/sbin").join(words[0]));
+    command.args(&words[1..]).stdin(Stdio::null()).kill_on_drop(true);
+    let output = tokio::time::timeout(TIME_LIMIT, command.output()).await;
+    output.unwrap_or_else(|late| Err(late.into())).map_err(|error| failed(words).why(error))
+}
+
+fn failed(words: &[&str]) -> Failure {
+    Failure::new(Exit::Failed, format!("Cannot run {}.", words[0]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_mail_that_waits_for_this_server_is_late() {
+        let line = |queue: &str, time: u64, reason: &str| {
+            format!(
+                r#"{{"queue_name": "{queue}", "arrival_time": {time}, "recipients": [{{"delay_reason": "{reason}"}}]}}"#
+            )
+        };
+        let ours = "connect to n1[holdfast/lmtp]: Connection refused";
+        let lines = [
+            line("deferred", 100, ours),
+            line("maildrop", 50, ""),
+            line("deferred", 990, ours),
+            line("hold", 1, ours),
+            line("deferred", 1, "host mx.example.net[192.0.2.9] said: 451 greylisted"),
+        ];
+        assert_eq!(late(&lines.join("\n"), 1_000, Duration::from_secs(60)), (2, 950_000));
+    }
+}
