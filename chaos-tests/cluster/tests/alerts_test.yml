@@ -78,6 +78,22 @@ tests:
         expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
         exp_samples: []
 
+  - name: a stopped Postfix is reported until it runs again
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x20'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="POSTFIX_STOPPED"}'
+        values: '1x9 0x10'
+    promql_expr_test:
+      - eval_time: 5m
+        expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastPostfixFailing", severity="warning"}', value: 1}
+      - eval_time: 15m
+        expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        exp_samples: []
+
   - name: damaged messages and a failing disk are reported until they are repaired
     interval: 1m
     input_series:

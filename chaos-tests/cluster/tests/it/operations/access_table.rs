@@ -215,7 +215,10 @@ fn is_served(listener: &str, method: &Method) -> bool {
         }
         _ => &["/holdfast.peer."],
     };
-    packages.iter().any(|package| method.path.starts_with(package))
+    // Gateways reach only the clients' listener.
+    let is_of_machines = method.path.starts_with("/holdfast.admin.v1.MachineService/");
+    (listener == "clients" && is_of_machines)
+        || packages.iter().any(|package| method.path.starts_with(package))
 }
 
 /// `anonymous`: the listeners that ask for no certificate.
