@@ -14,9 +14,12 @@ pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certifi
 
 /// Commands whose work grows with their input or with the data, even in a plan, and those that contact no node.
 /// An entry includes its subcommands.
-const BULK: [&str; 35] = [
+const BULK: [&str; 40] = [
     "backup",
     "cert",
+    "cert install",
+    "cert renew",
+    "cert uninstall",
     "completion",
     "dag restore",
     "db compress",
@@ -42,11 +45,13 @@ const BULK: [&str; 35] = [
     "man",
     "postfix",
     "report",
+    "site add",
     "snapshot fetch",
     "snapshot folders",
     "snapshot mailboxes",
     "snapshot messages",
     "snapshot verify",
+    "upkeep",
     "user export",
     "user list",
     "user sync",
@@ -56,8 +61,9 @@ const BULK: [&str; 35] = [
 const LISTS: [(&str, &str); 2] = [("mailbox create", "addresses"), ("mailbox delete", "mailboxes")];
 
 /// Commands that work through databases or follow an operation, unless they only plan.
-const FOLLOWING: [&str; 21] = [
+const FOLLOWING: [&str; 23] = [
     "dag recover",
+    "dag timeouts",
     "db create",
     "db move",
     "db rebalance",
@@ -76,6 +82,7 @@ const FOLLOWING: [&str; 21] = [
     "ops cancel",
     "site activate",
     "site rehearse",
+    "site remove",
     "snapshot create",
     "witness replace",
 ];

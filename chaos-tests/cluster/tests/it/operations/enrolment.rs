@@ -1,6 +1,6 @@
 //! `dagctl init`, `join` and `invite`. Each machine is a directory and a loopback address.
 
-mod first_year;
+pub mod first_year;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -409,6 +409,7 @@ fn every_changing_command_has_a_case() -> anyhow::Result<()> {
     let accepted = all_cases().filter(|(_, is_accepted)| *is_accepted).map(|(line, _)| *line);
     let accepted = accepted
         .chain(crate::backup::backup_restore::ACCEPTED)
+        .chain(crate::operations::enrolment::first_year::ACCEPTED)
         .chain(crate::operations::drift::ACCEPTED);
     let accepted: Vec<&str> = accepted.chain(prepared::ACCEPTED).collect();
     // These ask no DAG. `backup_admin`, `console_signals`, `customers` and `status_page` test their plans.

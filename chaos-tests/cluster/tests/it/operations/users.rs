@@ -232,7 +232,7 @@ async fn a_sync_carries_aliases_forwards_alias_domains_and_quotas() -> anyhow::R
     run(&sync(&[("--forwards", "team@example.org|nobody\n")])?, 4, "forward list")?;
     run(&sync(&[("--quotas", "cat@example.org|1MB\n")])?, 1, "cat@example.org: quota")?;
 
-    // A grant is no forward, and follows a renamed mailbox.
+    // A grant is no forward, and does not pass to an address's next owner.
     let mail = client(&cluster, CALM)?;
     let owners = async |address: &str| {
         let request = ResolveAddressRequest { address: address.into(), delimiters: "+".into() };
@@ -242,9 +242,11 @@ async fn a_sync_carries_aliases_forwards_alias_domains_and_quotas() -> anyhow::R
     ensure!(owners("b@example.org").await? == [ANN, "bob@example.org"]);
     ensure!(owners(ANN).await? == [ANN]);
     ensure!(!ask::json(&cluster, "forward list")?.to_string().contains("send-as"));
-    run("mailbox remove-address bob@example.org bob@example.org", 0, "")?;
-    ensure!(owners("b@example.org").await?.contains(&ANN.to_owned()));
     run("user send-as remove ann@example.org b@example.org", 0, "withdrawn")?;
-    ensure!(!owners("b@example.org").await?.contains(&ANN.to_owned()));
+    ensure!(owners("b@example.org").await? == ["bob@example.org"]);
+    run("user send-as add ann@example.org b@example.org", 0, "granted")?;
+    run("mailbox remove-address bob@example.org bob@example.org", 0, "")?;
+    run("user add bob@example.org --generate", 0, "a new mailbox")?;
+    ensure!(owners("bob@example.org").await? == ["bob@example.org"]);
     Ok(())
 }

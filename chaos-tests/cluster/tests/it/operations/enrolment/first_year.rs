@@ -8,6 +8,9 @@ use serde_json::Value;
 
 use super::{Fleet, MACHINES, MAIL_AUTHORITY, PATIENCE, eventually};
 
+/// The commands whose accepted plans are tested here.
+pub const ACCEPTED: [&str; 1] = ["site remove beta"];
+
 impl Fleet {
     fn json(&self, machine: &str, line: &str) -> Result<Value> {
         Ok(serde_json::from_str(&self.run(machine, &format!("{line} -o json"))?)?)
@@ -51,7 +54,9 @@ async fn a_site_is_added_and_removed_and_the_first_gateway_follows() -> Result<(
     fleet.serves("n3", &authority)?;
 
     fleet.refuses("n1", "site remove main", "it is the active site")?;
-    fleet.run("n1", "site remove beta")?;
+    let (code, plan) = fleet.start("n1", "site remove beta --plan", "")?.end()?;
+    ensure!(code == 10 && plan.contains("DB1@n3"), "{plan}");
+    fleet.run("n1", ACCEPTED[0])?;
     fleet.power_off("n3");
     ensure!(!fleet.run("n1", "site status")?.contains("beta"));
     fleet.run("n1", "status --wait-healthy --timeout 120")?;
