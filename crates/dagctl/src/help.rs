@@ -17,7 +17,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Maintain", "db copy node witness site dag baseline"),
     ("Back up and recover", "backup snapshot"),
     ("Customers", "notice link report"),
-    ("Set up", "init join invite postfix cert access completion"),
+    ("Set up", "init join invite postfix cert upkeep access completion"),
     ("Try", "demo local help"),
 ];
 

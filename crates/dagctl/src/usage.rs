@@ -84,7 +84,7 @@ const WORDS: [(&str, &str); 28] = [
 ];
 
 /// The last words of the commands, and the flags, that remove data, or take a service or a right away.
-const DESTRUCTIVE: &str = "activate block cancel delete disable down drain erase forget kill pause \
+const DESTRUCTIVE: &str = "uninstall activate block cancel delete disable down drain erase forget kill pause \
     purge recover reform remove remove-address replace reseed reset restore revoke salvage suspend \
     --wipe";
 

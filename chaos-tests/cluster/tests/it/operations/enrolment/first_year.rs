@@ -82,7 +82,12 @@ async fn certificates_renew_unless_blocked_and_the_backup_restores_through_init(
     fleet.run("n3", "backup init repository --spare-key spare.key")?;
     let watched = [("n2", "node"), ("n2", "gateway"), ("n2", "operator"), ("vault", "backup")];
     let all = || watched.iter().map(|it| fleet.expiries(it.0, it.1)).collect::<Result<Vec<_>>>();
-    let first = eventually(all)?;
+    // Until its next report, n2 is listed with the certificates that last a year.
+    let first = eventually(|| {
+        let (first, year) = (all()?, fleet.expiries("n1", "node")?);
+        ensure!(first.iter().all(|it| *it < year), "{first:?}");
+        Ok(first)
+    })?;
     let blocked = fleet.root("n4").join("etc/holdfast/backup/client.pem");
     let key = fleet.root("n2").join("etc/holdfast/tls/node.key");
     let unchanged = [fs::read(&blocked)?, fs::read(&key)?];
