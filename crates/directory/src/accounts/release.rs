@@ -9,6 +9,8 @@
 //! | is that of the primary address | It is removed. | It moves to the new one, unless that has its own. |
 //! | is that of an alias | It is removed. | It is removed. |
 //!
+//! A mailbox's send-as grants are treated as the forward of its primary address is.
+//!
 //! A parked mailbox keeps its own forward and its place in those that list it, because a merge parks a renamed one
 //! between two commands. It gets no mail through them.
 //!
@@ -29,6 +31,7 @@ use dag_types::{MailboxId, StateView};
 use super::history::{self, History};
 use super::order::Merged;
 use super::record::{FORWARDS, ForwardRecord, Stamp, Target, forward, key, name_id, page, row};
+use super::routing::{grants_of, is_grants};
 use crate::address::{self, Address};
 use crate::apply::Verdict;
 use crate::record::MailboxRecord;
@@ -179,7 +182,8 @@ pub(crate) fn apply<V: StateView>(
     if departures.all.is_empty() {
         return Ok(());
     }
-    for (address, Departure { mailbox, .. }) in &departures.all {
+    for (address, Departure { mailbox, .. }) in departures.all.iter().filter(|it| !is_grants(it.0))
+    {
         let earlier = released(&*change, address)?;
         let had_others = earlier.is_some_and(|it| it.had_others || it.mailbox != *mailbox);
         let record = ReleaseRecord { mailbox: mailbox.clone(), had_others };
@@ -304,8 +308,10 @@ impl OwnerReader {
             let rows: Vec<MailboxRecord>;
             (rows, next) = page(old, MAILBOXES, &after, usize::MAX)?;
             for address in rows.iter().flat_map(MailboxRecord::texts).map(str::to_ascii_lowercase) {
-                let own: Option<ForwardRecord> = row(old, FORWARDS, &name_id(&address))?;
-                removed.extend(own.filter(|it| !it.is_present()).map(|it| (it.id, address)));
+                for source in [grants_of(&address), address] {
+                    let own: Option<ForwardRecord> = row(old, FORWARDS, &name_id(&source))?;
+                    removed.extend(own.filter(|it| !it.is_present()).map(|it| (it.id, source)));
+                }
             }
         }
         Ok(Self { removed })
@@ -356,8 +362,10 @@ impl Departures {
             } else if now.is_some_and(|it| !it.has_alias(address)) {
                 departures.promoted.extend((!is_primary).then(|| name_id(address)));
             } else if *is_primary {
-                let own = departures.demoted.entry(name_id(address)).or_default();
-                own.add(view, address, mailbox.clone(), true)?;
+                for source in [address, &grants_of(address)] {
+                    let own = departures.demoted.entry(name_id(source)).or_default();
+                    own.add(view, address, mailbox.clone(), true)?;
+                }
             }
         }
         Ok(departures)
@@ -448,7 +456,15 @@ impl Departures {
             .filter(|text| !text.starts_with("*@"))
             .min_by_key(|text| !was_primary && address::is_parked(text))
             .map(|text| Target { address: text.into(), folded: text.to_ascii_lowercase() });
-        self.primaries.extend(was_primary.then(|| (name_id(address), address.into())));
+        if was_primary {
+            let successor = successor.as_ref().map(|it| Target {
+                address: grants_of(&it.address),
+                folded: grants_of(&it.folded),
+            });
+            self.all.insert(grants_of(address), Departure { mailbox: mailbox.clone(), successor });
+            self.primaries
+                .extend([address.into(), grants_of(address)].map(|it| (name_id(&it), it)));
+        }
         self.all.insert(address.into(), Departure { mailbox, successor });
         Ok(())
     }

@@ -207,3 +207,44 @@ fn a_domain_counts_as_synced_until_an_operator_adds_it() {
     other.merge(&site, 0);
     assert!(synced(&site).is_empty() && synced(&other).is_empty());
 }
+
+#[test]
+fn send_as_grants_follow_a_renamed_mailbox_and_meet_the_changes_of_a_lost_site() {
+    let owners = |site: &Site, address| site.resolve(address).owners;
+    let mut granted = site();
+    granted.forward(&routing::grants_of(ANN), &[BOB]);
+    assert_eq!(owners(&granted, ANN), [ANN, BOB]);
+    assert_eq!(owners(&granted, BOB), [BOB]);
+
+    let mut renamed = granted.clone();
+    readdress(&mut renamed, ANN, &[ANNA], &[ANN]);
+    add_another(&mut renamed, ANN, 7);
+    assert_eq!(owners(&renamed, ANNA), [ANNA, BOB]);
+    assert_eq!(owners(&renamed, ANN), [ANN]);
+
+    let mut withdrawn = granted.clone();
+    withdrawn.forward(&routing::grants_of(ANN), &[]);
+    renamed.merge(&granted, 0);
+    assert_eq!(owners(&renamed, ANNA), [ANNA, BOB]);
+    renamed.merge(&withdrawn, 0);
+    assert_eq!(owners(&renamed, ANNA), [ANNA]);
+
+    for purged in [ANN, BOB] {
+        let mut site = granted.clone();
+        purge(&mut site, purged);
+        add_another(&mut site, purged, 7);
+        assert_eq!(owners(&site, ANN), [ANN]);
+    }
+}
+
+#[test]
+fn an_alias_domain_follows_the_addresses_of_its_target() {
+    let mut site = Site { has_stamps: true, ..Site::with(&[ANN, BOB]) };
+    site.domain("b.example", false);
+    site.forward("@b.example", &["@a.example"]);
+    site.forward(BOARD, &[ANN, BOB]);
+    assert_eq!(site.resolve("board@b.example").targets, [ANN, BOB]);
+    assert_eq!(site.resolve("bob+x@b.example").targets, ["bob+x@a.example"]);
+    assert!(site.resolve("nobody@b.example").targets.is_empty());
+    assert!(site.try_forward("@a.example", &["@b.example"]).is_err());
+}

@@ -115,7 +115,7 @@ impl<V: StateView> Router<'_, V> {
     /// `from` is the source of the forward that lists the address.
     fn step(&self, folded: &str, from: &str) -> Result<Step, Fault<V::Error>> {
         for name in self.names(folded) {
-            let is_grant = self.proposed.is_none() && local_of(&name).ends_with(SEND_AS);
+            let is_grant = self.proposed.is_none() && is_grants(&name);
             let forward = self.forward(&name)?.filter(|_| !is_grant);
             if (forward.is_none() || name == from) && self.exact_mailbox(&name)?.is_some() {
                 return Ok(Step::Mailbox);
@@ -149,10 +149,8 @@ impl<V: StateView> Router<'_, V> {
     ) -> Result<Vec<String>, Fault<V::Error>> {
         let mut mailboxes = Vec::from_iter(mailbox.cloned());
         let granting = forward.filter(|it| mailbox.is_none() && !it.source.starts_with('@'));
-        let granted = |it: &MailboxRecord| {
-            let address = it.address.to_ascii_lowercase();
-            self.forward(&format!("{}{SEND_AS}@{}", local_of(&address), domain_of(&address)))
-        };
+        let granted =
+            |it: &MailboxRecord| self.forward(&grants_of(&it.address.to_ascii_lowercase()));
         let granted = mailbox.map(granted).transpose()?.flatten();
         for target in granting.into_iter().chain(&granted).flat_map(|forward| &forward.targets) {
             mailboxes.extend(self.mailbox(&target.folded)?);
@@ -160,6 +158,15 @@ impl<V: StateView> Router<'_, V> {
         let owners: BTreeSet<String> = mailboxes.into_iter().map(|it| it.address).collect();
         Ok(owners.into_iter().collect())
     }
+}
+
+/// The source of the row that holds the send-as grants of a mailbox with this primary address.
+pub fn grants_of(address: &str) -> String {
+    format!("{}{SEND_AS}@{}", local_of(address), domain_of(address))
+}
+
+pub(super) fn is_grants(source: &str) -> bool {
+    local_of(source).ends_with(SEND_AS)
 }
 
 fn local_of(address: &str) -> &str {

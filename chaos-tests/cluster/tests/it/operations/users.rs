@@ -248,5 +248,6 @@ async fn a_sync_carries_aliases_forwards_alias_domains_and_quotas() -> anyhow::R
     run("mailbox remove-address bob@example.org bob@example.org", 0, "")?;
     run("user add bob@example.org --generate", 0, "a new mailbox")?;
     ensure!(owners("bob@example.org").await? == ["bob@example.org"]);
+    ensure!(owners("b@example.org").await? == [ANN, "b@example.org"]);
     Ok(())
 }

@@ -3,7 +3,7 @@
 use dag_admin::accounts::{Accounts, Mode, key};
 use dag_client::v1::ForwardChange;
 use dag_types::DagVersion;
-use directory::accounts::routing::SEND_AS;
+use directory::accounts::routing::grants_of;
 use serde::Serialize;
 
 use crate::admin::Admin;
@@ -70,14 +70,14 @@ async fn change(args: GrantArgs, is_granted: bool, admin: &Admin, form: Form) ->
     let accounts = Accounts::connect(&admin.clone().because(args.how.reason)).await?;
     let found = accounts.resolve(&args.address).await?;
     let primary = found.mailbox_address;
-    let Some((local, domain)) = primary.rsplit_once('@').filter(|it| !it.0.contains('+')) else {
+    if primary.is_empty() || primary.contains('+') {
         let failure = Failure::new(Exit::Failed, what).why(format!(
             "{} has no mailbox, or the mailbox's primary address contains a plus sign; the users \
              that a forward lists may send with its address without a grant",
             args.address
         ));
         return Err(failure.next(format!("dagctl mailbox create {}", quoted(&args.address))));
-    };
+    }
     let grant = accounts.grants().await?.into_iter().find(|it| key(&it.source) == key(&primary));
     let mut targets = grant.map(|it| it.targets).unwrap_or_default();
     // A grant outlasts `user remove`, and can still be withdrawn.
@@ -90,11 +90,7 @@ async fn change(args: GrantArgs, is_granted: bool, admin: &Admin, form: Form) ->
     } else if targets.iter().all(|it| key(it) != key(&user)) {
         targets.push(user.clone());
     }
-    let change = ForwardChange {
-        source: format!("{local}{SEND_AS}@{domain}"),
-        targets,
-        ..Default::default()
-    };
+    let change = ForwardChange { source: grants_of(&primary), targets, ..Default::default() };
     let mode = Mode { dry_run: args.how.plan, add_domains: false };
     let results = accounts.set_forwards(vec![change], mode).await?;
     let names = [format!("The right of {user} to send as {primary}")];
