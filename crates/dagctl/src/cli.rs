@@ -211,7 +211,7 @@ pub enum Command {
     Cert(cert::CertCommand),
     /// Run the service that renews certificates and watches Postfix
     ///
-    /// The package runs this as holdfast-upkeep on every machine. It does not end by itself.
+    /// The package runs this as holdfast-upkeep on every machine. It runs until it is stopped.
     Upkeep(crate::command::upkeep::UpkeepArgs),
     /// Connect this machine's Postfix to its gateway
     #[command(subcommand)]

@@ -2,11 +2,14 @@
 
 use dag_admin::accounts::{Accounts, key};
 use dag_client::v1::DomainChange;
+use enrolment::layout::Terms;
 use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, show_plan};
 use crate::command::mailbox::entries;
+use crate::enrol::installation::TERMS;
+use crate::enrol::place;
 use crate::enrol::services::Service;
 use crate::enrol::settings::SettingsFile;
 use crate::exit::Exit;
@@ -73,7 +76,15 @@ pub async fn run(command: DomainCommand, target: &TargetArgs, admin: &Admin, for
 fn expect_unconfigured(domains: &[String], target: &TargetArgs) -> Result {
     let Some(profile) = target.profile()? else { return Ok(()) };
     let file = Service::Gateway.settings(&profile.place);
-    let Some(settings) = SettingsFile::read(&file)? else { return Ok(()) };
+    let Some(settings) = SettingsFile::read(&file)? else {
+        let terms: Terms = place::load(&profile.place.profile().join(TERMS))?.unwrap_or_default();
+        if let Some(first) = domains.iter().find(|it| key(it) == key(&terms.layout.domain)) {
+            warn(&format!(
+                "warning: `init` wrote {first} into `auth.domain`; it stays hosted until you change that key on every server"
+            ));
+        }
+        return Ok(());
+    };
     for setting in ["auth.domain", "postfix.domains", "lmtp.create_mailboxes_in"] {
         let mut values = settings.text(setting).into_iter().chain(settings.texts(setting));
         if let Some(domain) = values.find(|value| domains.iter().any(|it| key(it) == key(value))) {

@@ -99,7 +99,7 @@ pub async fn change(
             let awaited =
                 response.awaited_nodes.iter().map(|it| format!("{it} has not adopted it"));
             return Err(awaited.fold(failure, Failure::why).next(
-                "start, replace or remove these nodes; the change then completes by itself",
+                "start, replace or remove these nodes; the change then completes automatically",
             ));
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -91,6 +91,7 @@ const INDEPENDENT: &[&[Case]] = &[
         ("mailbox join ivy@example.org --into ann@example.org", true),
     ],
     &[("site release", true), ("site remove alpha", false), ("site remove nowhere", false)],
+    &[("site add beta --server x=192.0.2.9", false)],
     &[("user sync LIST", false), ("user sync USERS", true)],
     &[("mail recover ann@example.org --item 77", false)],
     &[("dag restore", false), ("mailbox restore ann@example.org --from-backup", false)],

@@ -1,5 +1,6 @@
 //! `dagctl site add` and `dagctl site remove`. Each is a sequence of other commands, and resumes where it stopped.
 
+use std::fmt;
 use std::time::Duration;
 
 use dag_admin::dag_file::Timeouts;
@@ -37,6 +38,8 @@ pub struct AddArgs {
     keep_timeouts: bool,
     #[command(flatten)]
     tokens: TokenArgs,
+    #[command(flatten)]
+    how: ChangeArgs,
 }
 
 /// Which site is removed.
@@ -59,9 +62,16 @@ struct Outcome<'a> {
     copies: Vec<String>,
 }
 
+impl fmt::Display for Outcome<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}, with the copies {}", self.servers.join(", "), self.copies.join(", "))
+    }
+}
+
 /// Changes the timeouts, invites the servers one after the other, and gives them copies.
 pub async fn add(args: AddArgs, target: &TargetArgs, admin: &Admin, form: Form) -> Result {
-    let (site, admin) = (args.site.trim(), &admin.at_least(PATIENCE));
+    let (site, admin) =
+        (args.site.trim(), &admin.at_least(PATIENCE).because(args.how.reason.clone()));
     let status = admin.get_status().await?;
     let invalid =
         Failure::new(Exit::Usage, format!("Cannot add the site {site:.60}; nothing was changed."));
@@ -86,33 +96,32 @@ pub async fn add(args: AddArgs, target: &TargetArgs, admin: &Admin, form: Form) 
         args.server.iter().map(|it| Machine { site: site.into(), ..it.clone() }).collect();
     invite::check_servers(&servers, target, &status)
         .map_err(|it| Failure { what: invalid.what.clone(), ..it })?;
+    let names: Vec<String> = servers.iter().map(|it| it.name.clone()).collect();
+    if args.how.plan {
+        let outcome = Outcome { site, copies: copies_on(&names, &status), servers: names };
+        let timeouts = if args.keep_timeouts { "" } else { " sets the timeout profile wan, and" };
+        form.print(&outcome, |it| format!("Adding site {site}{timeouts} adds {it}."))?;
+        return Err(plan_result(&[], site, "be added", &typed_command()));
+    }
     if !args.keep_timeouts {
-        timeouts::change(Timeouts::Wan, "dagctl site add".into(), admin, form).await?;
+        timeouts::change(Timeouts::Wan, args.how.reason.clone(), admin, form).await?;
     }
     for server in &servers {
         invite::run(&InviteArgs::of_new_site(server, &args.tokens), target, admin.deadline(), form)
             .await?;
     }
     let status = admin.get_status().await?;
-    let (nodes, mut copies) = (servers_of(&status, site), Vec::new());
-    for (turn, database) in
-        status.databases.iter().filter(|it| !it.canary && !it.holding).enumerate()
+    let (copies, present) = (copies_on(&names, &status), copies_in(&status, site));
+    for copy in
+        copies.iter().filter(|it| !present.iter().any(|known| known.eq_ignore_ascii_case(it)))
     {
-        for node in nodes.iter().cycle().skip(turn * COPIES).take(COPIES.min(nodes.len())) {
-            let copy = format!("{}@{}", database.name, node.name);
-            if !database.copy_nodes.contains(&node.node_id) {
-                form.say(format!("Building the copy {copy}."));
-                patiently(async || {
-                    seed::run(subcommand(&["add", &copy, "--follow"])?, admin, inner(form)).await
-                })
-                .await
-                .map_err(resumable)?;
-            }
-            copies.push(copy);
-        }
+        form.say(format!("Building the copy {copy}."));
+        let words = ["add", copy, "--follow", "--reason", &args.how.reason];
+        patiently(async || seed::run(subcommand(&words)?, admin, inner(form)).await)
+            .await
+            .map_err(resumable)?;
     }
-    let outcome =
-        Outcome { site, servers: nodes.iter().map(|it| it.name.clone()).collect(), copies };
+    let outcome = Outcome { site, servers: names, copies };
     form.print_line(&outcome, |_| {
         format!("Site {site} has copies of every database.\nNext: dagctl site rehearse {site}")
     })
@@ -125,18 +134,10 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
         (args.site.trim(), &admin.at_least(PATIENCE).because(args.how.reason.clone()));
     let status = admin.get_status().await?;
     check_removal(&status, site, args.accept_loss)?;
-    let nodes = servers_of(&status, site);
-    let mut copies = Vec::new();
-    for database in &status.databases {
-        let here = nodes.iter().filter(|it| database.copy_nodes.contains(&it.node_id));
-        copies.extend(here.map(|node| format!("{}@{}", database.name, node.name)));
-    }
-    let outcome =
-        Outcome { site, servers: nodes.iter().map(|it| it.name.clone()).collect(), copies };
-    let listed =
-        format!("{}, and the copies {}", outcome.servers.join(", "), outcome.copies.join(", "));
+    let servers = servers_of(&status, site).iter().map(|it| it.name.clone()).collect();
+    let outcome = Outcome { site, servers, copies: copies_in(&status, site) };
     if args.how.plan {
-        form.print(&outcome, |_| format!("Removing site {site} removes {listed}."))?;
+        form.print(&outcome, |it| format!("Removing site {site} removes {it}."))?;
         return Err(plan_result(&[], site, "be removed", &typed_command()));
     }
     for copy in &outcome.copies {
@@ -196,6 +197,27 @@ fn check_removal(status: &GetStatusResponse, site: &str, accepts_loss: bool) -> 
 fn servers_of<'a>(status: &'a GetStatusResponse, site: &str) -> Vec<&'a NodeIdentity> {
     let servers = status.nodes.iter().filter(|it| !it.witness).filter_map(|it| it.node.as_ref());
     servers.filter(|it| it.site == site).collect()
+}
+
+/// The copies that a new site gets. The order in which its servers were typed has no effect.
+fn copies_on(servers: &[String], status: &GetStatusResponse) -> Vec<String> {
+    let mut servers = servers.to_vec();
+    servers.sort_by_key(|it| it.to_ascii_lowercase());
+    let databases = status.databases.iter().filter(|it| !it.canary && !it.holding);
+    let copies = databases.enumerate().flat_map(|(turn, database)| {
+        let chosen = servers.iter().cycle().skip(turn * COPIES).take(COPIES.min(servers.len()));
+        chosen.map(move |server| format!("{}@{server}", database.name))
+    });
+    copies.collect()
+}
+
+fn copies_in(status: &GetStatusResponse, site: &str) -> Vec<String> {
+    let servers = servers_of(status, site);
+    let copies = status.databases.iter().flat_map(|database| {
+        let here = servers.iter().filter(|it| database.copy_nodes.contains(&it.node_id));
+        here.map(|node| format!("{}@{}", database.name, node.name))
+    });
+    copies.collect()
 }
 
 /// A step is refused for a moment while the voters follow the one before it.

@@ -9,11 +9,17 @@ use serde_json::Value;
 use super::{Fleet, MACHINES, MAIL_AUTHORITY, PATIENCE, eventually};
 
 /// The commands whose accepted plans are tested here.
-pub const ACCEPTED: [&str; 1] = ["site remove beta"];
+pub const ACCEPTED: [&str; 2] = ["site add beta --server n3={n3}", "site remove beta"];
 
 impl Fleet {
     fn json(&self, machine: &str, line: &str) -> Result<Value> {
         Ok(serde_json::from_str(&self.run(machine, &format!("{line} -o json"))?)?)
+    }
+
+    fn plans(&self, line: &str, text: &str) -> Result<()> {
+        let (code, plan) = self.start("n1", &format!("{line} --plan"), "")?.end()?;
+        ensure!(code == 10 && plan.contains(text), "{plan}");
+        Ok(())
     }
 
     /// When each certificate of this purpose on a machine expires.
@@ -39,7 +45,9 @@ async fn a_site_is_added_and_removed_and_the_first_gateway_follows() -> Result<(
     fleet.lints("n1", &["NO_BACKUP"])?;
 
     // The lease cannot grow while one node still has the short one.
-    let add = "site add beta --server n3={n3}";
+    let [add, remove] = ACCEPTED;
+    fleet.plans(add, "DB1@n3")?;
+    ensure!(fleet.json("n1", "dag timeouts")?["profile"] == "default");
     fleet.power_off("w");
     fleet.refuses("n1", "dag timeouts wan --timeout 15", "w has not adopted it")?;
     fleet.serves("n1", &authority)?;
@@ -54,9 +62,8 @@ async fn a_site_is_added_and_removed_and_the_first_gateway_follows() -> Result<(
     fleet.serves("n3", &authority)?;
 
     fleet.refuses("n1", "site remove main", "it is the active site")?;
-    let (code, plan) = fleet.start("n1", "site remove beta --plan", "")?.end()?;
-    ensure!(code == 10 && plan.contains("DB1@n3"), "{plan}");
-    fleet.run("n1", ACCEPTED[0])?;
+    fleet.plans(remove, "DB1@n3")?;
+    fleet.run("n1", remove)?;
     fleet.power_off("n3");
     ensure!(!fleet.run("n1", "site status")?.contains("beta"));
     fleet.run("n1", "status --wait-healthy --timeout 120")?;
