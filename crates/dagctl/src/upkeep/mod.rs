@@ -9,11 +9,12 @@
 //! | [`renewer`] | renews the certificates of all machines, where the CA keys are |
 //! | [`shared`] | keeps and applies the files that every server has |
 //! | [`monitoring`] | opens a server to its consoles, and lists the gateways for a console |
-//! | [`postfix`] | watches Postfix, and gives it the certificates for SNI |
+//! | [`postfix`], [`queue`] | watches Postfix, retries its mail, and gives it the certificates for SNI |
 
 pub mod holdings;
 pub mod monitoring;
 pub mod postfix;
+mod queue;
 pub mod renewer;
 pub mod shared;
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use dag_api::admin::v1::PostfixState;
 use files::Access;
-use serde::Deserialize;
 
+use super::queue::Queue;
 use super::shared::{certificate_files, leaf};
 use crate::enrol::place::{self, Place};
 use crate::exit::Exit;
@@ -36,6 +36,8 @@ const OTHERS: [&str; 4] =
     ["config_directory", "daemon_directory", "tls_server_sni_maps", "virtual_mailbox_maps"];
 const SNI_MAP: &str = "holdfast-sni";
 const QUEUE_INTERVAL: Duration = Duration::from_secs(30);
+/// How many deferred messages are retried after each reading of the queue.
+const RETRIED: usize = 10;
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 /// What is remembered from look to look.
@@ -44,20 +46,8 @@ pub struct Watch {
     was_stopped: bool,
     /// When the queue was read, with the number of late messages and the age of the oldest.
     queue: Option<(Instant, (u64, u64))>,
-}
-
-/// A line of `postqueue -j`.
-#[derive(Deserialize)]
-struct Queued {
-    queue_name: String,
-    arrival_time: u64,
-    recipients: Vec<Recipient>,
-}
-
-#[derive(Deserialize)]
-struct Recipient {
-    #[serde(default)]
-    delay_reason: String,
+    /// The messages that were retried then.
+    retried: Vec<String>,
 }
 
 impl Watch {
@@ -69,8 +59,11 @@ impl Watch {
         let running = !(std::mem::replace(&mut self.was_stopped, is_stopped) && is_stopped);
         if self.queue.is_none_or(|(read, _)| read.elapsed() >= QUEUE_INTERVAL) {
             let now = jiff::Timestamp::now().as_second().unsigned_abs();
-            self.queue =
-                Some((Instant::now(), late(&run(&["postqueue", "-j"]).await?, now, limit)));
+            let queue = Queue::parse(&run(&["postqueue", "-j"]).await?);
+            self.queue = Some((Instant::now(), queue.late(now, limit)));
+            if !is_stopped {
+                self.retry(&queue.deferred()).await?;
+            }
         }
         let (late_messages, oldest_ms) = self.queue.map(|it| it.1).unwrap_or_default();
         let words = |name: &str| settings[name].split([',', ' ', '\t']).filter(|it| !it.is_empty());
@@ -87,25 +80,19 @@ impl Watch {
             settings: compared.into_iter().chain(counted).collect(),
         }))
     }
-}
 
-/// The number of late messages, and the age of the oldest in milliseconds. Mail that is held, or that another server
-/// defers, is not late.
-fn late(listing: &str, now: u64, limit: Duration) -> (u64, u64) {
-    let is_ours = |it: &Recipient| {
-        ["holdfast", "]:24", "lookup", "resolver failure", "transport unavailable"]
-            .iter()
-            .any(|word| it.delay_reason.contains(word))
-    };
-    let is_stuck = |it: &Queued| {
-        ["maildrop", "incoming"].contains(&&*it.queue_name) || it.recipients.iter().any(is_ours)
-    };
-    let queued = listing.lines().filter_map(|line| serde_json::from_str::<Queued>(line).ok());
-    let ages = queued
-        .filter(|it| it.queue_name != "hold" && is_stuck(it))
-        .map(|it| now.saturating_sub(it.arrival_time));
-    ages.filter(|age| *age >= limit.as_secs())
-        .fold((0, 0), |(count, oldest), age| (count + 1, oldest.max(age * 1_000)))
+    /// After an outage, Postfix would wait for up to an hour more. A few messages show whether service is back.
+    async fn retry(&mut self, deferred: &[&str]) -> Result {
+        let is_back = self.retried.drain(..).any(|id| !deferred.contains(&&*id));
+        if is_back && deferred.len() > RETRIED {
+            return run(&["postqueue", "-f"]).await.map(drop);
+        }
+        for id in deferred.iter().take(RETRIED) {
+            run(&["postqueue", "-i", id]).await?;
+            self.retried.push((*id).to_owned());
+        }
+        Ok(())
+    }
 }
 
 /// Makes Postfix choose among the installed certificates as the gateway does. It changes nothing if Postfix does so.
@@ -190,27 +177,4 @@ async fn output(words: &[&str]) -> Result<std::process::Output> {
 
 fn failed(words: &[&str]) -> Failure {
     Failure::new(Exit::Failed, format!("Cannot run {}.", words[0]))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_mail_that_waits_for_this_server_is_late() {
-        let line = |queue: &str, time: u64, reason: &str| {
-            format!(
-                r#"{{"queue_name": "{queue}", "arrival_time": {time}, "recipients": [{{"delay_reason": "{reason}"}}]}}"#
-            )
-        };
-        let ours = "connect to n1[holdfast/lmtp]: Connection refused";
-        let lines = [
-            line("deferred", 100, ours),
-            line("maildrop", 50, ""),
-            line("deferred", 990, ours),
-            line("hold", 1, ours),
-            line("deferred", 1, "host mx.example.net[192.0.2.9] said: 451 greylisted"),
-        ];
-        assert_eq!(late(&lines.join("\n"), 1_000, Duration::from_secs(60)), (2, 950_000));
-    }
 }
