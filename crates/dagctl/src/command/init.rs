@@ -36,6 +36,9 @@ use crate::repository::{PointArgs, RepositoryArgs, SettingsArgs};
 use crate::suggestion::quoted;
 use crate::way::TlsArgs;
 
+/// This file of the state directory says that the cluster comes from a backup.
+const RESTORE_MARK: &str = "from-backup";
+
 const LEDGER: &str = "init.state";
 /// Holds the CAs until this machine has joined and the cluster is complete.
 const AUTHORITIES: &str = "ca";
@@ -210,6 +213,7 @@ pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
     }
     let _lock = place.lock("inviter", "`init` or `invite`")?;
     let ledger: Ledger = place::load(&file)?.unwrap_or_default();
+    check_restore(args, &place, ledger.phase())?;
     if ledger.phase() == Phase::Finished {
         return repeat(args, &place, &ledger, &wanted, form);
     }
@@ -250,6 +254,30 @@ pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
     postfix.map_err(|failure| failure.why("the cluster was created nevertheless"))
 }
 
+/// Once the creation has started, an empty cluster cannot pass for a restored one, nor an unfinished restore for a new
+/// cluster.
+fn check_restore(args: &InitArgs, place: &Place, phase: Phase) -> Result {
+    let has_started =
+        phase == Phase::Finished || (phase == Phase::Creating && place.state("dag.toml").exists());
+    let (why, next) = match (args.restore.is_some(), place.state(RESTORE_MARK).exists()) {
+        (true, false) if has_started => (
+            "an earlier run has created the cluster without `--restore`",
+            "to restore instead, see \"Start again\" in docs/enrolment.md",
+        ),
+        (false, true) if has_started && phase != Phase::Finished => (
+            "an earlier run has started to restore a backup, and has not finished",
+            "repeat the command with `--restore`",
+        ),
+        _ => return Ok(()),
+    };
+    Err(refused(
+        Refusal::LayoutFixed,
+        "The command differs from the earlier one; nothing was changed.",
+    )
+    .why(why)
+    .next(next))
+}
+
 /// Examines this machine with a token of a cluster that no machine can belong to.
 fn check_new_machine(place: &Place, own: &Terms) -> Result {
     let mut ledger = Ledger::default();
@@ -271,6 +299,12 @@ async fn create(
     // The timeouts are measured once, because a second run must define the same DAG.
     let file = place.state("dag.toml");
     if !file.exists() {
+        let mark = place.state(RESTORE_MARK);
+        if args.restore.is_some() {
+            place::write(&mark, b"", Access::mode(0o600))?;
+        } else if mark.exists() {
+            fs::remove_file(mark)?;
+        }
         let timeouts = match args.timeouts.as_deref() {
             Some("fast") => Timeouts::Fast,
             Some("wan") => Timeouts::Wan,

@@ -70,6 +70,8 @@ struct Applied {
     replaced: Vec<String>,
     /// False without systemd.
     restarted: bool,
+    /// Settings that stay, and that may keep ours from having their effect.
+    warnings: Vec<&'static str>,
 }
 
 /// Executes the command.
@@ -130,7 +132,8 @@ fn apply(front_toml: &Path, replace: bool, alerts_to: &[String]) -> Result<Appli
         setup::restarts().iter().try_for_each(|command| execute(command).map(drop))?;
         verify(&setup)?;
     }
-    Ok(Applied { replaced: changes.into_iter().map(|it| it.old).collect(), restarted })
+    let warnings = setup::warnings(&execute(&["postconf", "-n"])?, &execute(&["postconf", "-M"])?);
+    Ok(Applied { replaced: changes.into_iter().map(|it| it.old).collect(), restarted, warnings })
 }
 
 /// Adds the domains of these addresses, and this machine's own, to `postfix.alert_domains` unless they are hosted.
@@ -276,6 +279,6 @@ impl Applied {
         } else {
             "Postfix is configured. systemd is not running, so restart the gateway and Postfix yourself."
         };
-        replaced + result
+        self.warnings.iter().fold(replaced + result, |text, it| format!("{text}\nWarning: {it}"))
     }
 }

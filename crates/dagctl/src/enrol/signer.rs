@@ -56,7 +56,39 @@ pub fn read_mail_certificate(certificate: &Path, key: &Path) -> Result<Issued> {
             pem::load("mail", file, |_| Ok(())).map_err(|it| failure.clone().why(it))?;
         Ok::<_, Failure>(String::from_utf8_lossy(&bytes).into_owned())
     };
-    Ok(Issued { certificate: text(certificate)?, key: text(key)? })
+    let issued = Issued { certificate: text(certificate)?, key: text(key)? };
+    check_chain(&issued.certificate).map_err(|why| failure.why(why))?;
+    Ok(issued)
+}
+
+/// Rejects a chain that no client accepts, and warns of one that a client with this machine's CAs would not.
+fn check_chain(text: &str) -> Result<(), String> {
+    use certificates::{client, details};
+    use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
+    use tokio_rustls::rustls::{CertificateError as Why, Error};
+
+    let chain = pem::chain(text.as_bytes())?;
+    let Some((leaf, others)) = chain.split_first() else { return Ok(()) };
+    let is_self_signed = details::is_signed_by(leaf, leaf);
+    if !others.is_empty() && !chain.iter().any(|it| details::is_signed_by(leaf, it)) {
+        return Err("none of the other certificates in the chain has signed the first".into());
+    }
+    let name = ServerName::try_from("name.invalid").expect("it is a valid name");
+    match client::verify(client::system_roots(), leaf, others, &name, UnixTime::now()) {
+        Err(Error::InvalidCertificate(Why::InvalidPurpose | Why::InvalidPurposeContext { .. })) => {
+            return Err("the certificate is not for a server".into());
+        }
+        Err(Error::InvalidCertificate(Why::UnknownIssuer))
+            if others.is_empty() && !is_self_signed =>
+        {
+            crate::output::warn(
+                "warning: the file has no intermediate certificate, and this machine does not trust its issuer. \
+             With certbot, use fullchain.pem.",
+            )
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 /// The CAs of a cluster, and what they sign with.

@@ -15,7 +15,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 
 /// Settings that decide which mail is accepted, and that have no reason to differ between servers.
-const COMPARED: [&str; 13] = [
+const COMPARED: [&str; 14] = [
     "body_checks",
     "header_checks",
     "message_size_limit",
@@ -28,6 +28,7 @@ const COMPARED: [&str; 13] = [
     "smtpd_relay_restrictions",
     "smtpd_sender_restrictions",
     "smtpd_tls_security_level",
+    "transport_maps",
     "virtual_alias_maps",
 ];
 /// Filters, whose addresses may differ. Only their number is compared.

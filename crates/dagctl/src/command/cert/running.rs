@@ -178,7 +178,7 @@ async fn renew(place: Place, dir: Option<PathBuf>, admin: &Admin, form: Form) ->
     })
 }
 
-/// The certificates that their machines warn of, and that a CA of the cluster could renew.
+/// The certificates in the last third of their life that a CA of the cluster could renew.
 fn overdue(round: &Round) -> Vec<String> {
     let now_ms = jiff::Timestamp::now().as_millisecond().unsigned_abs();
     let reports = round
@@ -187,6 +187,10 @@ fn overdue(round: &Round) -> Vec<String> {
         .filter(|it| it.age_ms < crate::upkeep::STALE_MS)
         .filter_map(|it| it.report.as_ref());
     let held = reports.flat_map(|report| report.certificates.iter().map(move |it| (report, it)));
-    let due = held.filter(|(_, it)| !it.der.is_empty() && it.warn_ms <= now_ms);
+    let is_due = |it: certificates::details::Details| {
+        it.expiry.saturating_sub(it.lifetime / 3).as_millis() <= now_ms.into()
+    };
+    let due =
+        held.filter(|(_, it)| certificates::details::Details::of(&it.der).is_some_and(is_due));
     due.map(|(report, it)| format!("{} on {}", it.name, report.name)).collect()
 }

@@ -177,6 +177,33 @@ impl Setup {
     }
 }
 
+/// What an operator's settings do to ours, from the output of `postconf -n` and `postconf -M`.
+pub fn warnings(main: &str, master: &str) -> Vec<&'static str> {
+    let present = |name: &str| {
+        let mut settings = main.lines().filter_map(|line| line.split_once('='));
+        items(settings.find(|it| it.0.trim() == name).map_or("", |it| it.1))
+    };
+    let is_loopback =
+        |it: &&str| ["loopback-only", "localhost", "127.0.0.1", "[::1]", "::1"].contains(it);
+    let interfaces = present("inet_interfaces");
+    let is_replaced = master.split_whitespace().any(|it| it == SUBMISSION[1]);
+    let all = [
+        (
+            !interfaces.is_empty() && interfaces.iter().all(is_loopback),
+            "`inet_interfaces` lets only this machine connect. Run `postconf -e inet_interfaces=all`, and restart Postfix.",
+        ),
+        (
+            !present("transport_maps").is_empty(),
+            "`transport_maps` takes precedence. Mail for a hosted domain that it covers does not reach the gateway.",
+        ),
+        (
+            is_replaced && !present("smtpd_sender_restrictions").is_empty(),
+            "Your `smtpd_sender_restrictions` do not apply on ports 587 and 465. To keep them, put them in `smtpd_recipient_restrictions`.",
+        ),
+    ];
+    all.into_iter().filter(|it| it.0).map(|it| it.1).collect()
+}
+
 /// A value that does what both the old and the wanted one do, if there is one.
 fn merged(name: &str, old: &str, wanted: &str) -> Option<String> {
     let (has, needs) = (items(old), items(wanted));

@@ -153,6 +153,7 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
         .await
         .map_err(resumable)?;
     }
+    crate::enrol::cluster::revoke(&outcome.servers, admin).await;
     form.print(&outcome, |_| {
         format!("Site {site} is removed. Stop its servers, and erase their disks.")
     })

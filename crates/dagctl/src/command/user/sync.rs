@@ -321,6 +321,13 @@ impl Transfer<'_> {
     ) -> Result {
         let (client, is_plan) = (&connect(admin).await?, self.args.how.plan);
         let calls = Calls { accounts: self.accounts, client, policy: &self.args.policy, is_plan };
+        for change in addressing.conflicts {
+            let owner = change.before.join(", ");
+            let why = format!(
+                "it is an alias of {owner}, whom the file does not list; --overwrite moves it"
+            );
+            report.record(change, Some(why));
+        }
         let mut changes = calls.host(addressing.changes, report).await?;
         calls.aliases(&changes, report).await?;
         // The forwards that named a removed alias have followed its mailbox.

@@ -50,6 +50,8 @@ impl Change {
 #[derive(Debug, Default)]
 pub struct Addressing {
     pub changes: Vec<Change>,
+    /// Aliases that belong to a user whom the file does not list.
+    pub conflicts: Vec<Change>,
     /// How many items exist for which the lists decide.
     pub existing: usize,
 }
@@ -87,15 +89,18 @@ impl Addressing {
         let existing = current.values().filter(|it| it.3 && decides(it.0, it.1)).count();
 
         let keys = |it: &[String]| it.iter().map(|it| key(it)).collect::<BTreeSet<_>>();
-        let mut changes = Vec::new();
+        let (mut changes, mut conflicts) = (Vec::new(), Vec::new());
         for row in rows {
             let before = current.remove(&(row.kind == Kind::Alias, key(&row.name)));
+            let is_foreign =
+                before.is_some_and(|it| it.0 == Kind::Alias && !it.3 && !policy.overwrite);
             let before = before.map_or(&[][..], |it| it.2);
             // Admin panels list each mailbox as a forward to itself.
             let is_void = keys(&row.values) == BTreeSet::from([key(&row.name)]);
             let after = if is_void { &[][..] } else { &row.values };
             if !row.values.is_empty() && keys(before) != keys(after) {
-                changes.push(Change { after: after.to_vec(), ..Change::of(row, before.to_vec()) });
+                let list = if is_foreign { &mut conflicts } else { &mut changes };
+                list.push(Change { after: after.to_vec(), ..Change::of(row, before.to_vec()) });
             }
         }
         let missing = current.into_values().filter(|it| it.3 && decides(it.0, it.1));
@@ -109,7 +114,7 @@ impl Addressing {
         removals.sort_by(|one, other| one.name.cmp(&other.name));
         // A removal comes first, because it may break what would otherwise be a loop.
         removals.extend(changes);
-        Self { changes: removals, existing }
+        Self { changes: removals, conflicts, existing }
     }
 
     /// How many items would go because their list no longer has them.

@@ -100,7 +100,7 @@ impl Lists {
             return Err("it contains NUL bytes, so it is damaged or is not a text file".into());
         }
         self.kinds.push(kind);
-        let (noun, mut count) = (kind.noun(), 0);
+        let (noun, mut count, mut has_header) = (kind.noun(), 0, false);
         for (line, text) in passwd::lines(&bytes)? {
             let lossy = String::from_utf8_lossy(text);
             let Some(row) = passwd::content(&lossy).filter(|it| !is_decoration(it)) else {
@@ -115,7 +115,10 @@ impl Lists {
             let is_separator = |it: char| it.is_whitespace() || "|,;\"".contains(it);
             let cells: Vec<&str> = row.split(is_separator).filter(|it| !it.is_empty()).collect();
             // A header, or Excel's `sep=` line.
-            if count == 0 && !row.contains(['@', '.']) {
+            let has_size = cells.iter().any(|it| it.starts_with(|it: char| it.is_ascii_digit()));
+            if count == 0 && !row.contains(['@', '.']) && !has_size && !has_header {
+                has_header = !row.trim_start_matches('"').starts_with("sep=");
+                check_header(kind, &cells)?;
                 continue;
             }
             count += 1;
@@ -153,6 +156,26 @@ impl Lists {
     }
 }
 
+/// Fails if a header says that the columns mean something else than their position does.
+fn check_header(kind: Kind, cells: &[&str]) -> Result<(), String> {
+    let Some((first, rest)) = cells.split_first() else { return Ok(()) };
+    let (first, rest) = (first.to_lowercase(), rest.join("_").to_lowercase());
+    let is_target = ["goto", "target", "dest"].iter().any(|it| first.starts_with(it));
+    if kind != Kind::Quota && (is_target || rest.starts_with("alias") || rest.starts_with("source"))
+    {
+        return Err(format!(
+            "its header has {first} first; swap the columns, so that the target comes last"
+        ));
+    }
+    let is_unit = |it: &&str| ["kb", "mb", "gb", "kib", "mib", "gib"].contains(it);
+    match rest.split(|it: char| !it.is_alphanumeric()).find(is_unit) {
+        Some(unit) if kind == Kind::Quota => Err(format!(
+            "its header has the unit {unit}, but a plain number means bytes; move the unit into each row"
+        )),
+        _ => Ok(()),
+    }
+}
+
 fn values(kind: Kind, cells: &[&str]) -> Result<Vec<String>, String> {
     match (kind, cells) {
         (_, []) => Err("the second column is empty".into()),
@@ -185,4 +208,27 @@ fn domain(text: &str) -> Result<String, String> {
     let name = format!("@{}", folded(text.strip_prefix('@').unwrap_or(text)));
     Address::parse(&format!("x{name}")).map_err(|error| format!("a domain is invalid: {error}"))?;
     Ok(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_neither_hides_a_row_nor_contradicts_the_columns() {
+        let problems = |kind, text: &str| {
+            let mut lists = Lists::default();
+            lists.add(kind, text.as_bytes()).map(|()| lists.problems.len())
+        };
+        assert_eq!(problems(Kind::Forward, "sep=,\naddress,goto\na@x.org,b@x.org\n"), Ok(0));
+        assert_eq!(problems(Kind::Quota, "bob,5GB\na@x.org,5GB\n"), Ok(1));
+        assert_eq!(problems(Kind::Alias, "alias,user\ninfo,bob\n"), Ok(1));
+        for (kind, header) in [
+            (Kind::Forward, "goto,address"),
+            (Kind::Alias, "user,alias"),
+            (Kind::Quota, "user,Quota (MB)"),
+        ] {
+            assert!(problems(kind, &format!("{header}\n")).is_err(), "{header}");
+        }
+    }
 }
