@@ -37,7 +37,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 fn methods(pool: &DescriptorPool) -> Result<String, String> {
     let option = pool.get_extension_by_name("holdfast.access.v1.access");
     let option = option.ok_or("roles.proto declares no option `access`")?;
-    let every_role = "roles: Some(Roles::of(&Role::ALL)), delegable: true";
+    let every_role = "roles: Some(Roles::of(&Role::ALL)), delegable: true, delegate_roles: None";
     let mut rows = Vec::from(STANDARD.map(|path| (path.to_owned(), every_role.to_owned())));
     for service in pool.services() {
         for method in service.methods() {
@@ -55,26 +55,27 @@ fn methods(pool: &DescriptorPool) -> Result<String, String> {
     Ok(format!("&[\n{}]", rows.iter().enumerate().map(row).collect::<String>()))
 }
 
-/// `Method::roles` and `Method::delegable` in Rust; none unless the method names either roles or anyone.
+/// The fields of `Method` about access, in Rust; none unless the method names either roles or anyone.
 fn roles(method: &MethodDescriptor, option: &ExtensionDescriptor) -> Option<String> {
     let options = method.options();
     let access = options.get_extension(option);
     let access = access.as_message()?;
     let is_open = access.get_field_by_name("anyone")?.as_bool()?;
     let delegable = access.get_field_by_name("delegable")?.as_bool()?;
-    let mut roles = Vec::new();
-    for role in access.get_field_by_name("roles")?.as_list()? {
-        // `Role::ALL` is in the order of the enum, which begins with UNSPECIFIED.
-        let place = role.as_enum_number().filter(|number| *number > 0)? - 1;
-        roles.push(format!("Role::ALL[{place}]"));
-    }
-    match (is_open, roles.is_empty()) {
-        (true, true) => Some("roles: None, delegable: true".into()),
-        (false, false) => {
-            Some(format!("roles: Some(Roles::of(&[{}])), delegable: {delegable}", roles.join(", ")))
+    let roles = |field| {
+        let mut roles = Vec::new();
+        for role in access.get_field_by_name(field)?.as_list()? {
+            // `Role::ALL` is in the order of the enum, which begins with UNSPECIFIED.
+            let place = role.as_enum_number().filter(|number| *number > 0)? - 1;
+            roles.push(format!("Role::ALL[{place}]"));
         }
-        _ => None,
-    }
+        let set = format!("Some(Roles::of(&[{}]))", roles.join(", "));
+        Some(if roles.is_empty() { "None".to_owned() } else { set })
+    };
+    let (roles, own) = (roles("roles")?, roles("delegate_roles")?);
+    let delegable = delegable || is_open;
+    (is_open == (roles == "None"))
+        .then(|| format!("roles: {roles}, delegable: {delegable}, delegate_roles: {own}"))
 }
 
 fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {

@@ -214,6 +214,7 @@ mod tests {
             settings: Settings::DEFAULT,
             seeds: Vec::new(),
             losses: vec![],
+            past_losses: vec![],
             merges: vec![],
             access: Default::default(),
             drift: Default::default(),

@@ -99,6 +99,7 @@ pub enum Code {
     PostfixQueueOld,
     PostfixDiffers,
     UpkeepFailing,
+    GatewayStopped,
 }
 
 impl Code {
@@ -186,7 +187,7 @@ impl Code {
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 66] = [
+pub const CODES: [(Code, &str, &str); 67] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -519,6 +520,11 @@ pub const CODES: [(Code, &str, &str); 66] = [
         Code::UpkeepFailing,
         "UPKEEP_FAILING",
         "read `journalctl -u holdfast-upkeep` on that machine, and see docs/upkeep.md",
+    ),
+    (
+        Code::GatewayStopped,
+        "GATEWAY_STOPPED",
+        "start holdfast-front on NODE, as described in docs/runbooks/gateway-down.md",
     ),
 ];
 

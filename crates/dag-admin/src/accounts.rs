@@ -1,6 +1,6 @@
 //! Calls for accounts, domains and forwards: whole lists, and changes with a result for each item.
 
-use dag_api::Problem;
+use dag_api::{Problem, Reason};
 use dag_client::v1::{
     Account, AccountChange, DomainChange, ExportAccountsRequest, Forward, ForwardChange,
     ItemResult, ListAccountsRequest, ListForwardsRequest, ListHostedDomainsRequest,
@@ -12,10 +12,14 @@ use directory::accounts::routing::SEND_AS;
 use tonic::Code;
 use unicode_normalization::UnicodeNormalization as _;
 
+use crate::addresses::{alias_warning, folding_warning};
 use crate::admin::Admin;
 use crate::connect::{connect, failure};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+
+/// The targets of a forward that are checked for typing errors.
+const TARGETS_CHECKED: usize = 20;
 
 /// The directory's accounts, domains and forwards.
 pub struct Accounts {
@@ -156,6 +160,52 @@ impl Accounts {
         let response = self.client.set_forwards(request).await;
         let results = response.map_err(cannot("change the forwards"))?.results;
         expect_results(&results, count).map(|()| results)
+    }
+
+    /// What a forward would do that its author may not expect. `aliases` finds those of a mailbox by its ID.
+    pub async fn forward_warnings(
+        &self,
+        source: &str,
+        targets: &[String],
+        aliases: impl AsyncFnOnce(&str) -> Result<Vec<String>>,
+    ) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        if targets.is_empty() {
+            return Ok(warnings);
+        }
+        warnings.extend(folding_warning(source));
+        let others = targets.iter().filter(|target| key(target) != key(source));
+        if others.clone().count() == targets.len()
+            && let Some(found) = self.resolve_if_known(source).await?
+            && let Some(mailbox) =
+                found.mailbox.filter(|_| key(&found.mailbox_address) == key(source))
+        {
+            warnings.push(format!(
+                "the mailbox {source} no longer receives this mail; to keep a copy, add {source} to the \
+                 targets"
+            ));
+            let addresses = [vec![source.to_owned()], aliases(&mailbox.mailbox_id).await?].concat();
+            let mut forwards =
+                vec![Forward { source: source.to_owned(), targets: targets.to_vec() }];
+            forwards.extend(self.forwards(ListForwardsRequest::default()).await?);
+            warnings.extend(alias_warning(&forwards, &addresses));
+        }
+        for target in others.filter(|it| !it.starts_with('@')).take(TARGETS_CHECKED) {
+            let found = self.resolve_if_known(target).await?;
+            if found.is_none_or(|found| found.domain_hosted && found.targets.is_empty()) {
+                warnings
+                    .push(format!("{target} has no mailbox or forward, so it receives nothing"));
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// An unknown address that is deferred must not keep an operator from adding its forward.
+    async fn resolve_if_known(&self, address: &str) -> Result<Option<ResolveAddressResponse>> {
+        match self.resolve(address).await {
+            Err(failure) if failure.is(Reason::MailboxRestoring) => Ok(None),
+            found => found.map(Some),
+        }
     }
 
     /// Where the mail for an address goes.

@@ -8,7 +8,12 @@ pub mod drain;
 pub mod seed;
 pub mod switchover;
 
-use crate::failure::Failure;
+use dag_api::admin::v1::change_activation_request::Change;
+use dag_api::admin::v1::{ChangeActivationRequest, ChangeActivationResponse};
+
+use crate::admin::{Admin, Client};
+use crate::failure::{Failure, Result};
+use crate::operation::ATTEMPT;
 use crate::words::quoted;
 
 /// What accompanies the request that executes a change.
@@ -49,6 +54,17 @@ fn command<'a>(words: &[&str], options: impl IntoIterator<Item = (&'a str, &'a s
 
 fn skips(checks: &[String]) -> impl Iterator<Item = (&str, &str)> {
     checks.iter().map(|check| ("skip", check.as_str()))
+}
+
+/// Changes where databases may become active.
+pub async fn change_activation(
+    change: Change,
+    reason: String,
+    admin: &Admin,
+) -> Result<ChangeActivationResponse> {
+    let request = ChangeActivationRequest { reason, change: Some(change) };
+    let doing = "Cannot change where databases may be active.";
+    admin.change(doing, ATTEMPT, &request, Client::change_activation).await
 }
 
 #[cfg(test)]

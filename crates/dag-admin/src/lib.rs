@@ -19,6 +19,7 @@
 //! | [`databases`] | creating databases, and waiting until they are mounted |
 //! | [`operation`] | long operations, and following them |
 //! | [`verdict`] | the conclusion from a status: how the DAG is, why, and what to do |
+//! | [`served`], [`losses`] | whether a user is served; from when mail may be missing |
 //! | [`view`] | the status of nodes, databases, copies, gates and sites, and the events |
 //! | [`trace`] | what became of messages, and the state of a mailbox, also without a majority |
 //! | [`customer`], [`evidence`] | a customer's domain or mailbox, and the evidence report about it |
@@ -52,6 +53,7 @@ pub mod exit;
 pub mod failure;
 pub mod folders;
 pub mod identity;
+pub mod losses;
 pub mod manifest;
 pub mod member;
 pub mod names;
@@ -63,6 +65,7 @@ pub mod recorded;
 pub mod recoveries;
 pub mod rights;
 mod round;
+pub mod served;
 pub mod snapshots;
 pub mod target;
 pub mod text;

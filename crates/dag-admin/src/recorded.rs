@@ -37,6 +37,9 @@ pub fn concerns_mail(action: &str, object: &str) -> bool {
 pub fn phrase(action: &str, object: &str) -> String {
     let noun = action.rsplit(' ').next().unwrap_or_default();
     let object = object.strip_prefix(&format!("{noun} ")).unwrap_or(object);
+    if object == noun {
+        return readable(action);
+    }
     let joint = if noun == "mail" { " in " } else { " " };
     format!("{}{joint}{object}", readable(action))
 }

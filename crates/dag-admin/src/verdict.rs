@@ -148,7 +148,9 @@ impl Verdict {
         let best = &*superseded::set_aside(best, responses);
         let causes = causes::of(best, responses);
         let (state, summary, action) = match judge(best, responses, &causes) {
-            (State::Well, ..) if !unanswered.is_empty() => unconfirmed(unanswered, asker),
+            (State::Well, ..) if !unanswered.is_empty() && !have_all_responded(best, responses) => {
+                unconfirmed(unanswered, asker)
+            }
             judged => judged,
         };
         Self { state, summary, action, causes, outlook: Outlook::of(best, responses) }
@@ -172,6 +174,16 @@ impl Verdict {
         let causes = best.map(|best| causes::of(best, &[])).unwrap_or_default();
         Self { state: State::Unknown, summary, action, causes, outlook: None }
     }
+}
+
+/// An address that is silent then belongs to no member, for example because its node was removed.
+fn have_all_responded(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> bool {
+    let responders =
+        responses.iter().filter(|it| it.dag_id == best.dag_id).flat_map(|it| &it.answered_by);
+    best.nodes
+        .iter()
+        .flat_map(|it| &it.node)
+        .all(|node| responders.clone().any(|it| it.node_id == node.node_id))
 }
 
 /// The caller notices a failure before the nodes do.
@@ -255,25 +267,31 @@ fn judge(
     (state, summary, action)
 }
 
-/// The verdict if the nodes serve every database, but the consoles' probes show that users cannot reach some.
+/// The verdict if the nodes serve every database, but users cannot reach some.
 fn unreached(best: &GetStatusResponse, causes: &[Cause]) -> Option<(State, String, Action)> {
-    let outage = best.probe_outage.as_ref()?;
-    let databases =
-        best.databases.iter().filter(|it| outage.database_ids.contains(&it.database_id));
-    let names = listed(&databases.map(|database| &database.name).collect::<Vec<_>>());
-    let what = match (outage.receiving, outage.reading) {
-        (true, false) => "receive",
-        (false, true) => "read",
-        _ => "receive or read",
-    };
-    let cause = causes.iter().find(|cause| cause.code == "PROBE_FAILING");
+    let cause = causes.iter().find(|cause| cause.is_about_access());
     let because = cause.map_or_else(String::new, |cause| format!(": {}", cause.summary));
-    let since = span(outage.failing_ms);
-    let summary = format!("users of {names} have been unable to {what} mail for {since}{because}");
     let action = cause.map_or_else(
         || Action::words("check the gateways, as described in docs/runbooks/probe-failing.md"),
         |cause| cause.action.clone(),
     );
+    let Some(outage) = &best.probe_outage else {
+        let summary = format!("no user is served, because every gateway is down{because}");
+        return crate::served::has_no_gateway(best, None).then_some((
+            State::Issue,
+            summary,
+            action,
+        ));
+    };
+    let databases =
+        best.databases.iter().filter(|it| outage.database_ids.contains(&it.database_id));
+    let names = listed(&databases.map(|database| &database.name).collect::<Vec<_>>());
+    let what =
+        crate::served::verbs([outage.receiving, outage.reading, !outage.sending_ids.is_empty()]);
+    let (how, since) =
+        (if outage.intermittent { "intermittently " } else { "" }, span(outage.failing_ms));
+    let summary =
+        format!("users of {names} have been {how}unable to {what} mail for {since}{because}");
     let state = if outage.failing_ms >= LONG_MS { State::Outage } else { State::Issue };
     Some((state, summary, action))
 }

@@ -376,7 +376,10 @@ fn a_node_that_does_not_respond_is_reported_before_the_others_miss_it() {
         let unanswered = vec![silent("a1"), silent("a2")];
         Verdict::of(&Survey { responses: world.0.clone(), unanswered })
     };
-    let early = of(&mut World::new());
+    assert_eq!(of(&mut World::new()).state, State::Well, "every member has responded");
+    let mut world = World::new();
+    world.0.truncate(1);
+    let early = of(&mut world);
     assert!(early.headline().starts_with("AT RISK: a1 and a2 did not respond"), "{early:#?}");
     assert!(early.action.wait);
     assert_eq!(of(World::new().lose_alpha()), verdict(World::lose_alpha));
@@ -395,8 +398,8 @@ fn users_without_service_are_an_outage_although_every_node_is_healthy() {
         world.best().probe_outage = Some(ProbeOutage {
             database_ids: vec![DB1],
             receiving: true,
-            reading: false,
             failing_ms,
+            ..ProbeOutage::default()
         });
         let verdict = verdict_of(&world);
         assert_eq!((verdict.state, verdict.action.wait), (state, false));

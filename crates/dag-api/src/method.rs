@@ -18,6 +18,8 @@ pub struct Method {
     pub roles: Option<Roles>,
     /// A delegate may call it.
     pub delegable: bool,
+    /// The delegate itself needs one of these. None: one of `roles`.
+    pub delegate_roles: Option<Roles>,
 }
 
 impl Method {

@@ -11,7 +11,9 @@
 mod confirmation;
 mod page;
 mod preview;
+pub mod proposal;
 mod shown;
+pub mod undrain;
 mod wish;
 
 use std::time::Duration;

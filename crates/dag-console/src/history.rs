@@ -114,6 +114,8 @@ pub struct History {
     troubles: Mutex<Troubles>,
     gateways: Mutex<Vec<GatewayState>>,
     derived: Mutex<Derived>,
+    /// With the hour in which it was computed.
+    usual_peak: Mutex<(u64, Option<u64>)>,
     generation: AtomicU64,
     /// When the audit log was last read, as Unix time. 0 before the first time.
     followed_ms: AtomicU64,
@@ -196,6 +198,16 @@ impl History {
         let now = calendar::now();
         let prove = || load::capacity(&lock(&self.series), site, now);
         self.derived(now).capacities.entry(site.to_owned()).or_insert_with(prove).clone()
+    }
+
+    /// Deliveries a minute in the busiest hour of a usual week. None while the history is too short.
+    pub fn usual_peak(&self) -> Option<u64> {
+        let now = calendar::now();
+        let mut known = lock(&self.usual_peak);
+        if known.0 != now / calendar::HOUR {
+            *known = (now / calendar::HOUR, load::weekly_peak(&lock(&self.series), now));
+        }
+        known.1
     }
 
     /// Adds something that this console has noticed to the timeline.

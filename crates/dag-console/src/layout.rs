@@ -13,6 +13,7 @@ mod fragments;
 mod mark;
 pub mod words;
 
+use dag_admin::served::{self, Service};
 use dag_admin::verdict::State;
 
 pub use errands::Errands;
@@ -34,7 +35,7 @@ const SECTIONS: [(&str, &str, &str); 10] = [
     ("Timeline", "/timeline", "ListEvents"),
     ("Notices", "/notices", "GetStatus"),
     ("Graphs", "/graphs", "GetCounters"),
-    ("Mailboxes", "/mailboxes", "SearchMessageTrace"),
+    ("Mailboxes", "/mailboxes", "ListAccounts"),
     ("Reports", "/reports", "SearchMessageTrace"),
     ("Readiness", "/readiness", "LintDag"),
 ];
@@ -167,7 +168,7 @@ impl Reader {
                 .unwrap_or_default()
                 .replace(',', ", "),
             tabs: allowed.map(tab).collect(),
-            may_search: person.may("SearchMessageTrace") && current != "mailboxes",
+            may_search: person.may("ListAccounts") && current != "mailboxes",
             may_sign_out: person.has_session,
         }
     }
@@ -209,6 +210,17 @@ impl Source {
             doubt,
         }
     }
+}
+
+/// Whether users are served, in a word and a shape.
+pub fn service_mark(service: &Service) -> Mark {
+    let icon = match service.state {
+        served::State::Served => Icon::OK,
+        served::State::Unknown => Icon::UNKNOWN,
+        served::State::Restricted => Icon::WARN,
+        served::State::Interrupted => Icon::STOP,
+    };
+    icon.with(service.summary)
 }
 
 /// The verdict in a word and a shape.

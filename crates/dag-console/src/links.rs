@@ -2,6 +2,7 @@
 
 pub const SWITCHOVER: &str = "/plan/switchover";
 pub const DRAIN: &str = "/plan/drain";
+pub const UNDRAIN: &str = "/plan/undrain";
 pub const RESEED: &str = "/plan/reseed";
 pub const ACTIVATION: &str = "/plan/activation";
 

@@ -130,6 +130,8 @@ fn gateway(text: &str) -> Result<Gateway, String> {
         imap: None,
         imaps: None,
         reading_room: None,
+        smtp: None,
+        submission: None,
     })
 }
 

@@ -5,6 +5,7 @@ mod dag;
 pub mod databases;
 mod grid;
 pub mod mailboxes;
+pub mod manual;
 pub mod nodes;
 pub mod overview;
 pub mod readiness;

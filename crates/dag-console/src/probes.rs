@@ -7,11 +7,13 @@
 //! | [`settings`], [`secrets`] | `[probes]`; the passwords and the trusted CAs |
 //! | [`run`] | starts the probes that are due, and publishes the conclusions |
 //! | [`isolation`] | what the nodes reveal about hosts that the console cannot reach |
+//! | [`successes`], [`evidence`] | the addresses that have worked; outages that are confirmed afterwards |
 //! | [`trip`], [`lmtp`], [`imap`], [`wire`] | one probe; its two protocols; its connections |
 //! | [`store`], [`budget`] | the record's files; availability against the objective |
 //! | [`findings`], [`metrics`], [`page`] | for the nodes; for Prometheus; for people |
 
 mod budget;
+mod evidence;
 mod findings;
 #[cfg(test)]
 #[path = "probes/fuzz_test.rs"]
@@ -25,10 +27,12 @@ mod run;
 mod secrets;
 mod settings;
 mod store;
+mod successes;
 mod trip;
 mod wire;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -41,7 +45,9 @@ use self::budget::Budget;
 use self::secrets::Secrets;
 pub use self::settings::Settings;
 use self::store::Store;
+use self::successes::Successes;
 use crate::console::Console;
+use crate::history::calendar::DAY;
 use crate::lock;
 use crate::watch::now_ms;
 
@@ -56,6 +62,10 @@ pub struct Probes {
     /// None unless this console probes.
     secrets: Mutex<Option<Arc<Secrets>>>,
     store: Option<Mutex<Store>>,
+    successes: Successes,
+    /// The days that evidence has changed since the last save, and the number of changes to days before today.
+    corrected: Mutex<BTreeSet<u64>>,
+    corrections: AtomicU64,
     troubles: Mutex<Troubles>,
     /// The mailboxes in each database, by the directory. None unless the latest count succeeded.
     mailboxes: Mutex<Option<BTreeMap<u64, u64>>>,
@@ -88,6 +98,7 @@ impl Probes {
             record: Mutex::new(record),
             secrets: Mutex::new(Secrets::load(settings)?.map(Arc::new)),
             store: Some(Mutex::new(store)),
+            successes: Successes::open(&directory),
             troubles: Mutex::new(Troubles { damage, ..Troubles::default() }),
             ..Self::default()
         })
@@ -103,6 +114,22 @@ impl Probes {
         lock(&self.record)
     }
 
+    /// Changes when the record of an earlier day does.
+    pub fn corrections(&self) -> u64 {
+        self.corrections.load(Ordering::Relaxed)
+    }
+
+    fn confirm(&self, outages: &[evidence::Outage], now: u64) {
+        let mut record = self.record();
+        for (database, component, period) in outages {
+            if record.confirm(database, *component, period.start..period.end.min(now)) {
+                lock(&self.corrected).extend(period.start / DAY..=period.end.min(now) / DAY);
+                self.corrections
+                    .fetch_add((period.start / DAY < now / DAY).into(), Ordering::Relaxed);
+            }
+        }
+    }
+
     /// Replaces the number of mailboxes in each database, by its ID. An empty database need not be listed.
     pub fn set_mailboxes(&self, counts: Option<BTreeMap<u64, u64>>) {
         *lock(&self.mailboxes) = counts;
@@ -116,6 +143,8 @@ impl Probes {
     /// Blocks until the record is on disk, and returns whether it is.
     fn save(&self) -> bool {
         let Some(store) = &self.store else { return true };
+        let corrected = std::mem::take(&mut *lock(&self.corrected));
+        lock(store).mark_changed(corrected);
         let failure =
             lock(store).save(&self.record, now_ms() / 1_000).err().map(|it| it.to_string());
         let is_saved = failure.is_none();

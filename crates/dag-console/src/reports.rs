@@ -143,6 +143,9 @@ fn measure(console: &Console, question: &Question) -> Measurements {
             match span.condition {
                 Condition::Good => measured.good.push((span.from, span.to)),
                 Condition::Failing => measured.failing.push((span.from, span.to)),
+                Condition::Intermittent(percent) => {
+                    measured.intermittent.push(((span.from, span.to), percent))
+                }
                 Condition::Unmeasured => {}
             }
         }
@@ -172,6 +175,7 @@ fn measure(console: &Console, question: &Question) -> Measurements {
     Measurements {
         receiving: of(Component::Receiving),
         reading: of(Component::Reading),
+        sending: of(Component::Sending),
         incidents: incidents.collect(),
     }
 }

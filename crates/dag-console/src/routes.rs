@@ -5,6 +5,7 @@
 use axum::http::Method;
 
 use crate::lookup::desk;
+use crate::pages::mailboxes::{self, edit, recovery};
 use crate::reports;
 use crate::sign_in;
 use crate::status_page::{self, NOTES_OBEY};
@@ -28,6 +29,7 @@ pub fn table() -> Vec<Route> {
         Route::get("/databases/{name}", "GetStatus", crate::pages::databases::one),
         Route::get("/nodes/{name}", "GetStatus", crate::pages::nodes::one),
         Route::get("/readiness", "LintDag", crate::pages::readiness::page),
+        Route::get("/manual/{*path}", "GetStatus", crate::pages::manual::page),
         // Probes and availability.
         Route::get("/service", "GetStatus", crate::probes::page::page),
         Route::get("/service.json", "GetStatus", crate::probes::page::json).for_programs(),
@@ -66,6 +68,8 @@ pub fn table() -> Vec<Route> {
         Route::post("/plan/switchover", "MoveDatabase", crate::changes::apply),
         Route::get("/plan/drain", "PlanDrain", crate::changes::plan),
         Route::post("/plan/drain", "DrainNode", crate::changes::apply),
+        Route::get("/plan/undrain", "ChangeActivation", crate::changes::undrain::plan),
+        Route::post("/plan/undrain", "ChangeActivation", crate::changes::undrain::apply),
         Route::get("/plan/reseed", "PlanSeed", crate::changes::plan),
         Route::post("/plan/reseed", "StartSeed", crate::changes::apply),
         Route::get("/plan/activation", "PlanSiteActivation", crate::changes::plan),
@@ -90,7 +94,9 @@ pub fn table() -> Vec<Route> {
             .without_nodes()
             .for_programs(),
         // Mailboxes.
-        Route::get("/mailboxes", "SearchMessageTrace", crate::pages::mailboxes::form),
-        Route::post("/mailboxes", "SearchMessageTrace", crate::pages::mailboxes::search),
+        Route::get("/mailboxes", "ListAccounts", mailboxes::form),
+        Route::post("/mailboxes", "ListAccounts", mailboxes::search),
+        Route::post(edit::ROUTE, "SetAccounts", edit::submit),
+        Route::post(recovery::ROUTE, recovery::OBEYS, recovery::submit),
     ]
 }

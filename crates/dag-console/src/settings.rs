@@ -47,6 +47,9 @@ pub struct Settings {
     #[serde(default)]
     pub baselines: crate::baselines::settings::Settings,
     pub probes: Option<crate::probes::Settings>,
+    /// Addresses and names that a public note may contain.
+    #[serde(default)]
+    pub public_words: Vec<String>,
     #[serde(default)]
     pub groups: crate::groups::Groups,
     pub status_page: Option<crate::status_page::Settings>,
@@ -64,6 +67,9 @@ pub struct Gateway {
     pub imap: Option<HostPort>,
     pub imaps: Option<HostPort>,
     pub reading_room: Option<HostPort>,
+    /// The ports of the mail server in front of it: for other servers, and for submission.
+    pub smtp: Option<HostPort>,
+    pub submission: Option<HostPort>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -180,6 +186,7 @@ impl Settings {
             lookup: Default::default(),
             baselines: Default::default(),
             probes: None,
+            public_words: Vec::new(),
             groups: Default::default(),
             status_page: None,
         }

@@ -10,7 +10,7 @@ pub use active_manager::health::Code;
 use active_manager::health::consoles::{FINDINGS_MAX, REPORT_BYTES_MAX};
 use dag_admin::admin::in_words;
 use dag_api::admin::v1::console_service_client::ConsoleServiceClient;
-pub use dag_api::admin::v1::{ProbeResult, ProbeState};
+pub use dag_api::admin::v1::{FaultPlace, ProbeResult, ProbeState};
 use dag_api::admin::v1::{ReportServiceRequest, ServiceFinding, ServiceReport};
 use futures::future::join_all;
 use prost::Message as _;
@@ -41,6 +41,9 @@ pub struct Finding {
     pub message: String,
     /// When it started, as Unix time, or 0.
     pub since_ms: u64,
+    /// For failing probes: where the fault lies, and the gateway if it is a single one.
+    pub place: FaultPlace,
+    pub gateway: String,
 }
 
 #[derive(Default)]
@@ -92,6 +95,8 @@ impl Signals {
                 database_id: finding.database_id,
                 message: finding.message.clone(),
                 since_ms: finding.since_ms,
+                place: finding.place.into(),
+                gateway: finding.gateway.clone(),
             })
         });
         let probes = current.probes.iter().filter(|(_, at)| at.elapsed() < PROBES_LAST);
@@ -99,6 +104,7 @@ impl Signals {
             serial,
             findings: findings.take(FINDINGS_MAX).collect(),
             probes: probes.flat_map(|(results, _)| results.iter().cloned()).collect(),
+            usual_peak: None,
         };
         // A node would reject all of a report that is too large. Results that are left out count as unmeasured.
         report.probes.sort_by_key(|it| (it.database_id != 0, it.failing_ms == 0));
@@ -120,7 +126,11 @@ async fn send(console: Arc<Console>) {
     let mut complaints = BTreeSet::new();
     for serial in now_ms().. {
         let dag_id = console.watch.current().best().map(|it| it.dag_id.clone()).unwrap_or_default();
-        let request = ReportServiceRequest { dag_id, report: Some(console.signals.report(serial)) };
+        let report = ServiceReport {
+            usual_peak: console.history.usual_peak(),
+            ..console.signals.report(serial)
+        };
+        let request = ReportServiceRequest { dag_id, report: Some(report) };
         let way = console.way();
         let calls = console.watch.links().into_iter().filter_map(|link| {
             let mut client = ConsoleServiceClient::new(link.channel?);

@@ -33,11 +33,13 @@ mod statuspage;
 mod words;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use service_health::incident::{Incident, Level, Periods};
+use service_health::incident::{Incident, Level, Periods, START_MAX_MS};
+use service_health::probe::Component;
 use tokio::sync::{Notify, watch};
 
 pub use directory::Directory;
@@ -45,9 +47,11 @@ pub use html::{LOOKUP_SLOT, Shell};
 pub use settings::Settings;
 
 use crate::console::Console;
+use crate::groups::Groups;
 use crate::lock;
 use crate::watch::now_ms;
 use book::Book;
+use standing::Audience;
 
 /// The method of the API whose roles, `operator` and `support`, may write notes.
 pub const NOTES_OBEY: &str = "SearchMessageTrace";
@@ -139,6 +143,33 @@ impl StatusPage {
         let mut found: Vec<Incident> = edition.shown.iter().filter(overlaps).cloned().collect();
         found.iter_mut().for_each(|it| it.resolved_ms = it.ended_ms(now_ms));
         found
+    }
+
+    /// The major outages that people have stated lately: a database, what it did not offer, and the seconds.
+    pub fn stated_outages(
+        &self,
+        groups: &Groups,
+        databases: &[String],
+    ) -> Vec<(String, Component, Range<u64>)> {
+        let now_ms = now_ms();
+        let edition = self.book.edition();
+        let is_recent =
+            |it: &&Incident| it.ended_ms(now_ms).is_none_or(|end| end + START_MAX_MS > now_ms);
+        let mut outages = Vec::new();
+        for (period, scope) in
+            edition.shown.iter().filter(is_recent).flat_map(|it| it.stated_outages(now_ms))
+        {
+            for database in databases {
+                let is_meant = |name: &String| Audience::named(name).contains(groups, database);
+                if scope.groups.is_empty() || scope.groups.iter().any(is_meant) {
+                    let components =
+                        Component::ALL.into_iter().filter(|it| scope.includes(*it, None));
+                    let seconds = period.start / 1_000..period.end / 1_000;
+                    outages.extend(components.map(|it| (database.clone(), it, seconds.clone())));
+                }
+            }
+        }
+        outages
     }
 
     /// The worst level that people's notes claim now.

@@ -366,6 +366,13 @@ impl DagAdminService for AdminService {
         request: Request<api::ChangeActivationRequest>,
     ) -> Result<Response<api::ChangeActivationResponse>, Status> {
         let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
+        let change = &request.get_ref().change;
+        let undrains =
+            matches!(change, Some(api::change_activation_request::Change::UndrainNode(_)));
+        if caller.delegate.is_some() && !undrains {
+            let text = "a delegate may undrain a node, and change no other activation policy";
+            return respond(Err(dag_api::Problem::new(dag_api::Reason::RoleMissing, text)));
+        }
         respond(self.leader.change_activation(request.into_inner(), caller, deadline).await)
     }
 
@@ -694,7 +701,8 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::ForwardAccessChangeResponse>, Status> {
         let deadline = self.deadline(&request);
         let api::ForwardAccessChangeRequest { caller, request } = request.into_inner();
-        let method = Requirement { roles: Role::Operator.into(), delegable: false };
+        let method =
+            Requirement { roles: Role::Operator.into(), delegable: false, delegate_roles: None };
         let caller = self.leader.forwarded_caller(caller, method)?;
         let response =
             self.leader.change_access(request.unwrap_or_default(), caller, deadline).await?;
@@ -708,7 +716,11 @@ impl DagAdminService for AdminService {
         let api::ForwardSiteActivationRequest { caller, request } = request.into_inner();
         let request = request.unwrap_or_default();
         let viewers = if request.plan_only { Role::Viewer.into() } else { Roles::NONE };
-        let method = Requirement { roles: viewers.union(Role::Operator.into()), delegable: true };
+        let method = Requirement {
+            roles: viewers.union(Role::Operator.into()),
+            delegable: true,
+            delegate_roles: None,
+        };
         let caller = self.leader.forwarded_caller(caller, method)?.because(&request.reason);
         let response = self.leader.activate_site(request, caller).await?;
         Ok(Response::new(api::ForwardSiteActivationResponse { response: Some(response) }))

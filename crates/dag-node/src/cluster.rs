@@ -7,6 +7,7 @@
 //! | [`reports`] | collects what every node reports, and derives the DAG's health |
 //! | [`backups`] | keeps what backup agents have reported |
 //! | [`consoles`] | keeps what consoles have reported about the service |
+//! | [`absences`] | records when this node did not run |
 //! | [`drift`] | gathers and exchanges the inventories of nodes and gateways |
 //! | [`machines`] | keeps what the upkeep services have reported, and relays between them |
 //! | [`timing`] | adopts changed timeouts |
@@ -17,6 +18,7 @@
 //! | [`steps`] | executes each step of a long operation once |
 //! | [`notes`], [`failovers`] | sends events to the control leader |
 
+pub mod absences;
 pub mod backups;
 pub mod consoles;
 pub mod drift;

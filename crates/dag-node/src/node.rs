@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
 use crate::access::audit_outbox::Outbox;
+use crate::cluster::absences::Absences;
 use crate::cluster::backups::OwnReports;
 use crate::cluster::consoles::Consoles;
 use crate::cluster::drift::Drift;
@@ -94,6 +95,8 @@ pub struct Node {
     pub backups: OwnReports,
     /// What consoles have reported about the service.
     pub consoles: Consoles,
+    /// When this node did not run.
+    pub absences: Absences,
     /// What the upkeep service of each machine has reported.
     pub machines: Machines,
     /// The inventories of all machines.
@@ -240,6 +243,7 @@ impl Node {
             reports: PeerReports::default(),
             backups: OwnReports::default(),
             consoles: Consoles::default(),
+            absences: Absences::default(),
             machines: Machines::default(),
             startup: Startup::default(),
             time: Timekeeper::open(&store, &*host),

@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use tokio::sync::oneshot;
 
 use crate::cluster::failovers::Failover;
-use crate::cluster::{drift, duplicates, gate, notes, time, timing};
+use crate::cluster::{absences, drift, duplicates, gate, notes, time, timing};
 use crate::copies::snapshots::SnapshotEvent;
 use crate::copies::{
     compare, driver, erasure, indexer, marks, presence, rebuild, repair, scrub, seeds, snapshots,
@@ -46,6 +46,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(rebuild::run(here()));
     node.spawn(compare::run(here()));
     node.spawn(time::run(here()));
+    node.spawn(absences::run(here()));
     node.spawn(timing::run(here()));
     node.spawn(sweep::run(here()));
     node.spawn(autoexpunge::run(here()));

@@ -171,12 +171,12 @@ groups:
           runbook: docs/erasure.md
 
       - alert: HoldfastPostfixFailing
-        expr: max by (code) (holdfast_health{code=~"POSTFIX_STOPPED|POSTFIX_QUEUE_OLD"}) > 0
+        expr: max by (code) (holdfast_health{code=~"GATEWAY_STOPPED|POSTFIX_STOPPED|POSTFIX_QUEUE_OLD"}) > 0
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "A server's Postfix has stopped, or does not deliver its queue ({{ $labels.code }})"
+          summary: "A server's gateway or Postfix has stopped, or its queue is not delivered ({{ $labels.code }})"
           description: "Run `dagctl status` to see the server. Mail in its queue is on one disk."
           runbook: docs/upkeep.md
 

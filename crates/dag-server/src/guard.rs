@@ -181,7 +181,8 @@ impl Connection {
 
 /// None: anyone may call it.
 fn requirement(method: &Method) -> Option<Requirement> {
-    Some(Requirement { roles: method.roles?, delegable: method.delegable })
+    let Method { roles, delegable, delegate_roles, .. } = *method;
+    Some(Requirement { roles: roles?, delegable, delegate_roles })
 }
 
 /// The person whom a call names. Metadata that cannot be read is an error, and never taken for the lack of a person.

@@ -9,7 +9,7 @@
 //! | 1 | the release 0.1 |
 //! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged; body files, rounds, a witness that votes in databases; grants, and an audit with roles |
 //! | 3 | single nodes are recorded as lost; a database goes on from an old copy; counters jump above those of abandoned branches, and the merge takes over permanent expunges; a database's time is corrected; probe mailboxes; the role `delegate`; accounts, domains and forwards |
-//! | 4 | gaps in the place of lost bodies, and bodies that are put back; failed control copies are rebuilt; databases are salvaged and fenced; properties, and a merge that carries settings, rights, addresses and purges; sites that are added and removed, changed timeouts, alias domains and a default quota |
+//! | 4 | gaps in the place of lost bodies, and bodies that are put back; failed control copies are rebuilt; databases are salvaged and fenced; properties, and a merge that carries settings, rights, addresses and purges; sites that are added and removed, changed timeouts, alias domains and a default quota; the role `recoverer`, and past losses |
 //!
 //! The first three are released and frozen, so a new command, field, rule or format belongs to version 4.
 //! `chaos-tests/recorded` fails when a command of theirs writes other rows, and the `upgrade` test when a node
@@ -84,6 +84,9 @@ impl DagVersion {
 
     /// Sites are added and removed, the timeouts change, and there are alias domains and a default quota.
     pub const GROWTH: Self = Self(4);
+
+    /// The role `recoverer` can be granted, past losses are kept, and nodes record when they did not run.
+    pub const SUPPORT: Self = Self(4);
 
     /// As it is stored: 0 says nothing.
     pub fn of(stored: u32) -> Self {

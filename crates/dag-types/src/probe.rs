@@ -9,6 +9,8 @@ use crate::{DatabaseId, MailboxId};
 
 /// The domain of all probe mailboxes. No user can have an address in it.
 pub const DOMAIN: &str = "probe.holdfast.invalid";
+/// An address without a mailbox, by which a gateway checks that the directory responds.
+pub const NOBODY: &str = "ready@holdfast.invalid";
 /// The largest message that a probe mailbox accepts, in bytes.
 pub const MESSAGE_BYTES_MAX: u64 = 32 << 10;
 /// A probe mailbox holds this many messages. A further one replaces the oldest.

@@ -27,11 +27,13 @@ pub enum Role {
     Delegate = 9,
     /// Reads password hashes to decide logins, and changes a user's own password. From DAG version 3.
     Login = 10,
+    /// Returns deleted messages to their mailbox, and reads none. From DAG version 4.
+    Recoverer = 11,
 }
 
 impl Role {
     /// Of several roles that allow a call, the first in this order is the one that it is made in.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Operator,
         Self::Support,
         Self::Mail,
@@ -43,6 +45,7 @@ impl Role {
         Self::Backup,
         Self::Delegate,
         Self::Login,
+        Self::Recoverer,
     ];
 
     /// As people write it.
@@ -59,6 +62,7 @@ impl Role {
             Self::Backup => "backup",
             Self::Delegate => "delegate",
             Self::Login => "login",
+            Self::Recoverer => "recoverer",
         }
     }
 
@@ -80,8 +84,13 @@ impl Roles {
     /// Those of programs that handle mail.
     pub const FRONT_END: Self = Self::of(&[Role::Mail, Role::Delivery, Role::Creator, Role::Login]);
     /// Those in which a delegate can act for a person. Whatever they do to a mailbox is audited.
-    pub const PEOPLE: Self =
-        Self::of(&[Role::Operator, Role::Support, Role::Provisioner, Role::Viewer]);
+    pub const PEOPLE: Self = Self::of(&[
+        Role::Operator,
+        Role::Support,
+        Role::Provisioner,
+        Role::Viewer,
+        Role::Recoverer,
+    ]);
 
     /// The set of these.
     pub const fn of(roles: &[Role]) -> Self {

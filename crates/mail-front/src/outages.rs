@@ -17,6 +17,7 @@ use std::time::Duration;
 use dag_client::v1::LocateFolderRequest;
 use dag_client::v1::locate_folder_request::Folder;
 use dag_client::{Client, Error, Place};
+use dag_types::probe::NOBODY;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -31,8 +32,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const BRIEF: Duration = Duration::from_millis(300);
 /// A larger message may need more than [`LIMIT`] on a slow link, so its wait proves nothing.
 pub const SMALL_BYTES: usize = 128 << 10;
-/// An address that has no mailbox. Only the directory's active copy says so.
-pub const NOBODY: &str = "ready@holdfast.invalid";
 
 /// Why a request was not made, or not waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use daemon::http::{self, Monitored};
 use dag_client::Reason;
+use dag_types::probe::NOBODY;
 use tokio::net::TcpListener;
 
 use crate::gateway::{Gateway, reason};
-use crate::outages::NOBODY;
 
 /// Longer than a failover, which is no reason to take a gateway out.
 const READY_WITHIN: Duration = Duration::from_secs(4);

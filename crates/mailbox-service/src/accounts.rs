@@ -88,7 +88,7 @@ impl AccountService for MailboxServer {
     ) -> Result<Response<api::ListAccountsResponse>, Status> {
         let (request, caller, end) = parts(request);
         let page = self.account_page(request, read::Hashes::None, end).await?;
-        if caller.role == Some(Role::Support) {
+        if caller.role == Some(Role::Support) || caller.delegate.is_some() {
             self.node.audit_look(&caller, "view accounts", &[looked_at(&page)]).await?;
         }
         Ok(Response::new(page))

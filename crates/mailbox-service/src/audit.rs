@@ -128,14 +128,16 @@ impl MailCall<'_> {
 /// The caller, if it calls as somebody who looks after mail.
 pub(super) fn person<T>(request: &Request<T>) -> Option<Caller> {
     let role = Admitted::role_of(request)?;
-    matches!(role, Role::Operator | Role::Support | Role::Provisioner).then(|| Caller::of(request))
+    matches!(role, Role::Operator | Role::Support | Role::Provisioner | Role::Recoverer)
+        .then(|| Caller::of(request))
 }
 
 /// The caller, if it is support staff or calls through a delegate. Such a call is a look in itself, whereas an
 /// operator's commands locate mailboxes and list folders on their way to something that is recorded anyway.
 pub(super) fn support<T>(request: &Request<T>) -> Option<Caller> {
     let Admitted { role, person, .. } = request.extensions().get()?;
-    (*role == Some(Role::Support) || person.is_some()).then(|| Caller::of(request))
+    (matches!(role, Some(Role::Support | Role::Recoverer)) || person.is_some())
+        .then(|| Caller::of(request))
 }
 
 /// What a page of the trace has shown. All databases without a match are one object, so that a search of hundreds of

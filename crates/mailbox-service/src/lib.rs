@@ -841,7 +841,8 @@ impl MailboxService for MailboxServer {
         request: Request<api::RestoreRecoverableItemsRequest>,
     ) -> Result<Response<api::RestoreRecoverableItemsResponse>, Status> {
         let call = self.mail_call(&request, "restore items").await?;
-        call.end(self.restore(request.into_inner(), call.deadline).await).await
+        let caller = Caller::of(&request);
+        call.end(self.restore(request.into_inner(), &caller, call.deadline).await).await
     }
 
     async fn plan_item_restore(

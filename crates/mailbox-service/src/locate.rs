@@ -62,6 +62,10 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<api::LocateMailboxResponse, Problem> {
         let wanted = wanted(request.mailbox)?;
+        if matches!(&wanted, Wanted::Address(forms) if forms.iter().any(|it| it.as_str() == probe::NOBODY))
+        {
+            calls::of_probe();
+        }
         if let Some(database) = wanted.probed_database() {
             calls::of_probe();
             if self.has_probes() {

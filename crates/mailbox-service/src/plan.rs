@@ -53,8 +53,10 @@ impl MailboxServer {
     ) -> Result<api::PlanItemRestoreResponse, Problem> {
         self.check_known(&request, deadline).await?;
         let api::PlanItemRestoreRequest { mailbox, item_ids, mut folder_id, new_folders } = request;
-        if !new_folders.is_empty() && caller.role == Some(Role::Provisioner) {
-            let text = "the target folder does not exist, and a provisioner may not create folders";
+        if !new_folders.is_empty()
+            && (caller.role == Some(Role::Provisioner) || super::recoverable::only_recovers(caller))
+        {
+            let text = "the target folder does not exist, and your role may not create folders";
             return Err(Problem::new(Reason::RoleMissing, text).next("dagctl access whoami"));
         }
         let planner = Self { anywhere: self.anywhere.with_dry_run(), ..self.clone() };
@@ -72,6 +74,8 @@ impl MailboxServer {
         let request_id = self.node.new_id();
         let restore =
             api::RestoreRecoverableItemsRequest { mailbox, item_ids, folder_id, request_id };
-        Ok(api::PlanItemRestoreResponse { token: planner.restore(restore, deadline).await?.token })
+        Ok(api::PlanItemRestoreResponse {
+            token: planner.restore(restore, caller, deadline).await?.token,
+        })
     }
 }

@@ -1,7 +1,7 @@
 //! What was expunged and can be restored.
 
-use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
+use dag_api::{Problem, Reason};
 use dag_node::access::Caller;
 use dag_node::request::text::{PageToken, email_id, folder_id, page_size, parse_folder_id};
 use dag_node::store::machine::{ReadFault, View};
@@ -25,7 +25,7 @@ impl MailboxServer {
         let actor = super::actor(request.mailbox.as_ref());
         let page = PageToken::of_query(&["items", &place.mailbox.to_string()]);
         let (after, size) = (page.read(&request.page_token)?, page_size(request.page_size));
-        let reads_mail = caller.role != Some(Role::Provisioner);
+        let reads_mail = caller.role != Some(Role::Provisioner) && !only_recovers(caller);
         let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             let mailbox = match live_mailbox(view, place)? {
                 Ok(mailbox) => mailbox,
@@ -50,6 +50,7 @@ impl MailboxServer {
     pub(super) async fn restore(
         &self,
         request: api::RestoreRecoverableItemsRequest,
+        caller: &Caller,
         deadline: Instant,
     ) -> Result<api::RestoreRecoverableItemsResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
@@ -58,6 +59,17 @@ impl MailboxServer {
             items: request.item_ids.clone(),
             folder: parse_folder_id(&request.folder_id)?.unwrap_or(0),
         };
+        if restore.folder != 0 && only_recovers(caller) {
+            let folder = restore.folder;
+            let read = self.read(place, None, deadline, move |view| {
+                Ok(Ok(query::rights_table(&view, place.mailbox, folder)?.entries.is_empty()))
+            });
+            if !read.await?.value {
+                let text = "the target folder is shared, so others could read the messages there";
+                let problem = Problem::new(Reason::CheckFailed, text).check("folder-private");
+                return Err(problem.next("have an operator run `dagctl mail recover`"));
+            }
+        }
         let request_id = &request.request_id;
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, restore, deadline);
         let Carried { outcome, token, replayed } = carried.await?;
@@ -102,6 +114,11 @@ impl MailboxServer {
         let (purged, token) = (purged.items, Some(token.into()));
         Ok(api::PurgeRecoverableItemsResponse { purged, token, replayed })
     }
+}
+
+/// Whether the caller must not learn what a message says, even by putting it where others can read it.
+pub(super) fn only_recovers(caller: &Caller) -> bool {
+    caller.role == Some(Role::Recoverer) || caller.delegate.is_some()
 }
 
 fn api_item(

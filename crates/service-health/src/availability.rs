@@ -3,6 +3,7 @@
 //! Times are Unix times in seconds. The record holds only measured time, so whatever is missing from it, for
 //! any reason, is unmeasured.
 
+mod confirmation;
 mod objective;
 mod record;
 mod recorder;
@@ -11,6 +12,7 @@ mod tests;
 
 use core::ops::{AddAssign, Range};
 
+pub use confirmation::overlap;
 pub use objective::{BURN_RULES, Burn, BurnRule, Objective};
 pub use record::Record;
 pub use recorder::Recorder;
@@ -22,8 +24,21 @@ pub enum Condition {
     Good,
     /// Probes failed: an interruption.
     Failing,
+    /// This percentage of the probes failed, which counts as that share of the time.
+    Intermittent(u8),
     /// The console was stopped, cut off or misconfigured.
     Unmeasured,
+}
+
+impl Condition {
+    /// The percentage of its time that counts as an interruption.
+    pub fn failing_percent(self) -> u64 {
+        match self {
+            Self::Good | Self::Unmeasured => 0,
+            Self::Failing => 100,
+            Self::Intermittent(percent) => percent.min(100).into(),
+        }
+    }
 }
 
 /// A time in one condition.

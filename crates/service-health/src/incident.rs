@@ -22,10 +22,11 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use automatic::is_recent;
 pub use automatic::{Announcer, Measurement, Periods};
-pub use draft::{Draft, Rejection, Subject};
+pub use draft::{Draft, Rejection, START_MAX_MS, Subject};
 pub use note::{Id, Level, Note, Scope, Stage, TEXT_MAX, TITLE_MAX, Window};
 pub use privacy::private_words;
 
@@ -219,6 +220,27 @@ impl Incident {
         let claims = self.heads.iter().filter(|it| it.is_open() && !it.is_automatic());
         let worst = claims.filter(|it| concerns(&it.scope)).map(|it| it.level).max();
         worst.filter(|_| self.is_in_progress(now_ms)).unwrap_or(Level::Working)
+    }
+
+    /// The periods for which a person has stated a major outage. A statement holds until the next one by a person.
+    pub fn stated_outages(&self, now_ms: u64) -> Vec<(Range<u64>, &Scope)> {
+        let updates: Vec<&Note> =
+            self.notes.iter().map(|it| &**it).filter(|it| it.corrects.is_none()).collect();
+        let stated = |(at, note): (usize, &&'_ Note)| {
+            // A note repeats the incident's start unless its author has given one.
+            let known_ms = updates[..at].iter().map(|it| it.began_ms).min();
+            let from_ms =
+                if known_ms == Some(note.began_ms) { note.time_ms } else { note.began_ms };
+            let next = updates[at..].iter().enumerate().find(|(after, it)| match after {
+                0 => !it.is_open(),
+                _ => !it.is_automatic(),
+            });
+            from_ms..next.map_or(now_ms, |(_, it)| it.time_ms.min(now_ms))
+        };
+        let is_stated =
+            |it: &Note| it.level == Level::MajorOutage && !it.is_automatic() && it.window.is_none();
+        let notes = updates.iter().enumerate().filter(|(_, it)| is_stated(it));
+        notes.map(|it| (stated(it), &it.1.scope)).collect()
     }
 
     /// The newest correction of a note, which replaces its text in public.

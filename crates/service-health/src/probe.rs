@@ -10,12 +10,16 @@
 //! | `track.rs` | the results of one series of probes |
 //! | `schedule.rs` | which probe is due |
 //! | `assess.rs` | the state that users see, and where a fault lies |
+//! | `intermittence.rs` | failures that come and go |
+//! | `relay.rs` | the mail servers in front of the gateways |
 //! | `backlog.rs` | which databases fail, if too many hang to probe them all |
 //! | `report.rs` | the conclusions |
 
 mod assess;
 mod backlog;
+mod intermittence;
 mod monitor;
+mod relay;
 mod report;
 mod schedule;
 #[cfg(test)]
@@ -28,6 +32,7 @@ use core::ops::{Index, IndexMut};
 
 pub use assess::Stretch;
 pub use monitor::{Attempt, Monitor, Options, Outcome, Target};
+pub use relay::Relay;
 pub use report::{DatabaseReport, EntranceReport, Fault, Place, Report, State};
 pub use schedule::{Subject, Task};
 
@@ -38,14 +43,18 @@ pub enum Component {
     Receiving,
     /// IMAP.
     Reading,
+    /// Submission to a mail server. Only a [`Relay`] offers it.
+    Sending,
     /// Read-only IMAP in the gateway's reading room.
     Emergency,
 }
 
 impl Component {
     /// Every component.
-    pub const ALL: [Self; 3] = [Self::Receiving, Self::Reading, Self::Emergency];
+    pub const ALL: [Self; 4] = [Self::Receiving, Self::Reading, Self::Sending, Self::Emergency];
     /// The components that have an objective.
+    pub const PROMISED: [Self; 3] = [Self::Receiving, Self::Reading, Self::Sending];
+    /// Those of them that every console probes.
     pub const ESSENTIAL: [Self; 2] = [Self::Receiving, Self::Reading];
 
     /// Its name in files, metrics and JSON.
@@ -53,6 +62,7 @@ impl Component {
         match self {
             Self::Receiving => "receiving",
             Self::Reading => "reading",
+            Self::Sending => "sending",
             Self::Emergency => "emergency",
         }
     }
@@ -68,7 +78,7 @@ impl Component {
 
 /// A value for each [`Component`], which is also its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Components<T>(pub [T; 3]);
+pub struct Components<T>(pub [T; 4]);
 
 impl<T> Components<T> {
     /// Computes each value.

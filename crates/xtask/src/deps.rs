@@ -132,9 +132,11 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "active-manager",
             "certificates",
+            "credentials",
             "daemon",
             "dag-admin",
             "dag-api",
+            "dag-client",
             "dag-types",
             "files",
             "service-health",

@@ -14,6 +14,8 @@ pub struct Requirement {
     pub roles: Roles,
     /// A delegate may call it.
     pub delegable: bool,
+    /// The delegate itself needs one of these. None: one of `roles`.
+    pub delegate_roles: Option<Roles>,
 }
 
 impl Policy {
@@ -84,7 +86,9 @@ impl Policy {
         if is_own && person.is_none() {
             return Ok(Role::Delegate);
         }
-        let own = allowed(delegate.roles.of_delegate()).ok_or(Refusal::RoleMissing)?;
+        let lent = delegate.roles.of_delegate();
+        let own = allowed(method.delegate_roles.map_or(lent, |it| it.intersection(lent)));
+        let own = own.ok_or(Refusal::RoleMissing)?;
         match person.map(|name| self.granted(name)) {
             None => allowed(Role::Viewer.into()).ok_or(Refusal::PersonMissing),
             Some(_) if Mutant::PersonNotChecked.planted() => Ok(own),
@@ -104,23 +108,28 @@ mod tests {
     use alloc::vec;
 
     use dag_types::NodeId;
-    use dag_types::Role::{Delegate, Mail, Node, Operator, Support, Viewer};
+    use dag_types::Role::{Delegate, Mail, Node, Operator, Provisioner, Support, Viewer};
 
     use super::*;
     use crate::access::NodeHosts;
     use crate::control::access::GrantRecord;
 
     const fn delegable(roles: &[Role]) -> Requirement {
-        Requirement { roles: Roles::of(roles), delegable: true }
+        Requirement { roles: Roles::of(roles), delegable: true, delegate_roles: None }
     }
 
     const VIEW: Requirement = delegable(&[Operator, Viewer]);
     const MOVE: Requirement = delegable(&[Operator]);
     const LOOK: Requirement = delegable(&[Operator, Support, Mail]);
     const PURGE: Requirement = Requirement { delegable: false, ..MOVE };
+    const PROVISION: Requirement = Requirement {
+        delegate_roles: Some(Roles::of(&[Provisioner])),
+        ..delegable(&[Operator, Provisioner])
+    };
 
     fn policy() -> Policy {
-        let grants: [(&str, &[Role], bool); 8] = [
+        let grants: [(&str, &[Role], bool); 9] = [
+            ("desk", &[Delegate, Provisioner], false),
             ("console", &[Delegate, Operator], false),
             ("exposed", &[Delegate], false),
             ("stolen", &[Delegate, Operator], true),
@@ -164,6 +173,9 @@ mod tests {
             ("console", Some("console"), MOVE, Err(Refusal::PersonRoleMissing)),
             ("console", Some("imap"), LOOK, Err(Refusal::PersonRoleMissing)),
             ("console", Some("eve"), VIEW, Err(Refusal::PersonBlocked)),
+            ("console", Some("ann"), PROVISION, Err(Refusal::RoleMissing)),
+            ("desk", Some("ann"), PROVISION, Ok(Operator)),
+            ("desk", Some("sam"), PROVISION, Err(Refusal::PersonRoleMissing)),
             ("exposed", Some("ann"), VIEW, Ok(Operator)),
             ("exposed", Some("ann"), MOVE, Err(Refusal::RoleMissing)),
             ("stolen", Some("ann"), VIEW, Err(Refusal::Blocked)),
@@ -190,7 +202,7 @@ mod tests {
     #[test]
     fn the_role_locks_out_neither_a_node_nor_the_operator_of_the_settings() {
         let node = Identity { hosts: vec!["10.0.0.1".into()], ..caller("console") };
-        let exchange = Requirement { roles: Node.into(), delegable: false };
+        let exchange = Requirement { roles: Node.into(), ..PURGE };
         assert_eq!(policy().admit_call(&node, None, exchange), Ok(Some(Node)));
         let repair = Policy { settings_operator: Name::parse("console").ok(), ..policy() };
         assert_eq!(repair.admit_call(&caller("console"), None, PURGE), Ok(Some(Operator)));

@@ -155,6 +155,7 @@ pub fn first_version(role: Role) -> DagVersion {
         Role::Backup => DagVersion::BACKUP,
         Role::Delegate => DagVersion::DELEGATES,
         Role::Login => DagVersion::ACCOUNTS,
+        Role::Recoverer => DagVersion::SUPPORT,
         _ => DagVersion::FIRST,
     }
 }

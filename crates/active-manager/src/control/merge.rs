@@ -23,6 +23,10 @@ use super::state::ControlState;
 
 pub(crate) const LOSSES: u8 = 0x21;
 pub(crate) const MERGES: u8 = 0x22;
+pub(crate) const PAST_LOSSES: u8 = 0x2a;
+/// Past losses are kept for as long as a console keeps its measurements, and up to this number.
+const PAST_MS: u64 = 398 * 86_400_000;
+const PAST_MAX: usize = 4_000;
 
 /// Mail of a database that may be missing.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -39,6 +43,17 @@ pub struct LossRecord {
     /// When the database went on.
     #[prost(uint64, tag = "4")]
     pub until_ms: u64,
+}
+
+/// A loss whose merge has ended, and that a later one has followed.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct PastLoss {
+    /// As it was recorded.
+    #[prost(message, required, tag = "1")]
+    pub loss: LossRecord,
+    /// The merge lacked some of the old copies' mail.
+    #[prost(bool, tag = "2")]
+    pub is_incomplete: bool,
 }
 
 /// A node's old copies.
@@ -224,11 +239,34 @@ impl ControlState {
 pub(super) fn begin<V: StateView>(change: &mut Change<'_, V>, state: &ControlState, round: u64) {
     if !state.awaits_merge() {
         state.losses.iter().for_each(|loss| change.delete(number_key(LOSSES, loss.round)));
+        if state.dag.version() >= DagVersion::SUPPORT {
+            keep_losses(change, state);
+        }
     }
     state.merges.iter().for_each(|merge| change.delete(number_key(MERGES, merge.node)));
     for node in state.nodes.iter().filter(|node| !node.witness) {
         let merge = MergeRecord { node: node.node, store: node.store.clone(), round, result: None };
         change.put(number_key(MERGES, node.node), &merge);
+    }
+}
+
+fn keep_losses<V: StateView>(change: &mut Change<'_, V>, state: &ControlState) {
+    for &loss in &state.losses {
+        let lacks_mail = |merge: &MergeRecord| {
+            merge.result.as_ref().is_none_or(|result| {
+                result.kept_copies().any(|copy| copy.database == loss.database)
+                    || result.unreadable.iter().any(|text| KeptCopy::of_note(text).is_none())
+            })
+        };
+        let past = PastLoss { loss, is_incomplete: state.merges.iter().any(lacks_mail) };
+        change.put(number_key(PAST_LOSSES, loss.round), &past);
+    }
+    let newest_ms = state.losses.iter().map(|loss| loss.until_ms).max().unwrap_or(0);
+    let excess = (state.past_losses.len() + state.losses.len()).saturating_sub(PAST_MAX);
+    for (at, PastLoss { loss, .. }) in state.past_losses.iter().enumerate() {
+        if at < excess || newest_ms.saturating_sub(loss.until_ms) > PAST_MS {
+            change.delete(number_key(PAST_LOSSES, loss.round));
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use super::activation::{
 use super::backup::{BACKUPS, BackupRecord};
 use super::drift::DriftDecisions;
 use super::fence::{FENCES, Fence};
-use super::merge::{LOSSES, LossRecord, MERGES, MergeRecord};
+use super::merge::{LOSSES, LossRecord, MERGES, MergeRecord, PAST_LOSSES, PastLoss};
 use super::operation::{OPERATIONS, Operation};
 use super::record::{
     AUDIT, AuditRow, COUNTERS, Counters, DAG, DATABASES, DagRecord, DatabaseRecord, LINEAGE,
@@ -58,6 +58,8 @@ pub struct ControlState {
     pub seeds: Vec<SeedRecord>,
     /// What losses of sites left missing.
     pub losses: Vec<LossRecord>,
+    /// The losses before those, the oldest first.
+    pub past_losses: Vec<PastLoss>,
     /// The old copies of each data node, since the last such loss.
     pub merges: Vec<MergeRecord>,
     /// The grants, in short.
@@ -97,6 +99,7 @@ impl ControlState {
             settings: read(view, SETTINGS, "the settings")?.unwrap_or(Settings::DEFAULT),
             seeds: read_table(view, SEEDS, "a seed")?,
             losses: read_table(view, LOSSES, "a loss")?,
+            past_losses: read_table(view, PAST_LOSSES, "a past loss")?,
             merges: read_table(view, MERGES, "a merge")?,
             access: read(view, ACCESS, "the grants")?.unwrap_or_default(),
             drift: DriftDecisions::read(view)?,

@@ -15,6 +15,8 @@ use super::advice::Advice;
 use super::{Code, Finding, clocks};
 use crate::control::ControlState;
 
+/// The gateway on a node's machine has this before the node's name.
+pub const GATEWAY_PREFIX: &str = "gateway-";
 /// A console is silent once its last report is this old.
 pub const SILENT_AFTER: Millis = Millis(30_000);
 /// The consoles whose reports a node keeps.
@@ -57,6 +59,32 @@ pub struct Observation {
     pub message: String,
     /// When it started, in RFC 3339 and UTC.
     pub since: Option<String>,
+    /// Where probes fail, unless that is between the gateways and the nodes.
+    pub place: Option<Place>,
+    /// The gateway, if it concerns a single one.
+    pub gateway: String,
+}
+
+/// Where a fault lies, as far as the advice depends on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Place {
+    Gateway,
+    PublicAddress,
+    Certificate,
+    MailServer,
+}
+
+impl Place {
+    fn advice(self) -> String {
+        let check = match self {
+            Self::Gateway => "check that holdfast-front runs there, and that its ports are open",
+            Self::PublicAddress => "check that address's DNS record, load balancer and firewall",
+            Self::Certificate => "install a valid certificate with `dagctl cert install`",
+            Self::MailServer => "check that Postfix runs there, and read its log",
+        };
+        format!("{check}, as described in docs/runbooks/probe-failing.md")
+    }
 }
 
 /// Whether the users of a database have service. None is unmeasured.
@@ -66,8 +94,12 @@ pub struct Probe {
     pub receives: Option<bool>,
     /// Reading succeeds.
     pub reads: Option<bool>,
-    /// For how long either has been failing.
+    /// Submission succeeds.
+    pub sends: Option<bool>,
+    /// For how long any of them has been failing.
     pub failing: Millis,
+    /// What fails succeeds in some attempts.
+    pub is_intermittent: bool,
 }
 
 /// The databases whose probes fail from every console that measures them.
@@ -75,10 +107,10 @@ pub struct Probe {
 pub struct Outage {
     /// In ascending order.
     pub databases: Vec<DatabaseId>,
-    /// One of them cannot receive mail.
-    pub stops_receiving: bool,
-    /// One of them cannot be read.
-    pub stops_reading: bool,
+    /// Those of them that cannot receive mail, that cannot be read, and whose users cannot send.
+    pub stopped: [Vec<DatabaseId>; 3],
+    /// Each of them succeeds in some attempts.
+    pub is_intermittent: bool,
     /// The longest time for which one of them has been failing.
     pub lasted: Millis,
 }
@@ -150,13 +182,19 @@ fn observed(
     names: &[&str],
     probing: &[&str],
 ) -> (Finding, Advice) {
-    let mut message = format!("{} (reported by {}", seen.message, names.join(", "));
+    let mut message = format!("{}, reported by {}", seen.message, names.join(", "));
     let others: Vec<&str> = probing.iter().copied().filter(|name| !names.contains(name)).collect();
     if seen.code == Code::ProbeFailing && !others.is_empty() {
         message += &format!(", but not by {}", others.join(", "));
     }
-    message.push(')');
-    let (finding, mut advice) = general(seen.code, message);
+    let (mut finding, mut advice) = general(seen.code, message);
+    if let Some(place) = seen.place.filter(|_| seen.code == Code::ProbeFailing) {
+        advice.text = place.advice();
+    }
+    // A gateway on a node's machine fails with that machine.
+    let name = seen.gateway.strip_prefix(GATEWAY_PREFIX).unwrap_or(&seen.gateway);
+    let machine = state.nodes.iter().find(|node| node.name.eq_ignore_ascii_case(name));
+    finding.node = machine.map(|node| node.id());
     let database = seen.database.and_then(|id| state.database(id));
     let database = database.filter(|record| record.is_mailbox_database());
     if let (Code::MassDeletion, Some(record), Some(since)) = (seen.code, database, &seen.since) {
@@ -195,16 +233,18 @@ pub fn is_unconfirmed(consoles: &[Console], code: &str) -> bool {
 
 /// What users cannot do. One console whose probes succeed shows that a database has service.
 pub fn outage(state: &ControlState, consoles: &[Console]) -> Option<Outage> {
-    let mut outage = Outage::default();
+    let mut outage = Outage { is_intermittent: true, ..Outage::default() };
     for record in state.databases.iter().filter(|record| record.is_mailbox_database()) {
         let reports = consoles.iter().filter_map(Console::current);
         let probes = reports.filter_map(|report| report.probes.get(&record.id()));
-        let stops_receiving = probes.clone().filter_map(|it| it.receives).max() == Some(false);
-        let stops_reading = probes.clone().filter_map(|it| it.reads).max() == Some(false);
-        if stops_receiving || stops_reading {
+        let works = probes.clone().map(|it| [it.receives, it.reads, it.sends]);
+        let stops = [0, 1, 2].map(|at| works.clone().filter_map(|it| it[at]).max() == Some(false));
+        if stops.contains(&true) {
             outage.databases.push(record.id());
-            outage.stops_receiving |= stops_receiving;
-            outage.stops_reading |= stops_reading;
+            for (stopped, stops) in outage.stopped.iter_mut().zip(stops) {
+                stopped.extend(stops.then_some(record.id()));
+            }
+            outage.is_intermittent &= probes.clone().any(|it| it.is_intermittent);
             outage.lasted = probes.map(|it| it.failing).fold(outage.lasted, Millis::max);
         }
     }
@@ -224,7 +264,16 @@ mod tests {
 
     fn observation(code: Code) -> Observation {
         let message = "it is wrong".into();
-        Observation { code, subject: "DB1".into(), database: Some(DB1), message, since: None }
+        let (subject, gateway) = ("DB1".into(), String::new());
+        Observation {
+            code,
+            subject,
+            database: Some(DB1),
+            message,
+            since: None,
+            place: None,
+            gateway,
+        }
     }
 
     /// A console whose deliveries to DB1 succeed or fail.
@@ -235,7 +284,11 @@ mod tests {
                 .then(|| observation(Code::ProbeFailing))
                 .into_iter()
                 .collect(),
-            probes: [(DB1, Probe { receives: Some(receives), reads: Some(true), failing })].into(),
+            probes: [(
+                DB1,
+                Probe { receives: Some(receives), reads: Some(true), failing, ..Probe::default() },
+            )]
+            .into(),
         };
         Console { name: name.into(), age: Millis(age_ms), report: Some(report) }
     }
@@ -248,11 +301,11 @@ mod tests {
     #[test]
     fn consoles_that_agree_give_one_finding_and_an_outage() {
         let consoles = [console("a", 0, false), console("b", 0, false)];
-        assert_eq!(lines(&consoles), ["PROBE_FAILING: it is wrong (reported by a, b)"]);
+        assert_eq!(lines(&consoles), ["PROBE_FAILING: it is wrong, reported by a, b"]);
         let expected = Outage {
             databases: [DB1].into(),
-            stops_receiving: true,
-            stops_reading: false,
+            stopped: [[DB1].into(), Vec::new(), Vec::new()],
+            is_intermittent: false,
             lasted: Millis(9_000),
         };
         assert_eq!(outage(&state(), &consoles), Some(expected));
@@ -261,7 +314,7 @@ mod tests {
     #[test]
     fn consoles_that_disagree_give_a_finding_and_no_outage() {
         let consoles = [console("a", 0, false), console("b", 0, true)];
-        assert_eq!(lines(&consoles), ["PROBE_FAILING: it is wrong (reported by a, but not by b)"]);
+        assert_eq!(lines(&consoles), ["PROBE_FAILING: it is wrong, reported by a, but not by b"]);
         assert_eq!(outage(&state(), &consoles), None);
         let consoles = [console("a", 0, false), console("b", 30_000, true)];
         assert!(outage(&state(), &consoles).is_some(), "an old success proves nothing");

@@ -221,7 +221,8 @@ impl Activated {
         let count = |fate: &str| self.databases.iter().filter(|line| line.fate == fate).count();
         let (lost, forked) = (self.lost.join(", "), self.forked.join(", "));
         let (begin, pause) = (count("goes on"), count("serves"));
-        let databases = format!("{begin} databases start serving, {pause} pause briefly.");
+        let begins = units::show::counted(begin as u64, "database starts", "databases start");
+        let databases = format!("{begins} serving, {pause} pause briefly.");
         match former {
             Some(_) if !forked.is_empty() => format!(
                 "FORKED: {forked} continued separately (split brain). {site} is chosen: those \
@@ -235,7 +236,7 @@ impl Activated {
             ),
             None if lost.is_empty() && begin == 0 => match (count("moves"), self.databases.len()) {
                 (moving, all) if moving == all => {
-                    format!("{all} databases move to {site}, and nothing is lost.")
+                    format!("All databases and the directory move to {site}, and nothing is lost.")
                 }
                 (1, all) => format!("1 of {all} databases moves to {site}, and nothing is lost."),
                 (moving, all) => {

@@ -3,7 +3,7 @@
 use askama::Template;
 
 use super::Report;
-use super::report::{Availability, Incident, Interruption, Loss, Merge, Outcome, Service};
+use super::report::{Availability, Incident, Interruption, Loss, Outcome, Service};
 use crate::text;
 
 /// The stylesheet of the page.
@@ -35,8 +35,12 @@ impl Report {
 }
 
 impl Service {
-    fn parts(&self) -> [(&'static str, &Availability); 2] {
+    fn parts(&self) -> Vec<(&'static str, &Availability)> {
+        let sending = self.sending.as_ref().map(|it| ("Sending mail", it));
         [("Receiving mail", &self.receiving), ("Reading mail", &self.reading)]
+            .into_iter()
+            .chain(sending)
+            .collect()
     }
 
     fn listed(&self, list: fn(&Availability) -> &[Interruption]) -> Vec<(&str, &Interruption)> {
@@ -85,7 +89,12 @@ impl Interruption {
         let seconds = self.seconds;
         let parts = [seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60];
         let parts = parts.into_iter().zip(["d", "h", "min", "s"]).filter(|(count, _)| *count > 0);
-        parts.map(|(count, unit)| format!("{count} {unit}")).collect::<Vec<_>>().join(" ")
+        let length =
+            parts.map(|(count, unit)| format!("{count} {unit}")).collect::<Vec<_>>().join(" ");
+        match (100.0 * self.failed_seconds / seconds as f64).ceil() {
+            share @ ..100.0 => format!("{length}, in {share} % of the attempts"),
+            _ => length,
+        }
     }
 }
 
@@ -95,13 +104,7 @@ impl Loss {
     }
 
     fn state(&self) -> &'static str {
-        match self.merge {
-            Merge::Pending => "Recovery has not finished. This mail may still be missing.",
-            Merge::Finished => "Recovery has finished: the surviving old copies have been merged.",
-            Merge::Incomplete => {
-                "Recovery has ended without some mail of the old copies. This mail may be lost permanently."
-            }
-        }
+        self.merge.words()
     }
 }
 

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Period, Time};
+use crate::losses::Merge;
 
 /// What is known about the mail service of one mailbox or domain.
 #[derive(Debug, Serialize)]
@@ -28,6 +29,8 @@ pub struct Report {
 pub(super) struct Service {
     pub receiving: Availability,
     pub reading: Availability,
+    /// None unless the console probes submission.
+    pub sending: Option<Availability>,
     pub incidents: Vec<Incident>,
 }
 
@@ -47,6 +50,8 @@ pub(super) struct Interruption {
     #[serde(flatten)]
     pub period: Period,
     pub seconds: u64,
+    /// Less than `seconds` if only some attempts failed.
+    pub failed_seconds: f64,
     /// The most that were concerned at one time.
     pub mailboxes: u64,
     /// It had not ended when the report's period did.
@@ -159,16 +164,6 @@ pub(super) struct Loss {
     pub merge: Merge,
 }
 
-/// The recovery of that mail from the copies that were lost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Merge {
-    Pending,
-    Finished,
-    /// A copy was unreadable or has mail that could not be merged, or its node was removed or replaced first.
-    Incomplete,
-}
-
 /// A statement about the report itself, with a stable code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(super) struct Remark {
@@ -240,7 +235,7 @@ impl Remark {
     };
     pub(super) const EARLIER_LOSSES: Self = Self {
         code: "earlier-losses",
-        text: "Once its recovery has ended, a period of possible loss is listed only until the next \
-               loss of a site. Restores from a backup or snapshot are not listed.",
+        text: "A period of possible loss is listed for 13 months, unless a later one followed it before \
+               the upgrade to release 0.4. Restores from a backup or snapshot are not listed.",
     };
 }

@@ -32,6 +32,10 @@ const CONSEQUENCES: [&str; 15] = [
     "NOT_IN_PREFERRED_SITE",
     "SITE_GIVEN_UP",
 ];
+/// Findings about the users' way to the nodes, the likeliest cause first. Together they are one cause.
+const OF_ACCESS: [&str; 3] = ["GATEWAY_STOPPED", "POSTFIX_STOPPED", "PROBE_FAILING"];
+/// Findings that follow from any interruption.
+const SYMPTOMS: [&str; 3] = ["POSTFIX_QUEUE_OLD", "SLO_BURNING", "TRAFFIC_QUIET"];
 /// Findings that affect every copy on their node.
 const OF_A_NODE: [&str; 4] = ["GATE_CLOSED", "CONTROL_COPY_DOWN", "LINEAGE_DIFFERS", "DISK_LOW"];
 /// Findings that affect the copies of their database.
@@ -86,6 +90,11 @@ impl Cause {
     pub fn is_risk(&self) -> bool {
         self.severity == "ERROR"
             || matches!(&*self.code, "NO_FAILOVER_TARGET" | "COPY_SUSPENDED" | "PROBES_UNKNOWN")
+    }
+
+    pub(super) fn is_about_access(&self) -> bool {
+        let mut codes = self.findings.iter().map(|it| &it.code).chain([&self.code]);
+        codes.any(|code| OF_ACCESS.contains(&&**code))
     }
 
     pub(super) fn is_about(&self, node: u64) -> bool {
@@ -232,8 +241,10 @@ pub(super) fn of(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> V
         CONSEQUENCES.contains(&&*warning.code)
             || (warning.code == "GATE_CLOSED" && is_stopped)
             || (warning.code == "LINEAGE_DIFFERS" && is_forked)
-            || (warning.code == "PROBE_FAILING" && is_unmounted(warning.database_id))
     };
+    let is_outside =
+        |it: &&Warning| OF_ACCESS.contains(&&*it.code) || SYMPTOMS.contains(&&*it.code);
+    let (mut outside, warnings): (Vec<_>, Vec<_>) = warnings.into_iter().partition(is_outside);
     let (mut consequences, roots): (Vec<_>, Vec<_>) = warnings.into_iter().partition(follows);
     let mut by_subject = BTreeMap::new();
     for warning in roots {
@@ -255,9 +266,7 @@ pub(super) fn of(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> V
         }
     }
     let members = members(best);
-    consequences.sort_by_key(|it| {
-        (it.code == "PROBE_FAILING", CONSEQUENCES.iter().position(|code| *code == it.code))
-    });
+    consequences.sort_by_key(|it| CONSEQUENCES.iter().position(|code| *code == it.code));
     for warning in consequences {
         let nodes = members.get(&warning.database_id);
         let explains = |cause: &Cause| {
@@ -280,6 +289,31 @@ pub(super) fn of(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> V
                 if warning.severity() == Severity::Error {
                     cause.databases.insert(warning.database_id);
                 }
+            }
+        }
+    }
+    causes.sort_by_key(Cause::urgency);
+    outside.sort_by_key(|it| OF_ACCESS.iter().chain(&SYMPTOMS).position(|code| *code == it.code));
+    let is_interrupted = best.databases.iter().any(|it| it.active_node == 0);
+    let mut access = None;
+    for warning in outside {
+        let is_absent =
+            |it: &Cause| it.code == "NODE_UNREACHABLE" && it.nodes.contains(&warning.node_id);
+        // A gateway whose node is down is taken to have failed with its machine, unless that machine reports on it.
+        let absence = causes.iter().position(is_absent).filter(|_| warning.code == "PROBE_FAILING");
+        let is_symptom = SYMPTOMS.contains(&&*warning.code);
+        let is_explained = match warning.database_id {
+            0 => {
+                is_interrupted
+                    && (is_symptom || (warning.code == "PROBE_FAILING" && warning.node_id == 0))
+            }
+            id => is_unmounted(id),
+        };
+        match absence.or((is_explained && !causes.is_empty()).then_some(0)).or(access) {
+            Some(at) => causes[at].add(warning),
+            None => {
+                access = (!is_symptom).then_some(causes.len());
+                causes.push(Cause::of(warning));
             }
         }
     }

@@ -19,6 +19,9 @@ use crate::view::{gates, rehearsals, sites};
 const DAY_MS: u64 = 86_400_000;
 /// An older rehearsal proves nothing about today's load.
 const PROOF_MS: u64 = 90 * DAY_MS;
+/// A rehearsal must have carried this percentage of the usual peak for this long.
+const PROOF_PERCENT: u64 = 80;
+const PROOF_HELD_MS: u64 = 300_000;
 
 /// What the loss of a site means, whether or not it has happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -189,7 +192,7 @@ fn capacity(best: &GetStatusResponse, site: &str, other: &str) -> Answer {
         let reasons = std::iter::once(format!("it has no usable copy of {}", listed(&lacking)));
         return answer(
             "no",
-            reasons.chain(nodes.filter_map(obstacle)).collect::<Vec<_>>().join("; "),
+            reasons.chain(nodes.clone().filter_map(obstacle)).collect::<Vec<_>>().join("; "),
         );
     }
     let limits = usable.iter().map(|node| Some(node.maximum_active as usize).filter(|it| *it > 0));
@@ -200,7 +203,12 @@ fn capacity(best: &GetStatusResponse, site: &str, other: &str) -> Answer {
             let nodes = listed(&Names::of(best).list(&ids));
             answer("no", format!("the limits of {nodes} allow {limit} of {needed} databases"))
         }
-        None => rehearsed_load(best, other),
+        None => match (rehearsed_load(best, other), nodes.filter_map(obstacle).next()) {
+            (proof, Some(lack)) if proof.answer == "rehearsed" => {
+                answer("not proven", format!("{}, but {lack}", proof.why))
+            }
+            (proof, _) => proof,
+        },
     }
 }
 
@@ -257,7 +265,21 @@ fn rehearsed_load(best: &GetStatusResponse, other: &str) -> Answer {
             load.deliveries,
             load.peak_deliveries_per_minute
         );
-        return answer("rehearsed", carried);
+        let rate = load.deliveries.saturating_mul(60_000) / load.measured_ms;
+        let databases = best.databases.iter().filter(|it| !it.canary && !it.holding).count();
+        match best.usual_peak {
+            _ if databases > report.databases as usize => {
+                format!("{carried}, but there are {databases} now")
+            }
+            None => format!("{carried}, but no console has learned the usual peak yet"),
+            Some(peak) if rate.saturating_mul(100) < peak.saturating_mul(PROOF_PERCENT) => {
+                format!("{carried}, but its mean was {rate} a minute, and the usual peak is {peak}")
+            }
+            Some(_) if load.measured_ms < PROOF_HELD_MS => {
+                format!("{carried}, but a proof takes five minutes")
+            }
+            Some(_) => return answer("rehearsed", carried),
+        }
     };
     answer("not proven", doubt)
 }
@@ -269,9 +291,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_recent_rehearsal_with_load_and_without_overload_counts() {
+    fn only_a_recent_rehearsal_at_the_usual_peak_and_without_overload_counts() {
         let judged = |change: fn(&mut RehearsalReport, &mut RehearsalLoad)| {
-            let mut load = RehearsalLoad { measured_ms: 9, deliveries: 70, ..Default::default() };
+            let mut load =
+                RehearsalLoad { measured_ms: PROOF_HELD_MS, deliveries: 400, ..Default::default() };
             let mut report = RehearsalReport {
                 site: "beta".into(),
                 level: RehearsalLevel::Full.into(),
@@ -281,11 +304,16 @@ mod tests {
             };
             change(&mut report, &mut load);
             let rehearsals = vec![RehearsalReport { load: Some(load), ..report }];
-            rehearsed_load(&GetStatusResponse { rehearsals, ..Default::default() }, "beta").answer
+            rehearsed_load(
+                &GetStatusResponse { rehearsals, usual_peak: Some(100), ..Default::default() },
+                "beta",
+            )
+            .answer
         };
         assert_eq!(judged(|_, _| ()), "rehearsed");
         assert_eq!(judged(|_, load| load.overloads = 1), "not proven");
-        assert_eq!(judged(|_, load| load.deliveries = 0), "not proven");
+        assert_eq!(judged(|_, load| load.deliveries = 399), "not proven");
+        assert_eq!(judged(|_, load| load.measured_ms = 5_000), "not proven");
         assert_eq!(judged(|it, _| it.age_ms = PROOF_MS + 1), "not proven");
         assert_eq!(judged(|it, _| it.site = "gamma".into()), "not proven");
         assert_eq!(judged(|it, _| it.set_result(RehearsalResult::Failed)), "not proven");

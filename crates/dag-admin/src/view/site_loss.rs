@@ -118,8 +118,8 @@ impl Loss {
         let seconds = self.takeover_ms.div_ceil(1000);
         let condition = if self.has_happened { "stays unreachable" } else { "were lost now" };
         let mut text = format!(
-            "If {site} {condition}: `{command}` takes over {databases} databases in about \
-             {seconds} s"
+            "If {site} {condition}: `{command}` takes over {} in about {seconds} s",
+            units::show::counted(*databases as u64, "database", "databases")
         );
         if let Some(after) = self.missing_after.as_ref().filter(|_| self.has_happened) {
             text.push_str(&format!(", missing at most the mail after {after} ({worst})"));

@@ -26,6 +26,8 @@ pub struct SiteLine {
     pub whole_copies: usize,
     /// Databases that have copies in the site, none of which is healthy.
     pub without_whole_copy: BTreeSet<String>,
+    /// All of its gateways are down.
+    pub no_gateway: bool,
     pub nodes: usize,
     pub silent_nodes: Vec<String>,
     /// What its loss would take now; null: nothing is active there, or no other site could serve.
@@ -145,7 +147,8 @@ pub fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
     let covered: BTreeSet<u64> = whole.iter().map(|it| it.database_id).collect();
     let lacking = copies.clone().filter(|it| !covered.contains(&it.database_id));
     let without_whole_copy: BTreeSet<String> = lacking.map(|it| it.database_name.clone()).collect();
-    let is_ready = !whole.is_empty() && without_whole_copy.is_empty();
+    let no_gateway = crate::served::has_no_gateway(status, Some(&site.name));
+    let is_ready = !whole.is_empty() && without_whole_copy.is_empty() && !no_gateway;
     let mut gates = status.gates.iter().filter(|gate| nodes.get(&gate.node_id) == Some(&true));
     let is_forked = status.warnings.iter().any(|warning| warning.code == "FORKED")
         && gates.any(|gate| gate.lineage != status.lineage);
@@ -182,6 +185,7 @@ pub fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
         active_databases,
         whole_copies: whole.len(),
         without_whole_copy,
+        no_gateway,
         copies: copies.count(),
         nodes: nodes.len(),
         silent_nodes,

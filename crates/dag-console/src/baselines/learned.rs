@@ -93,9 +93,9 @@ impl Learned {
             let quiet = baseline.quiet()?;
             Some(Finding {
                 subject: name.clone(),
-                database_id: 0,
                 message: received(name, quiet.found),
                 since_ms: quiet.since.saturating_mul(1_000),
+                ..Finding::default()
             })
         });
         findings.collect()
@@ -109,6 +109,7 @@ impl Learned {
                 database_id: *id,
                 message: expunged(name, warning),
                 since_ms: warning.since.saturating_sub(CLOCK_MARGIN).saturating_mul(1_000),
+                ..Finding::default()
             })
         });
         findings.collect()

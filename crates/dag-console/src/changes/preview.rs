@@ -211,8 +211,8 @@ impl Preview {
             preview.standing = Standing::Rejected;
         }
         preview.consequences.push(format!(
-            "No database becomes active on {node} until you run `dagctl node undrain {node}`. Its \
-             copies continue to replicate."
+            "No database becomes active on {node} until you undrain it, on its page or with `dagctl node \
+             undrain {node}`. Its copies continue to replicate."
         ));
         if go > 0 {
             let text = "Writes to each database wait while it moves. Its target is chosen again then, and \

@@ -31,6 +31,8 @@ const REVISITED: Duration = Duration::from_secs(30);
 const RETAINED: u32 = 10_000;
 /// A verdict that lasts less long does not go on the timeline.
 const SETTLED_MS: u64 = 1_000;
+/// The same for a verdict that is no worse than the last, so that a flapping one is a single entry.
+const IMPROVED_MS: u64 = 60_000;
 
 /// How far the log of one node has been read.
 #[derive(Debug, Default)]
@@ -176,13 +178,24 @@ impl Changes {
             return None;
         }
         let since_ms = pending.map_or(now_ms, |(_, since_ms)| since_ms);
-        if now_ms.abs_diff(since_ms) < SETTLED_MS {
+        let has_improved = self.recorded.as_ref().is_some_and(|(known, _)| {
+            *known != State::Unknown
+                && verdict.state != State::Unknown
+                && severity(verdict.state) <= severity(*known)
+        });
+        if now_ms.abs_diff(since_ms) < if has_improved { IMPROVED_MS } else { SETTLED_MS } {
             self.pending = Some((situation, since_ms));
             return None;
         }
         self.recorded = Some(situation);
         Some(Event::observed(verdict, since_ms))
     }
+}
+
+fn severity(state: State) -> Option<usize> {
+    [State::Well, State::AtRisk, State::Issue, State::Outage, State::Forked]
+        .iter()
+        .position(|it| *it == state)
 }
 
 #[cfg(test)]
@@ -238,5 +251,15 @@ mod tests {
         let events: Vec<_> =
             seen.iter().chain(&later).filter_map(|it| changes.see(it.0, it.1)).collect();
         assert_eq!(events, [Event::observed(&well, 0), Event::observed(&unknown, 3_000)]);
+    }
+
+    #[test]
+    fn a_flapping_verdict_is_one_entry() {
+        let [well, outage] = [State::Well, State::Outage]
+            .map(|state| Verdict { state, ..Verdict::of(&Survey::default()) });
+        let mut changes = Changes::default();
+        let at = |second: u64| if second < 290 && second % 20 < 10 { &outage } else { &well };
+        let events: Vec<_> = (0..400).filter_map(|it| changes.see(at(it), it * 1_000)).collect();
+        assert_eq!(events, [Event::observed(&outage, 0), Event::observed(&well, 290_000)]);
     }
 }

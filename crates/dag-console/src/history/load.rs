@@ -55,6 +55,12 @@ fn usual_peak(series: &Series, now: u64) -> Option<f64> {
     peaks.get(peaks.len() / 2).copied()
 }
 
+/// The highest usual peak of the coming seven days, in deliveries a minute.
+pub fn weekly_peak(series: &Series, now: u64) -> Option<u64> {
+    let usual = (0..7).filter_map(|days| usual_peak(series, now + days * DAY));
+    usual.max_by(f64::total_cmp).map(|rate| (rate * 60.0).ceil() as u64)
+}
+
 /// Whether a site has served the coming day's usual peak for an hour. None without a usual peak.
 pub fn capacity(series: &Series, site: &str, now: u64) -> Option<Answer> {
     let peak = usual_peak(series, now).filter(|peak| *peak > 0.0)?;

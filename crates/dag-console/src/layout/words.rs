@@ -3,8 +3,12 @@
 use askama::Template;
 pub use units::show::{count, counted, whole_span as span};
 
+use crate::pages::manual;
 use crate::watch::now_ms;
 use crate::web::Markup;
+
+/// A longer word would not fit on a phone without a break.
+const NAME_MAX: usize = 32;
 
 /// The age of a fact. It is rounded up to a second, so that nothing seems younger than it is.
 pub fn ago(millis: u64) -> String {
@@ -56,21 +60,46 @@ pub fn sentence(clause: &str, is_name: impl Fn(&str) -> bool) -> String {
     text
 }
 
-/// Text in which commands stand between backticks, with those as `<code>`. Everything is escaped.
+/// Text in which commands stand between backticks, with those as `<code>`. Pages of the manual become links, and names
+/// with a hyphen stay on one line. Everything is escaped.
 pub fn prose(text: &str) -> Markup {
+    enum Piece<'a> {
+        Text(&'a str),
+        Code(&'a str),
+        Name(&'a str),
+        Page(&'a str, String),
+    }
     #[derive(Template)]
     #[template(
         ext = "html",
-        source = "{% for part in parts %}{% if loop.index0 % 2 == 1 %}<code>{{ part }}</code>\
-                  {% else %}{{ part }}{% endif %}{% endfor %}"
+        source = "{% for piece in pieces %}{% match piece %}{% when Piece::Text(it) %}{{ it }}\
+                  {% when Piece::Code(it) %}<code>{{ it }}</code>\
+                  {% when Piece::Name(it) %}<span class=\"name\">{{ it }}</span>\
+                  {% when Piece::Page(it, href) %}<a href=\"{{ href }}\">{{ it }}</a>{% endmatch %}{% endfor %}"
     )]
     struct Prose<'a> {
-        parts: Vec<&'a str>,
+        pieces: Vec<Piece<'a>>,
     }
     let text = crate::web::printable(text);
     let is_paired = text.matches('`').count().is_multiple_of(2);
     let parts = if is_paired { text.split('`').collect() } else { vec![&*text] };
-    Markup::of(&Prose { parts }).expect("strings can be written to a string")
+    let mut pieces = Vec::new();
+    for (at, part) in parts.into_iter().enumerate() {
+        if at % 2 == 1 {
+            pieces.push(Piece::Code(part));
+            continue;
+        }
+        for spaced in part.split_inclusive([' ', '(']) {
+            let word = spaced.trim_end_matches([' ', '(', ')', '.', ',', ';', ':']);
+            let piece = match manual::href(word) {
+                Some(href) => Piece::Page(word, href),
+                None if word.contains('-') && word.len() <= NAME_MAX => Piece::Name(word),
+                None => Piece::Text(word),
+            };
+            pieces.extend([piece, Piece::Text(&spaced[word.len()..])]);
+        }
+    }
+    Markup::of(&Prose { pieces }).expect("strings can be written to a string")
 }
 
 #[cfg(test)]
@@ -101,5 +130,9 @@ mod tests {
         let shown = prose("run `a <b>`, <i>\x07").to_string();
         assert_eq!(shown, r"run <code>a &#60;b&#62;</code>, &#60;i&#62;\x07");
         assert_eq!(prose("one ` alone").to_string(), "one ` alone");
+        assert_eq!(
+            prose("mx-1 (see docs/probes.md).").to_string(),
+            r#"<span class="name">mx-1</span> (see <a href="/manual/probes.md">docs/probes.md</a>)."#
+        );
     }
 }

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use anyhow::Context as _;
+use dag_admin::served::{self, Service};
 use serde::{Deserialize, Serialize};
 use service_health::availability::Condition;
 use service_health::incident::Level;
 use service_health::lookup::Answer;
-use service_health::probe::{Component, State};
+use service_health::probe::State;
 
 use super::file;
 use crate::console::Console;
@@ -45,15 +46,19 @@ impl Conditions {
         let snapshot = console.watch.current();
         let known = snapshot.best().map_or(&[][..], |status| &status.databases);
         for database in &report.databases {
-            let states = [Component::Receiving, Component::Reading].map(|it| database.states[it]);
-            let list = match State::worst(states) {
+            let id =
+                known.iter().find(|it| it.name == database.name).map_or(0, |it| it.database_id);
+            // The nodes know the probes of the other consoles, too.
+            let status = snapshot.best().filter(|_| snapshot.is_live());
+            let is_denied = status
+                .is_some_and(|it| Service::of_database(it, id).state != served::State::Served);
+            let list = match database.state() {
+                State::Good if is_denied => &mut conditions.unmeasured,
                 State::Good => &mut conditions.good,
                 State::Failing { .. } => &mut conditions.failing,
                 State::Unmeasured => &mut conditions.unmeasured,
             };
-            list.push(
-                known.iter().find(|it| it.name == database.name).map_or(0, |it| it.database_id),
-            );
+            list.push(id);
         }
         conditions
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
+use dag_admin::served::{Service, State};
 use dag_admin::view::{copies, gates};
 use dag_api::admin::v1::{
     CopyAilment, CopyStatus, DatabaseCopy, GateState, GateStatus, GetStatusResponse, NodeStatus,
@@ -10,7 +11,7 @@ use dag_api::admin::v1::{
 };
 use dag_types::DatabaseId;
 
-use crate::layout::{Icon, Mark, Tone, words};
+use crate::layout::{Icon, Mark, Tone, service_mark, words};
 use crate::watch::Snapshot;
 use crate::web::{Markup, Refusal, link, segment};
 
@@ -144,12 +145,11 @@ impl<'a> Dag<'a> {
 
     /// What the users of a database experience.
     pub fn service(&self, group: &Group) -> Mark {
-        match (group.health, self.is_live) {
-            (Health::Unserved, true) => Icon::STOP.with("No service"),
-            (Health::Stalled, true) => Icon::STOP.with("Cannot store mail"),
-            (_, true) => Icon::OK.with("Served"),
-            (Health::Unserved | Health::Stalled, false) => Icon::UNKNOWN.with("Was down"),
-            (_, false) => Icon::UNKNOWN.with("Was served"),
+        let service = Service::of_database(self.status, group.id);
+        match service.state {
+            _ if self.is_live => service_mark(&service),
+            State::Served => Icon::UNKNOWN.with("Was served"),
+            _ => Icon::UNKNOWN.with("Was down"),
         }
     }
 

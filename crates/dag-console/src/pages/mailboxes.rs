@@ -1,9 +1,12 @@
-//! Mailboxes: one search field for support staff. It never shows the content of a message.
+//! Mailboxes: one search field for support staff and provisioners. It never shows the content of a message.
 //!
 //! The terms are sent by POST, so that addresses stay out of URLs, logs and the browser's history. No result is
 //! cached: every look goes to a node in the person's name, and the node audits it.
 
+mod directory;
+pub mod edit;
 mod lookup;
+pub mod recovery;
 mod report;
 mod searches;
 mod story;
@@ -18,13 +21,17 @@ use serde::Deserialize;
 
 use crate::layout::{Errands, Frame};
 use crate::reason::REASON_BYTES_MAX;
-use crate::web::{Outcome, Refusal, Reply, Visit, printable};
+use crate::web::{Outcome, Refusal, Reply, UserText, Visit, api_method, printable};
+use directory::Listing;
+use recovery::Deleted;
 use report::Report;
 pub use searches::Searches;
 use term::Term;
 
 /// The limit of a whole search, which stops looking further back well before it.
 const TIMEOUT: Duration = Duration::from_secs(25);
+/// The rest of a page does not wait longer for a directory that is down.
+const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -37,6 +44,9 @@ struct Query {
 struct Fields {
     q: String,
     reason: String,
+    /// The change that has led to this search.
+    #[serde(skip)]
+    done: Option<String>,
 }
 
 #[derive(Template)]
@@ -46,7 +56,15 @@ struct Page {
     typed: String,
     reason: String,
     mistake: Option<&'static str>,
+    done: Option<UserText>,
     report: Option<Report>,
+    may_edit: bool,
+    /// The address to which the forms and the deleted messages belong.
+    address: String,
+    forms: Vec<edit::Form>,
+    deleted: Vec<Deleted>,
+    /// Why deleted messages are not listed.
+    unlisted: Option<UserText>,
 }
 
 impl Page {
@@ -56,8 +74,18 @@ impl Page {
             typed: printable(fields.q.trim()),
             reason: printable(&fields.reason),
             mistake: None,
+            done: fields.done.as_ref().map(UserText::new),
             report: None,
+            may_edit: visit.person.may("SetAccounts"),
+            address: String::new(),
+            forms: Vec::new(),
+            deleted: Vec::new(),
+            unlisted: None,
         }
+    }
+
+    fn all_deleted(&self) -> String {
+        Vec::from_iter(self.deleted.iter().map(|it| it.item.to_string())).join(",")
     }
 
     fn rejected(self, status: StatusCode, mistake: &'static str) -> Outcome {
@@ -86,12 +114,21 @@ pub async fn form(visit: Visit) -> Outcome {
 
 /// Leads to the result of a search.
 pub async fn search(visit: Visit) -> Outcome {
-    let Fields { q, mut reason } = visit.form()?;
+    let Fields { q, mut reason, .. } = visit.form()?;
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
-    let fields = Fields { q: q.trim().to_owned(), reason: reason.trim().to_owned() };
+    let fields = Fields { q: q.trim().to_owned(), reason: reason.trim().to_owned(), done: None };
     if let Err(mistake) = Term::parse(&fields.q) {
         return Page::new(&visit, &fields).rejected(StatusCode::BAD_REQUEST, mistake);
     }
+    redirect(&visit, fields)
+}
+
+/// Leads to the page of an address that was just changed.
+fn show_result(visit: &Visit, q: String, reason: String, done: String) -> Outcome {
+    redirect(visit, Fields { q, reason, done: Some(done) })
+}
+
+fn redirect(visit: &Visit, fields: Fields) -> Outcome {
     let id = visit.console.searches.remember(&visit.person.name, fields, Instant::now());
     Ok(Reply::redirect(&format!("/mailboxes?search={id}")))
 }
@@ -106,7 +143,33 @@ async fn result(visit: Visit, fields: Fields) -> Outcome {
             .next("Try the console of another site."));
     };
     let admin = visit.admin(TIMEOUT).because(fields.reason.clone());
-    let found = lookup::find(&Search::new(&admin, status), &term).await?;
-    let page = Page::new(&visit, &fields);
-    Reply::html(&Page { report: Some(Report::new(&term, &found, status)), ..page })
+    let search = Search::new(&admin, status);
+    let found = lookup::find(&search, &term, visit.person.may("SearchMessageTrace"));
+    let directory = visit.admin(DIRECTORY_TIMEOUT).because(fields.reason.clone());
+    let (found, listing) = tokio::join!(found, Box::pin(Listing::read(&term, &directory)));
+    let found = found?;
+    let mut page = Page::new(&visit, &fields);
+    page.address = found.untagged.clone().unwrap_or_else(|| term.as_str().to_owned());
+    if let Ok(listing) = &listing
+        && page.may_edit
+        && found.untagged.is_none()
+        && (listing.is_hosted() || found.mailbox().is_some())
+    {
+        page.forms = edit::forms(&page.address, listing, found.mailbox().map(|it| &it.0));
+    }
+    if let Some((_, folders)) = found.mailbox().filter(|(it, _)| it.recoverable_items > 0) {
+        let listed = match visit.person.admit(api_method(recovery::OBEYS), &visit.console.name) {
+            Ok(()) => Box::pin(recovery::list(&page.address, folders, &found.stories, &admin))
+                .await
+                .map_err(Refusal::from),
+            Err(refusal) => Err(refusal),
+        };
+        match listed {
+            Ok(deleted) => page.deleted = deleted,
+            Err(Refusal { what, why, .. }) => {
+                page.unlisted = Some(UserText::new(format!("{what} {}", why.join(" "))))
+            }
+        }
+    }
+    Reply::html(&Page { report: Some(Report::new(&term, &found, &listing, status)), ..page })
 }

@@ -52,8 +52,27 @@ impl One {
                 .next("The overview links to each of them.")
         })?;
         let mut actions = Vec::new();
-        if may("PlanDrain") && dag.is_live && !node.status.witness {
+        let is_drained = node.status.maintenance == "drained";
+        let has_active = dag.databases().any(|it| it.active == node.id);
+        if may("PlanDrain") && dag.is_live && !node.status.witness && (!is_drained || has_active) {
             actions.push(Action::new("Plan drain…", &links::drain(node.name)));
+        }
+        if may("ChangeActivation") && dag.is_live && is_drained {
+            actions.push(Action::new(
+                "Undrain…",
+                &links::with_query(links::UNDRAIN, &[("node", node.name)]),
+            ));
+        }
+        let takes_over = dag.status.sites.len() > 1
+            && !node.status.witness
+            && !dag
+                .databases()
+                .any(|it| dag.node(it.active).is_some_and(|active| active.site == node.site));
+        if may("PlanSiteActivation") && dag.is_live && takes_over && node.status.reachable {
+            actions.push(Action::new(
+                format!("Plan activation of {}…", node.site),
+                &links::activation(node.site),
+            ));
         }
         for (method, text, path, key) in [
             ("GetCounters", "Show graphs", "/graphs", "source"),

@@ -63,12 +63,16 @@ fn state(dag: &Dag, name: &str, is_lost: bool) -> Mark {
     let responds = |node: &Node| dag.snapshot.responders.iter().any(|it| it == node.name);
     let has_data = nodes.clone().any(|node| !node.status.witness);
     let site = dag.status.sites.iter().find(|site| site.name == name).filter(|_| has_data);
-    match site.map(|site| sites::line(dag.status, site).state) {
+    let line = site.map(|site| sites::line(dag.status, site));
+    match line.as_ref().map(|it| it.state) {
         Some("FORKED") => Icon::STOP.with("Forked"),
         Some("given up") => Icon::STOP.with("Declared lost"),
         _ if is_lost && nodes.clone().any(responds) => Icon::STOP.with("Cut off"),
         _ if is_lost => Icon::STOP.with("Unreachable"),
         Some("coming back") => Icon::CLOCK.with("Rejoining"),
+        Some("serves" | "ready") if line.as_ref().is_some_and(|it| it.no_gateway) => {
+            Icon::WARN.with("No gateway")
+        }
         Some("serves") => Icon::OK.with("Serving"),
         Some("ready") => Icon::OK.with("Ready"),
         Some(_) => Icon::WARN.with("Not ready"),

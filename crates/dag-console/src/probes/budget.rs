@@ -19,13 +19,19 @@ pub struct Budget {
     pub burn: Option<Burn>,
 }
 
-pub fn all(record: &Record, groups: &Groups, objective: Objective, now: u64) -> Vec<Budget> {
+pub fn all(
+    record: &Record,
+    groups: &Groups,
+    promised: &[Component],
+    objective: Objective,
+    now: u64,
+) -> Vec<Budget> {
     let mut budgets = Vec::new();
     for group in std::iter::once(None).chain(groups.names().map(Some)) {
         let is_member =
             |database: &&str| group.is_none_or(|group| groups.contains(group, database));
         let databases: Vec<&str> = record.databases().filter(is_member).collect();
-        for component in Component::ESSENTIAL {
+        for &component in promised {
             let last = |seconds| {
                 record.availability(&databases, component, now.saturating_sub(seconds)..now)
             };

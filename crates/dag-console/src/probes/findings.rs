@@ -6,19 +6,28 @@ use units::show::percent;
 
 use super::budget::Budget;
 use crate::layout::words;
-use crate::signals::{Code, Finding, ProbeResult, ProbeState, Signals};
+use crate::signals::{Code, FaultPlace, Finding, ProbeResult, ProbeState, Signals};
 
 /// A fault's subject, and a clause that says where it lies.
 pub fn describe(report: &Report, fault: &Fault) -> (String, String) {
-    let entrance = |name: &str| {
-        let is_public =
-            report.entrances.iter().any(|it| it.entrance.name == name && it.entrance.is_public);
-        format!("{} {name}", if is_public { "public address" } else { "gateway" })
+    let entrance = |name: &str| match report.entrances.iter().find(|it| it.entrance.name == name) {
+        _ if name.is_empty() => "the mail exchanger".to_owned(),
+        Some(it) if !is_of_relay(fault) && it.entrance.is_public => {
+            format!("public address {name}")
+        }
+        Some(_) if !is_of_relay(fault) => format!("gateway {name}"),
+        _ => format!("the mail server at {name}"),
     };
     let what = words::listed(&fault.components.iter().map(|it| it.words()).collect::<Vec<_>>());
     let databases = words::listed(&fault.databases);
     let (subject, rest) = match &fault.place {
-        Place::Entrance(name) => (entrance(name), format!("does not respond for {what}")),
+        Place::Entrance(name) | Place::Relay(name) if is_of_certificate(fault) => {
+            (entrance(name), format!("presents a certificate that clients reject for {what}"))
+        }
+        Place::Entrance(name) | Place::Relay(name) => {
+            (entrance(name), format!("does not respond for {what}"))
+        }
+        Place::Intermittent(name) => (entrance(name), format!("fails intermittently for {what}")),
         Place::Node(node) => (
             format!("node {node}"),
             format!("was last reported to serve {databases}, but no gateway can use it for {what}"),
@@ -46,6 +55,32 @@ pub fn describe(report: &Report, fault: &Fault) -> (String, String) {
     (subject, clause)
 }
 
+fn is_of_relay(fault: &Fault) -> bool {
+    matches!(fault.place, Place::Relay(_) | Place::Exchanger)
+        || fault.components == [Component::Sending]
+}
+
+fn is_of_certificate(fault: &Fault) -> bool {
+    fault.cause.starts_with("TLS with ") && fault.cause.contains("invalid peer certificate")
+}
+
+/// What selects the advice, and the gateway if the fault lies in one.
+fn locate(report: &Report, fault: &Fault) -> (FaultPlace, String) {
+    let entrance = match &fault.place {
+        _ if is_of_certificate(fault) => return (FaultPlace::Certificate, String::new()),
+        _ if is_of_relay(fault) => None,
+        Place::Entrance(name) | Place::Intermittent(name) => {
+            report.entrances.iter().find(|it| it.entrance.name == *name)
+        }
+        _ => return Default::default(),
+    };
+    match entrance.map(|it| &it.entrance) {
+        Some(it) if it.is_public => (FaultPlace::PublicAddress, String::new()),
+        Some(it) => (FaultPlace::Gateway, it.name.clone()),
+        None => (FaultPlace::MailServer, String::new()),
+    }
+}
+
 /// A clause on a budget that burns too fast.
 pub fn describe_burn(budget: &Budget, objective: Objective) -> Option<(String, String)> {
     let burn = budget.burn?;
@@ -71,8 +106,9 @@ pub fn send_report(signals: &Signals, report: &Report) {
             Place::Database(name) => report.database(name).map_or(0, |it| it.id),
             _ => 0,
         };
-        let message = format!("{clause} ({})", fault.cause);
-        Finding { subject, database_id, message, since_ms: fault.since * 1_000 }
+        let message = format!("{clause}: {}", fault.cause.replace(['(', ')'], ""));
+        let (place, gateway) = locate(report, fault);
+        Finding { subject, database_id, message, since_ms: fault.since * 1_000, place, gateway }
     };
     let is_setting = |fault: &&Fault| matches!(fault.place, Place::Configuration(_));
     signals.set(
@@ -86,11 +122,15 @@ pub fn send_report(signals: &Signals, report: &Report) {
     let entrances = report.entrances.iter().map(|it| ProbeResult {
         gateway: it.entrance.name.clone(),
         site: it.entrance.site.clone().unwrap_or_default(),
+        sessions: probe_state(if it.entrance.is_public { State::Unmeasured } else { it.sessions })
+            .into(),
         ..result(report, it.states)
     });
     let database = |it: &DatabaseReport, states| ProbeResult {
         database_id: it.id,
         success_age_ms: it.success_age_ms,
+        intermittent: it.state().is_failing()
+            && !Component::PROMISED.iter().any(|part| it.is_down(*part)),
         ..result(report, states)
     };
     // A canary that fails affects no user, so it must not turn the verdict into an outage.
@@ -102,19 +142,24 @@ pub fn send_report(signals: &Signals, report: &Report) {
 }
 
 fn result(report: &Report, states: Components<State>) -> ProbeResult {
-    let state = |component| match states[component] {
-        State::Unmeasured => ProbeState::Unspecified,
-        State::Good => ProbeState::Good,
-        State::Failing { .. } => ProbeState::Failing,
-    };
+    let state = |component| probe_state(states[component]);
     ProbeResult {
         receiving: state(Component::Receiving).into(),
         reading: state(Component::Reading).into(),
-        failing_ms: match State::worst(Component::ESSENTIAL.map(|component| states[component])) {
+        sending: state(Component::Sending).into(),
+        failing_ms: match State::worst(Component::PROMISED.map(|component| states[component])) {
             State::Failing { since } => report.at.saturating_sub(since).max(1) * 1_000,
             State::Good | State::Unmeasured => 0,
         },
         ..ProbeResult::default()
+    }
+}
+
+fn probe_state(state: State) -> ProbeState {
+    match state {
+        State::Unmeasured => ProbeState::Unspecified,
+        State::Good => ProbeState::Good,
+        State::Failing { .. } => ProbeState::Failing,
     }
 }
 

@@ -33,7 +33,7 @@ struct Responses {
 impl Session {
     /// Connects with TLS. Only if `insecure` is set does it continue with a server that does not offer it.
     pub async fn open(dial: Dial<'_>, insecure: bool) -> Result<Self> {
-        let mut wire = Wire::connect(dial.address, "IMAP greeting", dial.deadline).await?;
+        let mut wire = Wire::connect(dial, "IMAP greeting").await?;
         if dial.address.has_implicit_tls {
             wire = wire.secure(dial, Outcome::Unreachable).await?;
         }
@@ -49,6 +49,8 @@ impl Session {
         if capabilities.split([' ', ']']).any(|word| word == "STARTTLS") {
             session.command("STARTTLS").await?;
             session.wire = session.wire.secure(dial, Outcome::Unreachable).await?;
+        } else if !insecure && dial.was_verified() {
+            return Err(session.wire.failure("STARTTLS is no longer offered"));
         } else if !insecure {
             return Err(session
                 .wire

@@ -1,5 +1,7 @@
 //! As much of LMTP (RFC 2033) and SMTP (RFC 5321) as a probe needs.
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use service_health::probe::Outcome;
 
 use super::wire::{Dial, Result, Wire};
@@ -12,28 +14,68 @@ pub struct Session(Wire);
 impl Session {
     /// Connects to a gateway, with STARTTLS if it is offered.
     pub async fn lmtp(dial: Dial<'_>) -> Result<Self> {
-        let mut session = Self(Wire::connect(dial.address, "LMTP greeting", dial.deadline).await?);
-        session.greeting(dial.on_greeting).await?;
         let hello = format!("LHLO {CLIENT}");
-        let extensions = session.command(&hello, "250").await?;
-        if extensions
-            .iter()
-            .any(|line| line.get(4..).is_some_and(|it| it.eq_ignore_ascii_case("STARTTLS")))
-        {
-            session.command("STARTTLS", "220").await?;
+        let (mut session, has_starttls) = Self::open(dial, "LMTP greeting", &hello).await?;
+        if !has_starttls {
+            return Ok(session);
+        }
+        session.command("STARTTLS", "220").await?;
+        match session.0.secure(dial, Outcome::Rejected).await {
+            Ok(wire) => session = Self(wire),
             // Mail servers deliver whatever the certificate says, unless they are told otherwise.
-            session = Self(session.0.secure(dial, Outcome::Rejected).await?);
+            Err(Outcome::Rejected(_)) if dial.was_verified() => {
+                return Ok(Self::open(dial, "LMTP greeting", &hello).await?.0);
+            }
+            Err(outcome) => return Err(outcome),
+        }
+        session.command(&hello, "250").await.map(|_| session)
+    }
+
+    /// Connects to a mail exchanger, without TLS. `domain` is the name with which the console greets it.
+    pub async fn smtp(dial: Dial<'_>, domain: Option<&str>) -> Result<Self> {
+        let hello = format!("EHLO {}", domain.unwrap_or(CLIENT));
+        Ok(Self::open(dial, "SMTP greeting", &hello).await?.0)
+    }
+
+    /// Connects as a mail program does (RFC 6409), and logs in if there is an account (RFC 4954).
+    pub async fn submission(
+        dial: Dial<'_>,
+        account: Option<(&str, &str)>,
+        insecure: bool,
+    ) -> Result<Self> {
+        let hello = format!("EHLO {CLIENT}");
+        let (mut session, has_starttls) = Self::open(dial, "submission greeting", &hello).await?;
+        if has_starttls {
+            session.command("STARTTLS", "220").await?;
+            session = Self(session.0.secure(dial, Outcome::Unreachable).await?);
             session.command(&hello, "250").await?;
+        } else if !dial.address.has_implicit_tls && !insecure {
+            return Err(match dial.was_verified() {
+                true => session.0.failure("STARTTLS is no longer offered"),
+                false => {
+                    session.0.rejection("STARTTLS is not offered, and probes.insecure is not set")
+                }
+            });
+        }
+        if let Some((user, password)) = account {
+            session.0.step = "submission login";
+            let response = BASE64_STANDARD.encode(format!("\0{user}\0{password}"));
+            session.command(&format!("AUTH PLAIN {response}"), "235").await?;
         }
         Ok(session)
     }
 
-    /// Connects to a mail exchanger, without TLS. `domain` is the name with which the console greets it.
-    pub async fn smtp(dial: Dial<'_>, domain: &str) -> Result<Self> {
-        let mut session = Self(Wire::connect(dial.address, "SMTP greeting", dial.deadline).await?);
+    /// Also returns whether STARTTLS is offered.
+    async fn open(dial: Dial<'_>, step: &'static str, hello: &str) -> Result<(Self, bool)> {
+        let mut wire = Wire::connect(dial, step).await?;
+        if dial.address.has_implicit_tls {
+            wire = wire.secure(dial, Outcome::Unreachable).await?;
+        }
+        let mut session = Self(wire);
         session.greeting(dial.on_greeting).await?;
-        session.command(&format!("EHLO {domain}"), "250").await?;
-        Ok(session)
+        let extensions = session.command(hello, "250").await?;
+        let mut keywords = extensions.iter().filter_map(|line| line.get(4..));
+        Ok((session, keywords.any(|it| it.eq_ignore_ascii_case("STARTTLS"))))
     }
 
     #[cfg(test)]

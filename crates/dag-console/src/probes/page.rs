@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use askama::Template;
 use serde_json::{Value, json};
-use service_health::availability::{Condition, Objective, Record};
+use service_health::availability::{Objective, Record};
 use service_health::probe::{
     Component, Components, DatabaseReport, EntranceReport, Fault, Place, Report, State,
 };
@@ -65,7 +65,7 @@ struct Row {
     name: String,
     place: String,
     /// None for a component that is not probed.
-    states: [Option<Mark>; 3],
+    states: [Option<Mark>; 4],
 }
 
 /// A time in which some database was failing.
@@ -132,7 +132,7 @@ impl Service {
         databases.sort_by_key(|it| {
             let offered = it.states.iter().filter(|(component, _)| report.offered[*component]);
             let worst = State::worst(offered.map(|(_, state)| *state));
-            (!essential(it).is_failing(), !worst.is_failing(), worst == State::Good)
+            (!it.state().is_failing(), !worst.is_failing(), worst == State::Good)
         });
         let interruption = |it: &Interruption| {
             let ongoing = if it.to >= report.at { ", ongoing" } else { "" };
@@ -145,7 +145,7 @@ impl Service {
         };
         Self {
             frame,
-            state: match State::worst(report.databases.iter().map(essential)) {
+            state: match State::worst(report.databases.iter().map(DatabaseReport::state)) {
                 State::Failing { .. } => Icon::STOP.with("Users are affected"),
                 State::Unmeasured => Icon::UNKNOWN.with("Not measured"),
                 State::Good if report.faults.is_empty() => Icon::OK.with("Working"),
@@ -240,7 +240,7 @@ impl Row {
         Self {
             name: printable(&entrance.name),
             place,
-            states: marks(entrance.offers, report.states),
+            states: marks(entrance.offers, report.states, Components::default()),
         }
     }
 
@@ -249,24 +249,26 @@ impl Row {
         Self {
             name: printable(&database.name),
             place,
-            states: marks(report.offered, database.states),
+            states: marks(report.offered, database.states, database.intermittent),
         }
     }
 }
 
-fn marks(offered: Components<bool>, states: Components<State>) -> [Option<Mark>; 3] {
+fn marks(
+    offered: Components<bool>,
+    states: Components<State>,
+    intermittent: Components<Option<u8>>,
+) -> [Option<Mark>; 4] {
     let mark = |component| match states[component] {
         State::Good => Icon::OK.with("Working"),
         State::Failing { since } => {
-            Icon::STOP.with(format!("Failing since {}", words::moment(since * 1_000)))
+            let share = intermittent[component].map(|it| format!(" {it} % of attempts"));
+            let since = words::moment(since * 1_000);
+            Icon::STOP.with(format!("Failing{} since {since}", share.unwrap_or_default()))
         }
         State::Unmeasured => Icon::UNKNOWN.with("Not measured"),
     };
     Component::ALL.map(|component| offered[component].then(|| mark(component)))
-}
-
-fn essential(database: &DatabaseReport) -> State {
-    State::worst(Component::ESSENTIAL.map(|component| database.states[component]))
 }
 
 fn title(component: Component) -> String {
@@ -330,7 +332,7 @@ fn interruptions(record: &Record, component: Component, from: u64, to: u64) -> V
     for database in record.databases() {
         let failing = record
             .measured(database, component, from..to)
-            .filter(|it| it.condition == Condition::Failing);
+            .filter(|it| it.condition.failing_percent() > 0);
         spans.extend(failing.map(|span| (span.to, span.from, database)));
     }
     spans.sort_unstable();

@@ -20,7 +20,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use super::metrics::Metrics;
 use super::secrets::{Passwords, Secrets};
 use super::trip::Prober;
-use super::{Settings, budget, findings, isolation};
+use super::{Settings, budget, evidence, findings, isolation};
 use crate::console::Console;
 use crate::lock;
 use crate::watch::{Snapshot, now_ms};
@@ -29,10 +29,10 @@ const TICK: Duration = Duration::from_millis(500);
 /// Milliseconds between two reports, and between two computations of the budgets.
 const REPORT_EVERY: u64 = 900;
 const BUDGETS_EVERY: u64 = 4_900;
-/// How often the password files are compared with the passwords in use.
+/// How often the password files are compared with the passwords in use, and TLS sessions are discarded.
 const PASSWORDS_EVERY: Duration = Duration::from_secs(5);
-/// A resumed TLS session shows no certificate, so sessions are discarded this often.
-const SESSIONS_LAST: Duration = Duration::from_secs(600);
+/// How often the CAs are read again.
+const AUTHORITIES_LAST: Duration = Duration::from_secs(600);
 /// The longest time between two saves of the record.
 const SAVE_EVERY_MAX: Duration = Duration::from_secs(30);
 
@@ -47,6 +47,8 @@ struct Observer<'a> {
     was_live: bool,
     report_due: u64,
     budgets_due: u64,
+    /// They are applied after every write, which may turn the recent past into unmeasured time again.
+    outages: Vec<evidence::Outage>,
 }
 
 pub async fn run(console: Arc<Console>, settings: Settings) {
@@ -56,6 +58,7 @@ pub async fn run(console: Arc<Console>, settings: Settings) {
     let prober = Prober {
         settings: &settings,
         metrics: &metrics,
+        successes: &console.probes.successes,
         origin: Instant::now(),
         greeted: Cell::new(0),
     };
@@ -68,6 +71,7 @@ pub async fn run(console: Arc<Console>, settings: Settings) {
         was_live: false,
         report_due: 0,
         budgets_due: 0,
+        outages: Vec::new(),
     };
     let mut running = FuturesUnordered::new();
     let mut ticks = interval(TICK);
@@ -156,6 +160,10 @@ impl Observer<'_> {
         let Console { probes, signals, settings, .. } = self.console;
         let report = Arc::new(self.monitor.report(|time| self.recorder.unix(time)));
         let is_recorded = self.recorder.write(&mut probes.record(), now, self.monitor.stretches());
+        if now >= self.budgets_due {
+            self.outages = evidence::outages(self.console, report.at);
+        }
+        probes.confirm(&self.outages, report.at);
         lock(&probes.troubles).is_clock_behind = !is_recorded;
         let before = probes.report();
         log_changes(&before, &report);
@@ -169,7 +177,9 @@ impl Observer<'_> {
             // Mailbox counts change without a new turn.
             self.turn = 0;
             let objective = self.prober.settings.objective();
-            let budgets = budget::all(&probes.record(), &settings.groups, objective, report.at);
+            let promised = self.prober.settings.promised();
+            let budgets =
+                budget::all(&probes.record(), &settings.groups, &promised, objective, report.at);
             findings::send_budgets(signals, &budgets, objective);
             self.prober.metrics.show_budgets(&budgets);
             *lock(&probes.budgets) = Arc::new(budgets);
@@ -248,9 +258,12 @@ async fn renew_secrets(console: Arc<Console>) {
         let console = console.clone();
         let renewed = spawn_blocking(move || {
             let current = lock(&console.probes.secrets).clone();
-            if let Some((current, settings)) = current.zip(console.settings.probes.as_ref())
-                && (current.loaded.elapsed() > SESSIONS_LAST
-                    || current.passwords != Passwords::load(settings)?)
+            let Some((current, settings)) = current.zip(console.settings.probes.as_ref()) else {
+                return Ok(());
+            };
+            *lock(&console.probes.secrets) = Some(Arc::new(current.without_sessions()));
+            if current.loaded.elapsed() > AUTHORITIES_LAST
+                || current.passwords != Passwords::load(settings)?
             {
                 let secrets = Secrets::load(&console.settings)?;
                 *lock(&console.probes.secrets) = secrets.map(Arc::new);

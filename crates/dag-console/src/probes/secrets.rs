@@ -17,12 +17,14 @@ const PROBE_CHARACTERS_MIN: usize = 16;
 
 pub struct Secrets {
     pub passwords: Passwords,
-    /// One for each entrance. Gateways may share a name, but they do not share their TLS sessions.
+    /// One for each entrance, and then for each relay. They may share a name, but not their TLS sessions.
     pub tls: Vec<Arc<ClientConfig>>,
+    /// Changes with the CAs that the settings name.
+    pub authorities: String,
     pub loaded: Instant,
 }
 
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Passwords {
     pub probe: String,
     pub account: Option<String>,
@@ -35,17 +37,30 @@ impl Secrets {
         let passwords = Passwords::load(settings)?;
         let mut roots = client::system_roots();
         let own = console.tls.iter().map(|tls| ("tls.authority", &tls.authority));
+        let mut authorities = blake3::Hasher::new();
         for (key, path) in own.chain(settings.authority.iter().map(|it| ("probes.authority", it))) {
+            authorities.update(path.as_os_str().as_encoded_bytes());
             roots.extend(pem::load(key, path, pem::roots).map_err(|why| anyhow!(why))?.1.roots);
         }
-        let config = client::trusting(roots).with_no_client_auth();
-        let with_own_sessions = |_| {
-            let mut config = config.clone();
-            config.resumption = Resumption::default();
+        let config = Arc::new(client::trusting(roots).with_no_client_auth());
+        let tls = vec![config; settings.endpoints.len() + settings.relays.len()];
+        let authorities = authorities.finalize().to_string();
+        Ok(Some(Self { passwords, tls, authorities, loaded: Instant::now() }.without_sessions()))
+    }
+
+    /// A resumed TLS session shows no certificate, so it must not outlast a wrong one for long.
+    pub fn without_sessions(&self) -> Self {
+        let with_own_sessions = |config: &Arc<ClientConfig>| {
+            let mut config = ClientConfig::clone(config);
+            config.resumption = Resumption::in_memory_sessions(32);
             Arc::new(config)
         };
-        let tls = settings.endpoints.iter().map(with_own_sessions).collect();
-        Ok(Some(Self { passwords, tls, loaded: Instant::now() }))
+        Self {
+            passwords: self.passwords.clone(),
+            tls: self.tls.iter().map(with_own_sessions).collect(),
+            authorities: self.authorities.clone(),
+            loaded: self.loaded,
+        }
     }
 }
 

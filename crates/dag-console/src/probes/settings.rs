@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use serde::Deserialize;
 use service_health::availability::Objective;
-use service_health::probe::{Components, Entrance, Options};
+use service_health::probe::{Component, Components, Entrance, Options, Relay};
 use tokio_rustls::rustls::pki_types::ServerName;
 use units::HostPort;
 use units::Span;
@@ -18,6 +18,8 @@ const DAY: u64 = 86_400;
 /// A gateway accepts 100 unauthenticated connections from one address, and a probe opens two.
 const CONCURRENCY_MAX: usize = 40;
 const ENTRANCES_MAX: usize = 64;
+/// Submission with implicit TLS (RFC 8314 3.3).
+const SUBMISSIONS: &str = ":465";
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -59,6 +61,9 @@ pub struct Settings {
     /// The gateways and then the public addresses.
     #[serde(skip)]
     pub endpoints: Vec<Endpoint>,
+    /// The mail servers' ports.
+    #[serde(skip)]
+    pub relays: Vec<(Relay, Address)>,
 }
 
 /// An address that users connect to.
@@ -70,6 +75,8 @@ struct Public {
     imap: Option<HostPort>,
     imaps: Option<HostPort>,
     reading_room: Option<HostPort>,
+    smtp: Option<HostPort>,
+    submission: Option<HostPort>,
 }
 
 /// An entrance with its addresses.
@@ -118,11 +125,12 @@ impl Settings {
         self.check_numbers()?;
         self.check_account()?;
         self.endpoints = self.gather(gateways)?;
+        self.relays = self.gather_relays(gateways)?;
         ensure!(
             self.endpoints.len() <= ENTRANCES_MAX,
             "probes: at most {ENTRANCES_MAX} gateways and public addresses can be probed"
         );
-        let [lmtp, imap, _] = Components::from_fn(|component| {
+        let [lmtp, imap, ..] = Components::from_fn(|component| {
             self.endpoints.iter().any(|it| it.entrance.offers[component])
         })
         .0;
@@ -185,6 +193,7 @@ impl Settings {
         let direct = gateways.iter().map(|it| {
             (&it.name, it.site.clone(), false, [&it.lmtp, &it.imap, &it.imaps, &it.reading_room])
         });
+        let has_relay = |it: &Public| it.smtp.is_some() || it.submission.is_some();
         let public = (self.public.iter())
             .map(|it| (&it.name, None, true, [&it.lmtp, &it.imap, &it.imaps, &it.reading_room]));
         let mut endpoints: Vec<Endpoint> = Vec::new();
@@ -201,13 +210,14 @@ impl Settings {
             let addresses = Components([
                 address(lmtp.as_ref(), false)?,
                 address(imap.as_ref().or(imaps.as_ref()), imaps.is_some())?,
+                None,
                 address(reading_room.as_ref(), false)?,
             ]);
             let offers = Components::from_fn(|component| addresses[component].is_some());
             if offers == Components::default() {
                 ensure!(
-                    !is_public,
-                    "{key}: {name:?} needs `lmtp`, `imap`, `imaps` or `reading_room`"
+                    !is_public || self.public.iter().any(|it| it.name == *name && has_relay(it)),
+                    "{key}: {name:?} needs `lmtp`, `imap`, `imaps`, `reading_room`, `smtp` or `submission`"
                 );
                 continue;
             }
@@ -220,6 +230,35 @@ impl Settings {
         Ok(endpoints)
     }
 
+    fn gather_relays(&self, gateways: &[Gateway]) -> anyhow::Result<Vec<(Relay, Address)>> {
+        let direct = gateways.iter().map(|it| (&*it.name, false, [&it.smtp, &it.submission]));
+        let public = self.public.iter().map(|it| (&*it.name, true, [&it.smtp, &it.submission]));
+        let mut relays = Vec::new();
+        for (name, is_public, sockets) in
+            direct.chain(public).chain([("", true, [&self.mx, &None])])
+        {
+            let server_name = self.server_name.as_deref().filter(|_| !is_public);
+            for (component, socket) in
+                [Component::Receiving, Component::Sending].iter().zip(sockets)
+            {
+                let Some(socket) = socket else { continue };
+                let address =
+                    Address::new(socket, server_name, socket.to_string().ends_with(SUBMISSIONS))?;
+                relays.push((
+                    Relay { name: name.to_owned(), component: *component, is_public },
+                    address,
+                ));
+            }
+        }
+        Ok(relays)
+    }
+
+    /// The components that have an objective here.
+    pub fn promised(&self) -> Vec<Component> {
+        let has_sending = self.relays.iter().any(|(it, _)| it.component == Component::Sending);
+        if has_sending { Component::PROMISED.into() } else { Component::ESSENTIAL.into() }
+    }
+
     pub fn objective(&self) -> Objective {
         Objective { ratio: self.objective / 100.0, period: self.period.0.as_secs() }
     }
@@ -228,6 +267,7 @@ impl Settings {
         let millis = |span: Span| span.0.as_millis() as u64;
         Options {
             entrances: self.endpoints.iter().map(|it| it.entrance.clone()).collect(),
+            relays: self.relays.iter().map(|(relay, _)| relay.clone()).collect(),
             interval: millis(self.interval),
             retry: millis(self.retry),
             timeout: millis(self.timeout),
@@ -255,8 +295,6 @@ impl Address {
 
 #[cfg(test)]
 mod tests {
-    use service_health::probe::Component;
-
     use super::*;
 
     const GATEWAY: &str =

@@ -25,7 +25,7 @@ const FILES_MAX: usize = 398;
 /// This many spans take about 7 MB.
 const SPANS_MAX: usize = 300_000;
 /// Keeps a line within the length that is read.
-const SPANS_OF_A_LINE: usize = 800;
+const SPANS_OF_A_LINE: usize = 400;
 
 pub struct Store {
     directory: PathBuf,
@@ -46,6 +46,11 @@ pub struct Line {
     receiving: Vec<Piece>,
     reading: Vec<Piece>,
     emergency: Vec<Piece>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    sending: Vec<Piece>,
+    /// The component, the start, the end, and the percentage of the probes that failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    intermittent: Vec<(String, u32, u32, u8)>,
 }
 
 /// The start and the end in seconds of the day, and whether probes succeeded.
@@ -56,8 +61,18 @@ impl Line {
         let life = self.created.unwrap_or(0)..self.removed.unwrap_or(u64::MAX);
         record.describe(&self.database, self.mailboxes.into(), life);
         let time = |second: u32| day * DAY + u64::from(second).min(DAY);
-        for (component, pieces) in Components([self.receiving, self.reading, self.emergency]).iter()
-        {
+        for (key, from, to, percent) in self.intermittent {
+            let span = Span {
+                from: time(from),
+                to: time(to),
+                condition: Condition::Intermittent(percent),
+            };
+            if let Some(component) = Component::ALL.into_iter().find(|it| it.key() == key) {
+                record.set(&self.database, component, span);
+            }
+        }
+        let all = Components([self.receiving, self.reading, self.sending, self.emergency]);
+        for (component, pieces) in all.iter() {
             for (from, to, is_good) in pieces {
                 let condition = if *is_good { Condition::Good } else { Condition::Failing };
                 record.set(
@@ -73,19 +88,26 @@ impl Line {
 /// The content of a day's file.
 pub fn lines(record: &Record, day: u64) -> Vec<Line> {
     let period = seconds_of(day);
-    let piece = |span: Span| {
-        let second = |time: u64| (time - period.start) as u32;
-        (second(span.from), second(span.to), span.condition == Condition::Good)
-    };
+    let second = |time: u64| (time - period.start) as u32;
     let mut lines = Vec::new();
     for database in record.databases() {
         let life = record.life(database);
-        let pieces: [Vec<Piece>; 3] = Component::ALL
-            .map(|it| record.measured(database, it, period.clone()).map(piece).collect());
-        let longest = pieces.iter().map(Vec::len).max().unwrap_or(0);
+        let (mut pieces, mut intermittent) = (Components::<Vec<Piece>>::default(), Vec::new());
+        for component in Component::ALL {
+            for Span { from, to, condition } in record.measured(database, component, period.clone())
+            {
+                let (from, to) = (second(from), second(to));
+                match condition {
+                    Condition::Intermittent(percent) => {
+                        intermittent.push((component.key().to_owned(), from, to, percent));
+                    }
+                    _ => pieces[component].push((from, to, condition == Condition::Good)),
+                }
+            }
+        }
+        let longest = pieces.0.iter().map(Vec::len).fold(intermittent.len(), usize::max);
         for start in (0..longest.max(period.contains(&life.end).into())).step_by(SPANS_OF_A_LINE) {
-            let [receiving, reading, emergency] = pieces
-                .each_ref()
+            let [receiving, reading, sending, emergency] = (pieces.0.each_ref())
                 .map(|it| it.iter().skip(start).take(SPANS_OF_A_LINE).copied().collect());
             lines.push(Line {
                 database: database.to_owned(),
@@ -95,6 +117,13 @@ pub fn lines(record: &Record, day: u64) -> Vec<Line> {
                 receiving,
                 reading,
                 emergency,
+                sending,
+                intermittent: intermittent
+                    .iter()
+                    .skip(start)
+                    .take(SPANS_OF_A_LINE)
+                    .cloned()
+                    .collect(),
             });
         }
     }
@@ -134,6 +163,11 @@ impl Store {
             record.trim(SPANS_MAX);
         }
         Ok((Self { directory: directory.into(), days, unsaved: BTreeSet::new() }, record, damage))
+    }
+
+    /// Has the next save write these days too.
+    pub fn mark_changed(&mut self, days: BTreeSet<u64>) {
+        self.unsaved.extend(days);
     }
 
     /// Writes the days that may have changed, and deletes those that have expired.
@@ -200,6 +234,9 @@ pub mod tests {
         for from in (MIDNIGHT..MIDNIGHT + DAY).step_by(10) {
             let span = Span { from, to: from + 5, condition: Condition::Failing };
             Component::ALL.into_iter().for_each(|component| record.set("DB3", component, span));
+            let span =
+                Span { from: from + 6, to: from + 9, condition: Condition::Intermittent(40) };
+            record.set("DB3", Component::Receiving, span);
         }
         let record = save(directory.path(), record, MIDNIGHT + 600);
         let (_, read, damage) = Store::open(directory.path()).unwrap();

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::metrics::Metrics;
 use super::secrets::Secrets;
 use super::settings::{Address, Settings};
+use super::successes::Successes;
 use super::wire::{Dial, Result};
 use super::{imap, lmtp};
 use crate::layout::words;
@@ -32,6 +33,7 @@ const LATE_MAX: usize = 100;
 pub struct Prober<'a> {
     pub settings: &'a Settings,
     pub metrics: &'a Metrics,
+    pub successes: &'a Successes,
     /// The start of the steady clock.
     pub origin: Instant,
     /// When a server last sent a greeting.
@@ -110,7 +112,8 @@ impl Prober<'_> {
         let attempts = match task.subject {
             Subject::Database(id) => trip.database(DatabaseId(id)).await,
             Subject::Account => trip.account().await,
-            Subject::Exchanger => [trip.exchanger().await, None, None],
+            Subject::Exchanger => [trip.exchanger().await, None, None, None],
+            Subject::Relay(at) => [Some(trip.relay(at).await), None, None, None],
         };
         (task, Components(attempts))
     }
@@ -118,7 +121,7 @@ impl Prober<'_> {
 
 impl Trip<'_> {
     /// Delivery and login run concurrently, so that each has a result even if the other hangs.
-    async fn database(&self, id: DatabaseId) -> [Option<Attempt>; 3] {
+    async fn database(&self, id: DatabaseId) -> [Option<Attempt>; 4] {
         let user = dag_types::probe::address(id);
         let message = Message::new(token(), &user);
         let login =
@@ -136,11 +139,11 @@ impl Trip<'_> {
             tokio::join!(round_trip, self.if_tried(Component::Emergency, emergency));
         // The reading room cannot create a probe mailbox, so its absence shows nothing.
         let is_early = |it: &Attempt| matches!(&it.outcome, Outcome::Failed(why) if why.contains(imap::NO_MAILBOX));
-        [receiving, reading, emergency.filter(|it| !is_early(it))]
+        [receiving, reading, None, emergency.filter(|it| !is_early(it))]
     }
 
     /// Tests the directory and real authentication, and stores nothing.
-    async fn account(&self) -> [Option<Attempt>; 3] {
+    async fn account(&self) -> [Option<Attempt>; 4] {
         let Some((user, password)) = self.credentials() else { return Default::default() };
         let reading = async {
             self.examine(self.login(Component::Reading, user, password, PENALTY).await).await
@@ -149,7 +152,7 @@ impl Trip<'_> {
             self.if_tried(Component::Receiving, self.deliver(user, None)),
             self.if_tried(Component::Reading, reading)
         );
-        [receiving, reading, None].map(|attempt| {
+        [receiving, reading, None, None].map(|attempt| {
             let Attempt { outcome, finished } = attempt?;
             let outcome = match outcome {
                 Outcome::Rejected(why) => Outcome::Rejected(format!("probes.account: {why}")),
@@ -159,26 +162,59 @@ impl Trip<'_> {
         })
     }
 
+    /// Opens a session with a mail server, and sends nothing.
+    async fn relay(&self, at: usize) -> Attempt {
+        let Prober { settings, successes, .. } = self.prober;
+        let (relay, address) = &settings.relays[at];
+        let socket = address.socket.to_string();
+        let on_greeting = || self.note_greeting();
+        let dial = self.dial_relay(at, &on_greeting);
+        let session = match relay.component {
+            Component::Sending => {
+                lmtp::Session::submission(dial, self.credentials(), settings.insecure).await
+            }
+            _ => lmtp::Session::smtp(dial, None).await,
+        };
+        match session {
+            Ok(session) => {
+                let attempt = self.attempt(Ok(()));
+                successes.add(&socket);
+                session.quit().await;
+                attempt
+            }
+            // Many networks drop outgoing SMTP.
+            Err(Outcome::Silent(why)) if !successes.has(&socket) => {
+                self.attempt(Err(Outcome::Rejected(why)))
+            }
+            Err(outcome) => self.attempt(Err(outcome)),
+        }
+    }
+
     /// None if the account cannot be read, which other probes report.
     async fn exchanger(&self) -> Option<Attempt> {
         let settings = self.prober.settings;
         let (user, password) = self.credentials()?;
-        let address = Address::new(settings.mx.as_ref()?, None, false).ok()?;
+        let at = settings.relays.iter().position(|(relay, _)| relay.name.is_empty())?;
         let message = Message::new(token(), user);
         let mut session = self.login(Component::Reading, user, password, PENALTY).await.ok()?;
         let send = async {
-            let on_greeting = &|| self.note_greeting();
-            // An exchanger may delay its greeting on purpose.
-            let deadline = self.deadline() + PENALTY;
-            let dial = Dial { address: &address, tls: &self.secrets.tls[0], deadline, on_greeting };
-            let mut sender = lmtp::Session::smtp(dial, message.domain()).await?;
+            let on_greeting = || self.note_greeting();
+            let dial = self.dial_relay(at, &on_greeting);
+            let mut sender = lmtp::Session::smtp(dial, Some(message.domain())).await?;
             sender.address(user).await?;
             sender.data(&message.text()).await?;
             sender.quit().await;
             Ok(())
         };
-        if let Err(outcome) = send.await {
-            return Some(self.attempt(Err(outcome)));
+        match send.await {
+            Ok(()) => {}
+            // The exchanger's relay reports these.
+            Err(Outcome::Silent(_) | Outcome::Unreachable(_)) => return None,
+            // Greylisting and other policies concern this sender alone.
+            Err(Outcome::Failed(why)) if why.contains(": 450 ") || why.contains(" 4.7.") => {
+                return Some(self.attempt(Err(Outcome::Rejected(why))));
+            }
+            Err(outcome) => return Some(self.attempt(Err(outcome))),
         }
         let patience = settings.mx_interval.0.min(TRANSIT_MAX);
         let sent = Instant::now();
@@ -293,7 +329,30 @@ impl Trip<'_> {
         let via = self.task.via[component].expect("only a component with an entrance is tried");
         let address = self.prober.settings.endpoints[via].addresses[component].as_ref();
         let address = address.expect("an entrance offers only what it has an address for");
-        Dial { address, tls: &self.secrets.tls[via], deadline: self.deadline(), on_greeting }
+        self.dial_at(address, via, on_greeting)
+    }
+
+    /// A mail server may delay its greeting on purpose, and a gateway the response to a login.
+    fn dial_relay<'b>(&'b self, at: usize, on_greeting: &'b dyn Fn()) -> Dial<'b> {
+        let Settings { endpoints, relays, .. } = self.prober.settings;
+        let dial = self.dial_at(&relays[at].1, endpoints.len() + at, on_greeting);
+        Dial { deadline: dial.deadline + PENALTY, ..dial }
+    }
+
+    fn dial_at<'b>(
+        &'b self,
+        address: &'b Address,
+        tls: usize,
+        on_greeting: &'b dyn Fn(),
+    ) -> Dial<'b> {
+        Dial {
+            address,
+            tls: &self.secrets.tls[tls],
+            authorities: &self.secrets.authorities,
+            successes: self.prober.successes,
+            deadline: self.deadline(),
+            on_greeting,
+        }
     }
 
     fn credentials(&self) -> Option<(&str, &str)> {

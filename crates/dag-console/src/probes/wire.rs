@@ -13,6 +13,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig};
 
 use super::settings::Address;
+use super::successes::Successes;
 use crate::web::printable;
 
 /// All that a server may send on one connection.
@@ -31,9 +32,24 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 pub struct Dial<'a> {
     pub address: &'a Address,
     pub tls: &'a Arc<ClientConfig>,
+    /// Identifies the CAs that `tls` trusts.
+    pub authorities: &'a str,
+    pub successes: &'a Successes,
     pub deadline: Instant,
-    /// Called when the server has sent its greeting, which proves that the console is not cut off.
+    /// Called when the server has sent its greeting or refused the connection, which proves that the console is not
+    /// cut off.
     pub on_greeting: &'a dyn Fn(),
+}
+
+impl Dial<'_> {
+    /// Whether a certificate at this address has ever been valid for these settings.
+    pub fn was_verified(&self) -> bool {
+        self.successes.has(&self.tls_settings())
+    }
+
+    fn tls_settings(&self) -> String {
+        format!("{} {} {}", self.address.socket, self.address.name.to_str(), self.authorities)
+    }
 }
 
 pub struct Wire {
@@ -52,13 +68,14 @@ impl Wire {
         Self { stream, room: BYTES_MAX, deadline, step, is_established: false }
     }
 
-    pub async fn connect(address: &Address, step: &'static str, deadline: Instant) -> Result<Self> {
-        let socket = address.socket.to_string();
+    pub async fn connect(dial: Dial<'_>, step: &'static str) -> Result<Self> {
+        let (socket, deadline) = (dial.address.socket.to_string(), dial.deadline);
         let connected = within(deadline, TcpStream::connect(&socket)).await;
         let stream = connected.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
         let failed = |error: io::Error| {
-            let cause = format!("cannot connect to {socket}: {error}");
+            let cause = format!("cannot connect to {socket}: {}", quote(&error.to_string()));
             if error.kind() == io::ErrorKind::ConnectionRefused {
+                (dial.on_greeting)();
                 Outcome::Unreachable(cause)
             } else {
                 Outcome::Silent(cause)
@@ -67,23 +84,27 @@ impl Wire {
         Ok(Self::new(stream.map_err(failed)?, step, deadline))
     }
 
-    /// Starts TLS. `on_expiry` is the outcome if the certificate has expired. Any other invalid certificate is
-    /// more likely a mistake in the console's settings than an outage.
-    pub async fn secure(self, dial: Dial<'_>, on_expiry: fn(String) -> Outcome) -> Result<Self> {
+    /// Starts TLS. `on_invalid` is the outcome if the certificate has expired, or replaces one that was valid. Any
+    /// other invalid certificate is more likely a mistake in the console's settings than an outage.
+    pub async fn secure(self, dial: Dial<'_>, on_invalid: fn(String) -> Outcome) -> Result<Self> {
         if !self.stream.buffer().is_empty() {
             return Err(self.failure("the server sent data before the TLS handshake"));
         }
         let connector = TlsConnector::from(dial.tls.clone());
         let handshake = connector.connect(dial.address.name.clone(), self.stream.into_inner());
         let error = match within(self.deadline, handshake).await {
-            Ok(stream) => return Ok(Self::new(stream, self.step, self.deadline)),
+            Ok(stream) => {
+                dial.successes.add(&dial.tls_settings());
+                return Ok(Self::new(stream, self.step, self.deadline));
+            }
             Err(error) => error,
         };
         let cause = format!("TLS with {}: {}", dial.address.socket, quote(&error.to_string()));
         Err(match error.get_ref().and_then(|inner| inner.downcast_ref()) {
             Some(rustls::Error::InvalidCertificate(
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
-            )) => on_expiry(cause),
+            )) => on_invalid(cause),
+            _ if dial.was_verified() => on_invalid(cause),
             Some(rustls::Error::InvalidCertificate(_) | rustls::Error::InvalidMessage(_)) => {
                 Outcome::Rejected(cause)
             }
@@ -153,6 +174,7 @@ async fn within<T>(deadline: Instant, work: impl Future<Output = io::Result<T>>)
 }
 
 fn quote(text: &str) -> String {
+    let text = text.rsplit_once(" (os error ").map_or(text, |(words, _)| words);
     printable(text.chars().take(QUOTED).collect::<String>())
 }
 

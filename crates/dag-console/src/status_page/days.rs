@@ -14,16 +14,22 @@ pub const DAYS: u64 = 90;
 /// Earlier days are computed once an hour, and today for every publication.
 #[derive(Debug, Default)]
 pub struct Days {
-    hour: u64,
+    /// The hour, and the corrections of the record until then.
+    version: (u64, u64),
     /// Oldest first.
     parts: BTreeMap<(Audience, Component), Vec<Availability>>,
 }
 
 impl Days {
-    pub fn update(&mut self, part: &Part, record: &Record, groups: &Groups, now: u64) {
-        if self.hour != now / HOUR {
-            *self = Self { hour: now / HOUR, ..Self::default() };
+    /// Forgets the earlier days if they may have changed.
+    pub fn expire(&mut self, corrections: u64, now: u64) {
+        let version = (now / HOUR, corrections);
+        if self.version != version {
+            *self = Self { version, ..Self::default() };
         }
+    }
+
+    pub fn update(&mut self, part: &Part, record: &Record, groups: &Groups, now: u64) {
         let names: Vec<_> =
             record.databases().filter(|name| part.audience.contains(groups, name)).collect();
         let days = self.parts.entry((part.audience.clone(), part.component)).or_default();

@@ -233,9 +233,10 @@ fn form(visit: &Visit, incidents: &[Incident], typed: Request, refusal: Option<&
     }
     if kind != Kind::Correction {
         let services = [
-            ("receiving,reading", "Receiving and reading"),
+            ("receiving,reading,sending", "Receiving, reading and sending"),
             ("receiving", "Receiving mail"),
             ("reading", "Reading mail"),
+            ("sending", "Sending mail"),
             ("emergency", "Emergency access"),
         ];
         let others = &services[usize::from(incident.is_none())..];

@@ -87,7 +87,7 @@ struct Strip {
     bars: Vec<Bar>,
     summary: String,
     percentage: Option<String>,
-    is_partly_measured: bool,
+    unmeasured: String,
 }
 
 /// A day with an interruption.
@@ -221,6 +221,10 @@ impl Card {
             self.sentences
                 .push("If your mail program reports an error, do not change its settings.");
         }
+        if standing.level(Component::Sending) >= Level::PartialOutage {
+            self.sentences
+                .push("Mail that you cannot send stays in your mail program. Send it again later.");
+        }
         if !standing.is_measured {
             self.sentences.push(
                 "Our measurements are missing or incomplete, so this page may not show whether your \
@@ -256,6 +260,7 @@ fn card(publication: &Publication, incident: &Incident, is_first: bool, room: &m
     let Publication { settings, standing, now_ms, .. } = *publication;
     let ended_ms = incident.ended_ms(now_ms);
     let level = if is_first { standing.overall() } else { incident.claim(|_| true, now_ms) };
+    let has_recovered = standing.has_recovered(incident);
     let planned = words::badge(Level::Maintenance);
     let badge = match (incident.is_maintenance(), ended_ms) {
         (true, Some(end)) if end < incident.began_ms => Badge { text: "Cancelled", ..planned },
@@ -263,12 +268,19 @@ fn card(publication: &Publication, incident: &Incident, is_first: bool, room: &m
         (true, None) if incident.is_in_progress(now_ms) => Badge { text: "In progress", ..planned },
         (true, None) => Badge { text: "Planned maintenance", ..planned },
         (false, Some(_)) => Badge { text: "Resolved", ..words::badge(Level::Working) },
+        (false, None) if has_recovered => {
+            Badge { text: "Monitoring", ..words::badge(Level::Working) }
+        }
         (false, None) if level >= Level::Degraded => words::badge(level),
         (false, None) => {
             Badge { text: words::stage(incident.latest().stage), ..words::badge(Level::Degraded) }
         }
     };
     let mut card = Card::new(badge, &incident.title);
+    if has_recovered {
+        card.facts.push(("Incident", std::mem::take(&mut card.title)));
+        card.title = "Service is back, and we are watching it".to_owned();
+    }
     // The page of an incident that has ended is not written again, so it does not refer to today.
     let moment = |time_ms| match ended_ms {
         Some(_) => words::full_moment(time_ms),
@@ -335,7 +347,8 @@ fn strip(publication: &Publication, part: &Part) -> Strip {
             let (class, height) =
                 if ratio < 0.99 || is_failing_now { ("b", 28) } else { ("w", 19) };
             let date = words::date(start_of(index, publication.now_ms / 1_000) * 1_000, "%-d %B");
-            let figure = words::percentage(day).map(|it| format!("{it} available"));
+            let figure = words::percentage(day)
+                .map(|it| format!("{it} available; {}", words::unmeasured(day)));
             let title = format!("{date}: {}", figure.as_deref().unwrap_or("outage"));
             bars.push(Bar { class, outline: outline(height), title });
             continue;
@@ -364,6 +377,6 @@ fn strip(publication: &Publication, part: &Part) -> Strip {
         bars,
         summary,
         percentage: words::percentage(&total),
-        is_partly_measured: total.coverage() < 0.99,
+        unmeasured: words::unmeasured(&total),
     }
 }

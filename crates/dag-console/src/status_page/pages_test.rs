@@ -44,15 +44,22 @@ pub fn note(id: u64, incident: u64, time_ms: u64) -> Note {
 
 /// Two databases with three quarters and one quarter of the mailboxes.
 fn report(first: [State; 3], second: [State; 3]) -> Report {
-    let database = |(name, mailboxes, states): (&str, u64, _)| DatabaseReport {
-        name: name.into(),
-        mailboxes,
-        node: Some("node-7".into()),
-        states: Components(states),
-        ..DatabaseReport::default()
+    let database = |(name, mailboxes, [receiving, reading, emergency]): (&str, u64, [State; 3])| {
+        DatabaseReport {
+            name: name.into(),
+            mailboxes,
+            node: Some("node-7".into()),
+            states: Components([receiving, reading, State::Unmeasured, emergency]),
+            ..DatabaseReport::default()
+        }
     };
     let databases = [("DB1", 300, first), ("DB2", 100, second)].map(database).into();
-    Report { at: NOW_MS / 1_000, offered: Components([true; 3]), databases, ..Report::default() }
+    Report {
+        at: NOW_MS / 1_000,
+        offered: Components([true, true, false, true]),
+        databases,
+        ..Report::default()
+    }
 }
 
 pub fn healthy() -> Report {

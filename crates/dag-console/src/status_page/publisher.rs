@@ -183,6 +183,7 @@ impl Publisher {
         }
         // Notes that a full disk has left in memory get another chance.
         page.book.accept(Vec::new());
+        self.days.expire(console.probes.corrections(), now_ms / 1_000);
         for part in &standing.parts {
             self.days.update(part, &console.probes.record(), groups, now_ms / 1_000);
         }
@@ -213,5 +214,5 @@ fn overdue(incident: &Incident, periods: &Periods, now_ms: u64) -> Option<Findin
         let due = words::moment(since_ms, now_ms);
         format!("the status page promised an update on incident {id} by {due}")
     };
-    Some(Finding { subject: id.to_string(), database_id: 0, message, since_ms })
+    Some(Finding { subject: id.to_string(), message, since_ms, ..Finding::default() })
 }

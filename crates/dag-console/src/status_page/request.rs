@@ -16,7 +16,7 @@ use units::duration::Span;
 
 use super::book::{Edition, component};
 use super::publisher::new_id;
-use super::standing::{OTHERS, essential};
+use super::standing::OTHERS;
 use crate::console::Console;
 use crate::lock;
 use crate::watch::now_ms;
@@ -47,6 +47,8 @@ pub struct Request {
     /// Separated by line feeds.
     pub groups: String,
     pub next_update: String,
+    /// When the trouble began: an age or a time.
+    pub since: String,
     /// The start and the length of a maintenance.
     pub start: String,
     pub duration: String,
@@ -120,6 +122,7 @@ impl Request {
                 groups: self.groups.lines().filter_map(set).map(group).collect::<Result<_, _>>()?,
             },
             next_update_in_ms: set(&self.next_update).map(millis).transpose()?,
+            began_ms: set(&self.since).map(|it| began(it, now_ms)).transpose()?,
             window,
         })
     }
@@ -140,12 +143,12 @@ impl Request {
             self.draft(&console.name, &visit.person.name, &groups, now_ms).map_err(invalid)?;
         let note = draft.compose(&page.book.edition().shown, &page.periods(), now_ms);
         let note = note.map_err(|rejection| invalid(rejection.to_string()))?;
-        let found =
-            private_words(&format!("{}\n{}", self.title, note.text), &internal_names(console));
+        let text = format!("{}\n{}", self.title, note.text);
+        let found = private_words(&text, &internal_names(console), &console.settings.public_words);
         if !found.is_empty() && !self.allow_names {
             return Err(Refusal::new(StatusCode::CONFLICT, NAMES_INTERNALS, REJECTED)
                 .why(format!("It contains an address or an internal name: {}.", found.join(", ")))
-                .next("Reword it. To publish it as it is, use `--allow-names` or the form's checkbox."));
+                .next("Reword it. To publish it as it is, use `--allow-names` or the form's checkbox. The console's setting `public_words` lists what is always allowed."));
         }
         Ok(note)
     }
@@ -161,7 +164,7 @@ impl Request {
         page.changed.notify_one();
         let is_public = page.becomes_public(page.book.edition().arrival, CONFIRMED_WITHIN).await;
         let mut warnings = page.troubles();
-        let is_failing = |it: &DatabaseReport| essential(it).is_failing();
+        let is_failing = |it: &DatabaseReport| it.state().is_failing();
         if note.stage == Stage::Resolved && console.probes.report().databases.iter().any(is_failing)
         {
             warnings.push(
@@ -215,6 +218,10 @@ fn set(field: &str) -> Option<&str> {
 fn millis(text: &str) -> Result<u64, String> {
     let Span(duration) = text.parse::<Span>().map_err(|error| error.to_string())?;
     Ok(duration.as_millis().try_into().unwrap_or(u64::MAX))
+}
+
+fn began(text: &str, now_ms: u64) -> Result<u64, String> {
+    millis(text).map(|age| now_ms.saturating_sub(age)).or_else(|_| instant(text, now_ms))
 }
 
 /// A time without an offset or a zone is in UTC. One that daylight saving makes ambiguous is rejected.

@@ -30,6 +30,11 @@ impl Audience {
         all
     }
 
+    /// The one that a note names.
+    pub fn named(name: &str) -> Self {
+        if name == OTHERS { Self::Others } else { Self::Group(name.into()) }
+    }
+
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Everybody => None,
@@ -79,7 +84,7 @@ impl Standing {
     ) -> Self {
         let current: Vec<Incident> =
             incidents.iter().filter(|it| it.ended_ms(now_ms).is_none()).cloned().collect();
-        let is_shown = |it: &Component| *it != Component::Emergency || report.offered[*it];
+        let is_shown = |it: &Component| Component::ESSENTIAL.contains(it) || report.offered[*it];
         let mut parts = Vec::new();
         for audience in Audience::all(groups, report) {
             let members = in_use(report, |it| audience.contains(groups, &it.name));
@@ -91,9 +96,9 @@ impl Standing {
         }
         let all = in_use(report, |_| true);
         let weight = |it: &&DatabaseReport| it.mailboxes.max(1);
-        let failing = all.iter().filter(|it| essential(it).is_failing());
+        let failing = all.iter().filter(|it| it.state().is_failing());
         let affected = words::share(failing.map(weight).sum(), all.iter().map(weight).sum());
-        let is_measured = |it: &&DatabaseReport| essential(it) != State::Unmeasured;
+        let is_measured = |it: &&DatabaseReport| it.state() != State::Unmeasured;
         let phase = |it: &Incident| (it.is_in_progress(now_ms), it.is_overdue(periods, now_ms));
         let is_emergency = |scope: &Scope| scope.includes(Component::Emergency, None);
         let is_disowned = current.iter().any(|it| it.claim(is_emergency, now_ms) != Level::Working);
@@ -112,29 +117,36 @@ impl Standing {
         parts.map(|it| it.level).max().unwrap_or(Level::Unknown)
     }
 
-    /// The level of the whole service. An outage is major only if it leaves nothing that works.
+    /// The level of the whole service. An outage is major only if nobody can receive or read mail.
     pub fn overall(&self) -> Level {
-        let essential = self.parts.iter().filter(|it| it.component != Component::Emergency);
-        let levels = essential.map(|it| it.level);
-        let worst = levels.clone().max().unwrap_or(Level::Unknown);
-        if levels.min() == Some(worst) { worst } else { worst.min(Level::PartialOutage) }
+        let is_essential = |it: &&Part| Component::ESSENTIAL.contains(&it.component);
+        let is_known_sending =
+            |it: &&Part| it.component == Component::Sending && it.level != Level::Unknown;
+        let essential = self.parts.iter().filter(is_essential).map(|it| it.level);
+        let sending = self.parts.iter().filter(is_known_sending).map(|it| it.level);
+        let worst = essential.clone().chain(sending).max().unwrap_or(Level::Unknown);
+        if essential.min() == Some(worst) { worst } else { worst.min(Level::PartialOutage) }
+    }
+
+    /// Whether the failure that opened this incident is over, although the incident is not resolved yet.
+    pub fn has_recovered(&self, incident: &Incident) -> bool {
+        incident.is_open() && incident.notes[0].is_automatic() && self.overall() == Level::Working
     }
 }
 
 /// What decides about automatic notes.
 pub fn measurement(report: &Report, groups: &Groups) -> Measurement {
     let all = in_use(report, |_| true);
-    match State::worst(all.iter().copied().map(essential)) {
+    match State::worst(all.iter().map(|it| it.state())) {
         State::Good => Measurement::Good,
         State::Unmeasured => Measurement::Unknown,
         State::Failing { since } => {
-            let mut services = Component::ESSENTIAL.to_vec();
-            services.retain(|it| level(&all, *it) >= Level::PartialOutage);
-            let level =
-                services.iter().map(|it| level(&all, *it)).fold(Level::MajorOutage, Level::min);
+            let mut services = Component::PROMISED.to_vec();
+            services.retain(|it| level(&all, *it) >= Level::Degraded);
+            let levels = services.iter().map(|it| level(&all, *it));
+            let level = levels.filter(|it| *it > Level::Degraded).min().unwrap_or(Level::Degraded);
             let is_hit = |audience: &Audience| {
-                all.iter()
-                    .any(|it| essential(it).is_failing() && audience.contains(groups, &it.name))
+                all.iter().any(|it| it.state().is_failing() && audience.contains(groups, &it.name))
             };
             let hit = Audience::all(groups, report).into_iter().filter(is_hit);
             let groups = hit.filter_map(|it| it.name().map(str::to_owned)).take(100).collect();
@@ -156,18 +168,14 @@ fn in_use(report: &Report, is_member: impl Fn(&&DatabaseReport) -> bool) -> Vec<
     members
 }
 
-/// The worse of receiving and reading.
-pub fn essential(database: &DatabaseReport) -> State {
-    State::worst(Component::ESSENTIAL.map(|it| database.states[it]))
-}
-
 fn level(databases: &[&DatabaseReport], component: Component) -> Level {
-    let mut states = databases.iter().map(|it| it.states[component]);
-    match State::worst(states.clone()) {
+    let is_down = |it: &&DatabaseReport| it.is_down(component);
+    match State::worst(databases.iter().map(|it| it.states[component])) {
         State::Good => Level::Working,
         State::Unmeasured => Level::Unknown,
-        State::Failing { .. } if states.all(State::is_failing) => Level::MajorOutage,
-        State::Failing { .. } => Level::PartialOutage,
+        State::Failing { .. } if databases.iter().all(is_down) => Level::MajorOutage,
+        State::Failing { .. } if databases.iter().any(is_down) => Level::PartialOutage,
+        State::Failing { .. } => Level::Degraded,
     }
 }
 

@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 use service_health::incident::{Incident, Level, Note, Stage};
-use service_health::probe::Component;
 
 use super::publisher::Publication;
 use super::standing::Part;
@@ -130,7 +129,8 @@ fn entry(
 }
 
 fn component(publication: &Publication, part: &Part) -> Value {
-    let position = Component::ALL.iter().position(|it| *it == part.component).unwrap_or(0);
+    let shown = publication.standing.parts.iter().take_while(|it| it.component != part.component);
+    let position = shown.count();
     let name = words::component(part.component);
     let mut component = entry(publication, component_id(part), name, part.level, position);
     component["group_id"] = json!(part.audience.name().map(stable_id));
@@ -157,6 +157,7 @@ fn incident(publication: &Publication, incident: &Incident) -> Value {
     let now_ms = publication.now_ms;
     let ended_ms = incident.ended_ms(now_ms);
     let status = match incident.window() {
+        None if publication.standing.has_recovered(incident) => Stage::Monitoring.name(),
         None => incident.latest().stage.name(),
         Some(_) if ended_ms.is_some() => "completed",
         Some(_) if incident.is_in_progress(now_ms) => "in_progress",

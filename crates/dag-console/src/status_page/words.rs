@@ -31,6 +31,7 @@ pub fn component(component: Component) -> &'static str {
     match component {
         Component::Receiving => "Receiving mail",
         Component::Reading => "Reading mail",
+        Component::Sending => "Sending mail",
         Component::Emergency => "Emergency access",
     }
 }
@@ -124,6 +125,19 @@ pub fn percentage(availability: &Availability) -> Option<String> {
         10_000 => "100\u{a0}%".to_owned(),
         hundredths => format!("{}.{:02}\u{a0}%", hundredths / 100, hundredths % 100),
     })
+}
+
+/// What a percentage leaves out. It is rounded up.
+pub fn unmeasured(availability: &Availability) -> String {
+    let whole = u128::from(availability.total()).max(1);
+    match (u128::from(availability.unmeasured) * 10_000).div_ceil(whole) {
+        0 => "all time was measured".to_owned(),
+        hundredths => format!(
+            "{}.{:02}\u{a0}% of the time was not measured",
+            hundredths / 100,
+            hundredths % 100
+        ),
+    }
 }
 
 pub fn date(time_ms: u64, pattern: &str) -> String {

@@ -32,13 +32,17 @@ impl Person {
     }
 
     fn is_delegated(&self, method: &Method) -> bool {
-        self.console_roles.is_none_or(|roles| method.delegable && has_role(roles, method))
+        let needed = Method { roles: method.delegate_roles.or(method.roles), ..*method };
+        self.console_roles.is_none_or(|roles| method.delegable && has_role(roles, &needed))
     }
 
     /// The same decision, with the reason for a refusal.
     pub fn admit(&self, method: &Method, console: &str) -> Result<(), Refusal> {
-        let wanted = method.roles.unwrap_or_default().intersection(Roles::PEOPLE);
-        let wanted = wanted.iter().map(Role::name).collect::<Vec<_>>().join(" or ");
+        let either = |roles: Option<Roles>| {
+            let roles = roles.unwrap_or_default().intersection(Roles::PEOPLE);
+            roles.iter().map(Role::name).collect::<Vec<_>>().join(" or ")
+        };
+        let wanted = either(method.roles);
         let Self { name, roles, .. } = self;
         if !has_role(*roles, method) {
             return Err(forbidden(
@@ -49,9 +53,12 @@ impl Person {
             .next("An operator can grant roles with `dagctl access grant`."));
         }
         if !self.is_delegated(method) {
+            let wanted = either(method.delegate_roles.or(method.roles));
             return Err(forbidden("console-role-missing", "This console may not do that for you.")
                 .why(format!("It needs the role {wanted}, which {console} does not have."))
-                .next("Use another console, or `dagctl`."));
+                .next(
+                    "An operator can add it with `dagctl access grant`. Until then, use `dagctl`.",
+                ));
         }
         Ok(())
     }

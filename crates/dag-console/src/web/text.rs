@@ -4,6 +4,7 @@ use std::fmt::{self, Write as _};
 
 use askama::Template;
 use askama::filters::HtmlSafe;
+use pulldown_cmark::Event;
 
 /// Text that somebody else chose, for an element's content: an address, a reason, a name.
 ///
@@ -45,6 +46,21 @@ pub struct Markup(String);
 impl Markup {
     pub fn of(template: &impl Template) -> askama::Result<Self> {
         template.render().map(Self)
+    }
+
+    /// HTML in the Markdown stays text.
+    pub fn of_markdown<'a>(events: impl Iterator<Item = Event<'a>>) -> Self {
+        let as_text = |event| match event {
+            Event::Html(text) | Event::InlineHtml(text) => Event::Text(text),
+            other => other,
+        };
+        let mut html = String::new();
+        pulldown_cmark::html::push_html(&mut html, events.map(as_text));
+        // What scrolls must be reachable by keyboard, and the content security policy forbids style attributes.
+        let html = html
+            .replace("<pre>", "<pre tabindex=\"0\">")
+            .replace("<table>", "<table tabindex=\"0\">");
+        Self(html.replace(" style=\"text-align: ", " class=\""))
     }
 }
 

@@ -32,7 +32,8 @@ impl MachineService for MachineServer {
         let mut members = self.node.member()?.peers.members();
         // A duplicate must not send its clients to the original's DAG.
         members.retain(|_| self.node.store.addresses.original().is_none());
-        let members = members.into_iter().map(|(_, member)| api::Member {
+        let members = members.into_iter().map(|(id, member)| api::Member {
+            has_postfix: self.node.has_postfix(id.0),
             name: member.name,
             witness: member.witness,
             site: member.site,

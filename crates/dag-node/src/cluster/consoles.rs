@@ -10,7 +10,7 @@ use active_manager::access::Policy;
 use active_manager::control::ControlState;
 use active_manager::health::Code;
 use active_manager::health::consoles::{
-    self, CONSOLES_MAX, Console, FINDINGS_MAX, Observation, Probe, Report, SILENT_AFTER,
+    self, CONSOLES_MAX, Console, FINDINGS_MAX, Observation, Place, Probe, Report, SILENT_AFTER,
 };
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
@@ -152,7 +152,7 @@ impl Node {
                 code: finding.code.name().to_owned(),
                 severity: severity.into(),
                 message: format!("{}; {}", finding.message, advice.text),
-                node_id: 0,
+                node_id: finding.node.map_or(0, |id| id.0),
                 database_id: finding.database.map_or(0, |id| id.0),
                 advice: advice.text,
                 command: advice.command.unwrap_or_default(),
@@ -164,12 +164,40 @@ impl Node {
 
     /// The databases whose users have no service, according to every console that probes them.
     pub fn probe_outage(&self, state: &ControlState) -> Option<api::ProbeOutage> {
-        consoles::outage(state, &self.known_consoles()).map(|outage| api::ProbeOutage {
-            database_ids: outage.databases.iter().map(|id| id.0).collect(),
-            receiving: outage.stops_receiving,
-            reading: outage.stops_reading,
+        let outage = consoles::outage(state, &self.known_consoles())?;
+        let ids = |databases: Vec<DatabaseId>| Vec::from_iter(databases.iter().map(|id| id.0));
+        let [receiving_ids, reading_ids, sending_ids] = outage.stopped.map(ids);
+        Some(api::ProbeOutage {
+            database_ids: ids(outage.databases),
+            receiving: !receiving_ids.is_empty(),
+            reading: !reading_ids.is_empty(),
             failing_ms: outage.lasted.0,
+            receiving_ids,
+            reading_ids,
+            sending_ids,
+            intermittent: outage.is_intermittent,
         })
+    }
+
+    /// Adds what is known of the gateways and of the usual load. One console that reaches a gateway shows that it runs.
+    pub fn show_gateways(&self, state: &ControlState, status: &mut api::GetStatusResponse) {
+        let reports = self.probe_results().into_iter().filter_map(|it| it.report);
+        let mut gateways = BTreeMap::<String, api::GatewayStatus>::new();
+        for report in reports {
+            status.usual_peak = status.usual_peak.max(report.usual_peak);
+            for result in report.probes {
+                let down = result.sessions() == api::ProbeState::Failing;
+                if down || result.sessions() == api::ProbeState::Good {
+                    let api::ProbeResult { gateway: name, site, .. } = result;
+                    let new = api::GatewayStatus { name: name.clone(), site, down };
+                    gateways.entry(name).or_insert(new).down &= down;
+                }
+            }
+        }
+        for local in self.gateways_of_machines(state) {
+            gateways.entry(local.name.clone()).or_insert(local);
+        }
+        status.gateways = gateways.into_values().collect();
     }
 
     fn known_consoles(&self) -> Vec<Console> {
@@ -197,7 +225,9 @@ fn report(report: &api::ServiceReport) -> Report {
         let probe = Probe {
             receives: works(result.receiving()),
             reads: works(result.reading()),
+            sends: works(result.sending()),
             failing: Millis(result.failing_ms),
+            is_intermittent: result.intermittent,
         };
         (DatabaseId(result.database_id), probe)
     });
@@ -213,6 +243,14 @@ fn observation(finding: &api::ServiceFinding) -> Option<Observation> {
         database: (finding.database_id != 0).then_some(DatabaseId(finding.database_id)),
         message: finding.message.clone(),
         since: since.map(|ms| dag_api::convert::timestamp(Millis(ms - ms % 1_000)).to_string()),
+        place: match finding.place() {
+            api::FaultPlace::Unspecified => None,
+            api::FaultPlace::Gateway => Some(Place::Gateway),
+            api::FaultPlace::PublicAddress => Some(Place::PublicAddress),
+            api::FaultPlace::Certificate => Some(Place::Certificate),
+            api::FaultPlace::MailServer => Some(Place::MailServer),
+        },
+        gateway: finding.gateway.clone(),
     })
 }
 

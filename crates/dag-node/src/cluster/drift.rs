@@ -160,10 +160,12 @@ fn inventory(items: Vec<InventoryItem>) -> Inventory {
 }
 
 impl Node {
-    /// The differences that need attention now, for a rehearsal.
+    /// The differences that nobody has accepted, for a rehearsal. The grace time only keeps alerts quiet.
     pub async fn drift_findings(self: &Arc<Self>) -> Result<Vec<Finding>, Problem> {
         let differences = self.compare_machines(true).await?.differences.into_iter();
-        let open = differences.filter(|it| it.standing == Standing::Open).map(|it| it.finding);
+        let open = differences
+            .filter(|it| matches!(it.standing, Standing::Open | Standing::Pending(_)))
+            .map(|it| it.finding);
         Ok(open.filter(|finding| finding.code != Code::RehearsalOld).collect())
     }
 

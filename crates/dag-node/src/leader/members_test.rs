@@ -25,6 +25,7 @@ pub(in crate::leader) fn leaving(site: &[u64]) -> ControlState {
         settings: active_manager::control::Settings::DEFAULT,
         seeds: Vec::new(),
         losses: Vec::new(),
+        past_losses: Vec::new(),
         merges: Vec::new(),
         access: Default::default(),
         drift: Default::default(),

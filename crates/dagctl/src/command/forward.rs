@@ -1,11 +1,7 @@
 //! `dagctl forward`: addresses whose mail goes to other addresses, and catch-alls.
 
-use dag_admin::accounts::{Accounts, Mode, key};
-use dag_admin::addresses::{alias_warning, folding_warning};
-use dag_api::Reason;
-use dag_client::v1::{
-    Expectation, Forward, ForwardChange, ListForwardsRequest, ResolveAddressResponse,
-};
+use dag_admin::accounts::{Accounts, Mode};
+use dag_client::v1::{Expectation, Forward, ForwardChange, ListForwardsRequest};
 use serde::Serialize;
 
 use crate::admin::Admin;
@@ -14,9 +10,6 @@ use crate::command::mailbox::entries;
 use crate::failure::Result;
 use crate::items::{Outcome, name};
 use crate::output::{Form, table, warn};
-
-/// The targets of a forward that are checked for typing errors.
-const TARGETS_CHECKED: usize = 20;
 
 /// What can be done with forwards.
 #[derive(Debug, clap::Subcommand)]
@@ -112,7 +105,12 @@ async fn set(args: ForwardArgs, expect: Expectation, admin: &Admin, form: Form) 
     let targets: Vec<String> = typed.iter().filter_map(|it| name(it).ok()).collect();
     let targets = if targets.is_empty() { typed } else { targets };
     let accounts = Accounts::connect(&admin.clone().because(how.reason)).await?;
-    let warnings = warnings(&accounts, &address, &targets, admin).await?;
+    let aliases = async |mailbox: &str| {
+        let entries = entries("", admin).await?.into_iter();
+        let aliases = entries.filter(|it| it.mailbox_id == mailbox && !it.alias_of.is_empty());
+        Ok(aliases.map(|it| it.address).collect())
+    };
+    let warnings = accounts.forward_warnings(&address, &targets, aliases).await?;
     let participle = if targets.is_empty() { "removed" } else { "set" };
     let names = [format!("The forward of {address}")];
     let change = ForwardChange { source: address, targets, expect: expect.into() };
@@ -127,56 +125,6 @@ async fn set(args: ForwardArgs, expect: Expectation, admin: &Admin, form: Form) 
     outcome.show(false, form)?;
     warnings.iter().for_each(|warning| warn(&format!("warning: {warning}")));
     Ok(())
-}
-
-/// What a forward would do that its author may not expect.
-async fn warnings(
-    accounts: &Accounts,
-    source: &str,
-    targets: &[String],
-    admin: &Admin,
-) -> Result<Vec<String>> {
-    let mut warnings = Vec::new();
-    if targets.is_empty() {
-        return Ok(warnings);
-    }
-    warnings.extend(folding_warning(source));
-    let others = targets.iter().filter(|target| key(target) != key(source));
-    if others.clone().count() == targets.len()
-        && let Some(found) = resolve_if_known(accounts, source).await?
-        && let Some(mailbox) = found.mailbox.filter(|_| key(&found.mailbox_address) == key(source))
-    {
-        warnings.push(format!(
-            "the mailbox {source} no longer receives this mail; to keep a copy, add {source} to the \
-             targets"
-        ));
-        let entries = entries("", admin).await?.into_iter();
-        let aliases =
-            entries.filter(|it| it.mailbox_id == mailbox.mailbox_id && !it.alias_of.is_empty());
-        let addresses: Vec<_> =
-            [source.to_owned()].into_iter().chain(aliases.map(|it| it.address)).collect();
-        let mut forwards = vec![Forward { source: source.to_owned(), targets: targets.to_vec() }];
-        forwards.extend(accounts.forwards(ListForwardsRequest::default()).await?);
-        warnings.extend(alias_warning(&forwards, &addresses));
-    }
-    for target in others.filter(|it| !it.starts_with('@')).take(TARGETS_CHECKED) {
-        let found = resolve_if_known(accounts, target).await?;
-        if found.is_none_or(|found| found.domain_hosted && found.targets.is_empty()) {
-            warnings.push(format!("{target} has no mailbox or forward, so it receives nothing"));
-        }
-    }
-    Ok(warnings)
-}
-
-/// An unknown address that is deferred must not keep an operator from adding its forward.
-async fn resolve_if_known(
-    accounts: &Accounts,
-    address: &str,
-) -> Result<Option<ResolveAddressResponse>> {
-    match accounts.resolve(address).await {
-        Err(failure) if failure.is(Reason::MailboxRestoring) => Ok(None),
-        found => found.map(Some),
-    }
 }
 
 async fn list(domain: Option<String>, admin: &Admin, form: Form) -> Result {

@@ -13,6 +13,7 @@ mod usage;
 use dag_admin::addresses::domain_key;
 use dag_admin::connect::{cannot, connect};
 use dag_admin::folders::path;
+use dag_admin::served::{Entry, Service};
 use dag_api::admin::v1::{GetStatusResponse, ListMailboxesRequest, MailboxEntry};
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
 use dag_client::v1::{
@@ -242,6 +243,7 @@ struct Shown {
     append_limit_bytes: u64,
     quotas: Vec<ShownQuota>,
     folders: Vec<ShownFolder>,
+    service: Service,
 }
 
 #[derive(Debug, Serialize)]
@@ -275,6 +277,10 @@ pub async fn show_one(address: &str, admin: &Admin, form: Form) -> Result {
     let quotas = client.quota(named(address), GetQuotaRequest::default()).await;
     let quotas = quotas.map_err(read())?.quotas;
     let folders = client.folders(named(address)).await.map_err(read())?;
+    let entry = Entry::read(mailbox.addresses.first().map_or(address, |it| it), admin).await.ok();
+    let status = admin.get_status().await?;
+    let service =
+        Service::of_address(&status, Some(mailbox.database_id), entry.as_ref(), Some(&mailbox));
     let settings = mailbox.settings.unwrap_or_default();
     let quota = |quota: Quota| ShownQuota {
         resource: resource(quota.resource()),
@@ -284,7 +290,8 @@ pub async fn show_one(address: &str, admin: &Admin, form: Form) -> Result {
     let mut shown = Shown {
         address: address.to_owned(),
         mailbox_id: mailbox.mailbox_id,
-        database: database_name(DatabaseId(mailbox.database_id), admin).await?,
+        database: name_in(&status, DatabaseId(mailbox.database_id)),
+        service,
         addresses: mailbox.addresses,
         highest_modseq: mailbox.highest_modseq,
         litigation_hold: settings.litigation_hold,
@@ -321,6 +328,7 @@ fn shown_folder(folder: &Folder, all: &[Folder]) -> ShownFolder {
 }
 
 fn page(shown: &Shown) -> String {
+    let service = shown.service.words();
     let hold = if shown.litigation_hold { ", on hold" } else { "" };
     let kept = match shown.retention_ms {
         0 => "expunged messages cannot be restored".to_owned(),
@@ -342,7 +350,7 @@ fn page(shown: &Shown) -> String {
         ]
     });
     format!(
-        "{} in {}, mailbox {}{hold}\n{kept}\n\n{}\n\n{}",
+        "{} in {}, mailbox {}{hold}\n{kept}\nService: {service}\n\n{}\n\n{}",
         shown.addresses.join(", "),
         shown.database,
         shown.mailbox_id,

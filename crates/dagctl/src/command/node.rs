@@ -6,16 +6,17 @@ pub mod reconnect;
 use std::time::{Duration, Instant};
 
 use dag_admin::change::Approval;
+use dag_admin::change::change_activation;
 use dag_admin::change::drain::{Drain, maintenance};
 use dag_api::admin::v1::change_activation_request::Change;
 use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{
-    ChangeActivationRequest, ChangeActivationResponse, CopyActivation, CopyStatus, DatabaseCopy,
-    GetStatusResponse, NodeActivation, NodeLimits,
+    ChangeActivationRequest, CopyActivation, CopyStatus, DatabaseCopy, GetStatusResponse,
+    NodeActivation, NodeLimits,
 };
 use serde::Serialize;
 
-use crate::admin::{Admin, Client};
+use crate::admin::Admin;
 use crate::change::{ChangeArgs, Plan, show_plan, show_plan_for, typed_command_for};
 use crate::command::db::moves;
 use crate::command::ops::show_all;
@@ -23,7 +24,7 @@ use crate::command::{seed, status};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
-use crate::operation::{ATTEMPT, OperationLine, follow};
+use crate::operation::{OperationLine, follow};
 use crate::output::Form;
 
 /// What can be done with nodes.
@@ -314,14 +315,4 @@ async fn wait_until_stopped(copy: &seed::CopyName, node_id: u64, admin: &Admin) 
         }
         tokio::time::sleep(PAUSE).await;
     }
-}
-
-async fn change_activation(
-    change: Change,
-    reason: String,
-    admin: &Admin,
-) -> Result<ChangeActivationResponse> {
-    let request = ChangeActivationRequest { reason, change: Some(change) };
-    let doing = "Cannot change where databases may be active.";
-    admin.change(doing, ATTEMPT, &request, Client::change_activation).await
 }

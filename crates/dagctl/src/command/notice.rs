@@ -50,6 +50,10 @@ enum Notice {
         /// probes [default: unchanged, or degraded for a new incident]
         #[arg(long, ignore_case = true, value_parser = ["working", "degraded", "partial-outage", "major-outage"])]
         impact: Option<String>,
+        /// When the trouble began: an age such as 20m, or a time such as "2026-12-24 09:30". With
+        /// major-outage, unmeasured time since then counts as an interruption for good
+        #[arg(long, value_name = "TIME")]
+        since: Option<String>,
         #[command(flatten)]
         reach: Reach,
         /// Promise the next update within this time, for example 1h [default: 30m]
@@ -107,7 +111,7 @@ struct Wording {
 #[derive(Debug, clap::Args)]
 struct Reach {
     /// Affected service. Can be repeated [default: unchanged, or receiving and reading]
-    #[arg(long = "service", value_name = "NAME", ignore_case = true, value_delimiter = ',', value_parser = ["receiving", "reading", "emergency"])]
+    #[arg(long = "service", value_name = "NAME", ignore_case = true, value_delimiter = ',', value_parser = ["receiving", "reading", "sending", "emergency"])]
     services: Vec<String>,
     /// Affected group from the console's `[groups]`. Can be repeated [default: unchanged, or all]
     #[arg(long = "group", value_name = "NAME")]
@@ -124,10 +128,10 @@ pub async fn run(args: NoticeArgs, target: &TargetArgs, deadline: &Deadline, for
     let typed = |duration| units::duration::Span(duration).to_string();
     let (wording, reach, mut request) = match args.command {
         Notice::List { all } => return list(&caller, all, form).await,
-        Notice::Post { wording, incident, new, stage, impact, reach, next_update } => {
+        Notice::Post { wording, incident, new, stage, impact, since, reach, next_update } => {
             let incident = if new { Some("new".to_owned()) } else { incident };
             let next_update = next_update.map(typed);
-            let request = json!({"incident": incident, "stage": stage, "impact": impact, "next_update": next_update});
+            let request = json!({"incident": incident, "stage": stage, "impact": impact, "since": since, "next_update": next_update});
             (wording, Some(reach), request)
         }
         Notice::Resolve { wording, incident } => {

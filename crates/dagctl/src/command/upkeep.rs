@@ -5,6 +5,7 @@ use std::time::Duration;
 use daemon::members::Members;
 
 use crate::enrol::place::Place;
+use crate::enrol::services::Service;
 use crate::failure::Result;
 use crate::target::TargetArgs;
 use crate::upkeep::renewer::Renewer;
@@ -62,6 +63,11 @@ async fn round(
     }
     let looked = watch.look(place, limit).await.map(|it| upkeep.postfix = it);
     upkeep.note(looked);
+    if Service::Gateway.settings(place).exists() {
+        let rounds = upkeep.gateway_stopped.unwrap_or(0).saturating_add(1);
+        upkeep.gateway_stopped =
+            Some(if Service::Gateway.is_running(place).await { 0 } else { rounds });
+    }
     let mut members =
         Members::open(Some(&place.state("")), target.nodes.iter().map(|it| &it.admin));
     target.nodes = known(members.all());

@@ -248,3 +248,29 @@ pub fn list_gateways(console: &mut SettingsFile, servers: &[Machine], offset: u1
     console.set_item("gateways", tables.into());
     has_changed
 }
+
+/// Has a console probe the Postfix of a server that [`list_gateways`] has listed, or no longer. Returns whether anything
+/// has changed.
+pub fn list_postfix(console: &mut SettingsFile, server: &Machine, is_present: bool) -> bool {
+    let Some(mut tables) = console.get("gateways").and_then(Item::as_array_of_tables).cloned()
+    else {
+        return false;
+    };
+    let is_own =
+        |it: &&mut Table| it.get("name").and_then(Item::as_str) == server.gateway().as_deref();
+    let Some(table) =
+        tables.iter_mut().find(is_own).filter(|it| it.contains_key("smtp") != is_present)
+    else {
+        return false;
+    };
+    for (key, port) in [("smtp", 25), ("submission", 587)] {
+        match is_present {
+            true => {
+                table.insert(key, std::net::SocketAddr::new(server.ip(), port).to_string().into())
+            }
+            false => table.remove(key),
+        };
+    }
+    console.set_item("gateways", tables.into());
+    true
+}

@@ -135,6 +135,14 @@ impl Service {
         }
     }
 
+    /// Whether it runs.
+    pub async fn is_running(self, place: &Place) -> bool {
+        match place.has_root() {
+            false => self.systemctl("is-active").await.is_ok(),
+            true => self.process(place).is_some(),
+        }
+    }
+
     /// Restarts it if it runs.
     pub async fn try_restart(self, place: &Place, address: Option<SocketAddr>) -> Result {
         match place.has_root() {

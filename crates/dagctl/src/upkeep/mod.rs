@@ -54,6 +54,8 @@ pub struct Upkeep {
     is_command: bool,
     pub renewer: Option<Renewer>,
     pub postfix: Option<PostfixState>,
+    /// For how many rounds the gateway has been found stopped, if there is one.
+    pub gateway_stopped: Option<u32>,
     /// What has failed since the last report.
     pub problems: Vec<String>,
     /// The shared files that others need.
@@ -86,6 +88,7 @@ impl Upkeep {
             is_command,
             renewer: None,
             postfix: None,
+            gateway_stopped: None,
             problems: Vec::new(),
             wanted: Vec::new(),
         }
@@ -112,6 +115,11 @@ impl Upkeep {
             files: files.iter().map(|file| shared::heading(file.clone())).collect(),
             takes_secrets: self.is_command || holdings.has_gateway,
             postfix: self.postfix.clone(),
+            // A restart is no finding.
+            gateway_running: self
+                .gateway_stopped
+                .filter(|_| holdings.has_gateway)
+                .map(|rounds| rounds < 2),
             problems: std::mem::take(&mut self.problems),
         };
         let renewals: Vec<Bytes> = self.renewer.iter().flat_map(Renewer::renewals).collect();

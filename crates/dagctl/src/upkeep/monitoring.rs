@@ -8,7 +8,7 @@ use enrolment::layout::{Kind, Machine, Port};
 
 use super::shared::{self, Store};
 use crate::admin::Admin;
-use crate::enrol::configuration::{every_address, list_gateways};
+use crate::enrol::configuration::{every_address, list_gateways, list_postfix};
 use crate::enrol::place::{self, Place};
 use crate::enrol::services::Service;
 use crate::enrol::settings::SettingsFile;
@@ -134,7 +134,13 @@ pub async fn follow_servers(place: &Place, members: &[Member]) -> Result {
     };
     let servers: Vec<Machine> =
         members.iter().filter(|it| !it.witness).filter_map(&mut machine).collect();
-    if list_gateways(&mut console, &servers, offset) {
+    let mut has_changed = list_gateways(&mut console, &servers, offset);
+    for server in &servers {
+        let has_postfix =
+            members.iter().find(|it| it.name == server.name).and_then(|it| it.has_postfix);
+        has_changed |= has_postfix.is_some_and(|it| list_postfix(&mut console, server, it));
+    }
+    if has_changed {
         console.save()?;
         Service::Console.try_restart(place, None).await?;
     }

@@ -10,6 +10,7 @@ mod rounds;
 use std::time::Duration;
 
 use dag_client::{Client, v1 as api};
+use dag_types::probe::NOBODY;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::attempt::Attempt;
@@ -17,7 +18,6 @@ use super::grant::Admission;
 use super::hashing;
 use super::penalty::Penalties;
 use super::sasl::{Credential, Denied, Identity};
-use crate::outages::NOBODY;
 use fits::Fits;
 use record::{Lookup, Record};
 use review::Doubts;

@@ -74,11 +74,9 @@ impl Record {
             for span in self.measured(database, component, period) {
                 let time = span.seconds() * weight;
                 sum.unmeasured -= time;
-                if span.condition == Condition::Good {
-                    sum.good += time;
-                } else {
-                    sum.failing += time;
-                }
+                let failing = (time * span.condition.failing_percent()).div_ceil(100);
+                sum.failing += failing;
+                sum.good += time - failing;
             }
         }
         sum

@@ -35,7 +35,7 @@ impl Default for Periods {
     }
 }
 
-/// What the probes say about receiving and reading.
+/// What the probes say about receiving, reading and sending.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Measurement {
     /// Everything was measured, and works.
@@ -46,7 +46,7 @@ pub enum Measurement {
     Failing {
         /// The start of the oldest failure that continues.
         since_ms: u64,
-        /// A partial or a major outage.
+        /// A partial or a major outage, or `Degraded` if only some attempts fail.
         level: Level,
         /// What fails.
         scope: Scope,
@@ -163,6 +163,7 @@ impl Announcer {
         } else {
             title(level, scope)
         };
+        let which = if level == Level::Degraded { "Some of our" } else { "Our" };
         Note {
             id,
             incident: id,
@@ -172,7 +173,7 @@ impl Announcer {
             author: None,
             stage: Stage::Investigating,
             title: title.to_string(),
-            text: format!("Our test messages have been failing since {}.", clock(since_ms)),
+            text: format!("{which} test messages have been failing since {}.", clock(since_ms)),
             level,
             scope: scope.clone(),
             began_ms: since_ms,
@@ -202,6 +203,12 @@ fn worsened(mut note: Note, last: &Note) -> Note {
 
 fn title(level: Level, scope: &Scope) -> &'static str {
     match (&scope.services[..], level == Level::MajorOutage) {
+        ([Component::Receiving], _) if level == Level::Degraded => "Some new mail is delayed",
+        _ if level == Level::Degraded => "Mail works only intermittently",
+        ([Component::Sending], _) => "Mail cannot be sent",
+        ([Component::Receiving, Component::Sending], _) => {
+            "New mail is delayed, and mail cannot be sent"
+        }
         ([Component::Receiving], true) => "New mail is delayed",
         ([Component::Receiving], false) => "New mail is delayed for some mailboxes",
         ([Component::Reading], true) => "Mail cannot be read",

@@ -9,6 +9,8 @@ use super::{Id, Incident, Level, Note, Periods, Scope, Stage, TEXT_MAX, TITLE_MA
 const DAY_MS: u64 = 86_400_000;
 /// How far ahead an update can be promised.
 const PROMISE_MAX_MS: u64 = 7 * DAY_MS;
+/// How long ago an incident can be said to have begun.
+pub const START_MAX_MS: u64 = 7 * DAY_MS;
 /// How far ahead a maintenance can end.
 const WINDOW_MAX_MS: u64 = 366 * DAY_MS;
 
@@ -48,6 +50,8 @@ pub struct Draft {
     pub scope: Scope,
     /// The time until the next update.
     pub next_update_in_ms: Option<u64>,
+    /// When the stated trouble began.
+    pub began_ms: Option<u64>,
     /// The period of a maintenance.
     pub window: Option<Window>,
 }
@@ -76,6 +80,10 @@ pub enum Rejection {
     NothingToPromise,
     #[error("A maintenance must end after its start, in the future, and within a year.")]
     Window,
+    #[error(
+        "An incident must have begun in the last seven days, and not in the future. Announce a maintenance instead."
+    )]
+    Start,
     #[error("An incident cannot become a maintenance. Announce the maintenance separately.")]
     NotMaintenance,
     #[error("A maintenance can only be scheduled or resolved. Open an incident for a problem.")]
@@ -195,6 +203,14 @@ impl Draft {
             }
             note.window = Some(window);
             note.stage = Stage::Scheduled;
+        }
+        if let Some(began_ms) = self.began_ms {
+            if note.window.is_some()
+                || now_ms.checked_sub(began_ms).is_none_or(|it| it > START_MAX_MS)
+            {
+                return Err(Rejection::Start);
+            }
+            note.began_ms = began_ms;
         }
         note.stage = self.stage.unwrap_or(note.stage);
         note.level = self.level.unwrap_or(note.level);

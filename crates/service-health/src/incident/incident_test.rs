@@ -65,6 +65,7 @@ impl Console {
             level: None,
             scope: Scope::default(),
             next_update_in_ms: None,
+            began_ms: None,
             window: None,
         };
         change(&mut draft);
@@ -353,4 +354,26 @@ proptest! {
             prop_assert!(agreed.is_open() || !rest[0].is_open());
         }
     }
+}
+
+#[test]
+fn a_stated_outage_lasts_from_its_given_start_to_the_next_statement() {
+    let mut console = Console::new("a");
+    for began_ms in [START + 1, START - START_MAX_MS - 1] {
+        assert_eq!(console.write(|it| it.began_ms = Some(began_ms)), Err(Rejection::Start));
+    }
+    let (major, since) = (Some(Level::MajorOutage), Some(START - 5 * MINUTE));
+    for (level, began_ms) in [(major, since), (Some(Level::Degraded), None), (major, None)] {
+        console.write(|it| (it.level, it.began_ms) = (level, began_ms)).unwrap();
+        console.now += MINUTE;
+    }
+    console.write(|it| it.stage = Some(Stage::Resolved)).unwrap();
+    let incident = console.only();
+    let stated = incident.stated_outages(console.now + MINUTE).into_iter().map(|it| it.0);
+    let stated: Vec<_> = stated.filter(|it| !it.is_empty()).collect();
+    assert_eq!(
+        stated,
+        [START - 5 * MINUTE..START + MINUTE, START + 2 * MINUTE..START + 3 * MINUTE]
+    );
+    assert_eq!(incident.began_ms, START - 5 * MINUTE);
 }

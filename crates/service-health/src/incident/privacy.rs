@@ -5,13 +5,14 @@ use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
 /// The mail addresses, IP addresses and internal `names` in a text, each once. A name counts as a whole word, in
-/// any case.
-pub fn private_words(text: &str, names: &[String]) -> Vec<String> {
+/// any case. What `public` lists is left out.
+pub fn private_words(text: &str, names: &[String], public: &[String]) -> Vec<String> {
     let is_in_word = |letter: char| letter.is_alphanumeric() || ".:@-_+".contains(letter);
     let words = text.split(|letter| !is_in_word(letter)).map(|it| it.trim_end_matches(['.', ':']));
     let mut found: Vec<String> = words.filter_map(address_in).map(str::to_string).collect();
     let lowered = text.to_lowercase();
     found.extend(names.iter().filter(|it| has_word(&lowered, &it.to_lowercase())).cloned());
+    found.retain(|word| public.iter().all(|it| it.trim().to_lowercase() != word.to_lowercase()));
     found.sort();
     found.dedup();
     found
@@ -47,12 +48,16 @@ mod tests {
         let names = ["alpha", "DB1", "n1", ""].map(String::from);
         for (text, expected) in [
             ("Site ALPHA lost power; db1's copy is on n1.", &["DB1", "alpha", "n1"][..]),
-            ("Ask <ann@example.org>.", &["ann@example.org"]),
+            ("Ask <ann@example.org>, or help@example.org.", &["ann@example.org"]),
             ("At 192.0.2.1:7403, or [2001:db8::1].", &["192.0.2.1:7403", "2001:db8::1"]),
             ("IP:192.0.2.1 and v6:2001:db8::1", &["192.0.2.1", "2001:db8::1"]),
             ("The alphabet, DB10 and @status at 09:41:05, version 1.2.3.", &[]),
         ] {
-            assert_eq!(private_words(text, &names), expected, "{text}");
+            assert_eq!(
+                private_words(text, &names, &["Help@example.org".into()]),
+                expected,
+                "{text}"
+            );
         }
     }
 }

@@ -1,12 +1,16 @@
 //! The state that users see, and where a fault lies.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::backlog::Backlog;
+use super::intermittence::Episode;
 use super::monitor::{Database, Monitor, Port};
 use super::track::{CONTACT_MARGIN, Streak};
-use super::{Component, Components, DatabaseReport, EntranceReport, Fault, Place, Report, State};
+use super::{
+    Component, Components, DatabaseReport, EntranceReport, Fault, Place, Relay, Report, State,
+};
 use crate::availability::Condition;
 
 /// A condition that has held from a time of the steady clock until now. A new stretch may start in the past, and
@@ -24,7 +28,9 @@ pub struct Stretch {
 pub(super) struct View {
     stretch: Stretch,
     /// The latest evidence for the stretch.
-    shown_at: u64,
+    pub shown_at: u64,
+    /// It precedes the stretch.
+    episode: Option<Episode>,
     /// The first sign of trouble since the latest success.
     doubted: Option<u64>,
 }
@@ -32,7 +38,7 @@ pub(super) struct View {
 impl View {
     pub fn unmeasured(since: u64) -> Self {
         let stretch = Stretch { condition: Condition::Unmeasured, since };
-        Self { stretch, shown_at: since, doubted: None }
+        Self { stretch, shown_at: since, episode: None, doubted: None }
     }
 
     pub fn is_good(&self) -> bool {
@@ -63,7 +69,7 @@ impl View {
         }
     }
 
-    fn fail(&mut self, since: u64, now: u64) {
+    pub fn fail(&mut self, since: u64, now: u64) {
         if !self.is_failing() {
             let since = since.min(self.doubted.unwrap_or(since)).max(self.stretch.since);
             self.stretch = Stretch { condition: Condition::Failing, since };
@@ -110,6 +116,21 @@ impl<F: Fn(u64) -> u64> Faults<F> {
         fault
     }
 
+    /// Returns whether the port's failures are intermittent. They are then one fault, however they show at the moment.
+    fn add_intermittent(
+        &mut self,
+        name: String,
+        component: Component,
+        port: &Port,
+        now: u64,
+    ) -> bool {
+        let found = port.episode(now).filter(|it| it.is_current).zip(port.sampler.as_ref());
+        let place = Place::Intermittent(name);
+        found
+            .map(|(episode, sampler)| self.add(place, component, episode.since, &sampler.cause))
+            .is_some()
+    }
+
     fn add_of(&mut self, database: &Database, place: Place, component: Component, streak: &Streak) {
         let databases = &mut self.add(place, component, streak.since, &streak.cause).databases;
         if let Err(at) = databases.binary_search(&database.name) {
@@ -122,11 +143,19 @@ impl Monitor {
     /// Draws the conclusions from the results so far. `unix` turns a time of the steady clock into Unix seconds.
     pub fn report(&mut self, unix: impl Fn(u64) -> u64) -> Report {
         self.follow_vantage();
-        Component::ALL.into_iter().for_each(|component| self.update_views(component));
-        let state = |view: &View| match view.stretch.condition {
-            Condition::Good => State::Good,
-            Condition::Failing => State::Failing { since: unix(view.stretch.since) },
-            Condition::Unmeasured => State::Unmeasured,
+        for component in Component::ALL {
+            match component {
+                Component::Sending => self.update_sending(),
+                _ => self.update_views(component),
+            }
+            self.update_episodes(component);
+        }
+        let current = |view: &View| view.episode.filter(|it| it.is_current);
+        let state = |view: &View| match (current(view), view.stretch.condition) {
+            (Some(episode), _) => State::Failing { since: unix(episode.since) },
+            (None, Condition::Good) => State::Good,
+            (None, Condition::Unmeasured) => State::Unmeasured,
+            (None, _) => State::Failing { since: unix(view.stretch.since) },
         };
         let database = |(id, it): (&u64, &Database)| DatabaseReport {
             id: *id,
@@ -134,6 +163,9 @@ impl Monitor {
             mailboxes: it.mailboxes,
             node: it.node.clone(),
             states: Components::from_fn(|component| state(&it.views[component])),
+            intermittent: Components::from_fn(|component| {
+                Some(current(&it.views[component])?.percent)
+            }),
             success_age_ms: it.proven[Component::Receiving]
                 .min(it.proven[Component::Reading])
                 .map(|started| self.now.saturating_sub(started)),
@@ -144,11 +176,15 @@ impl Monitor {
         let entrance = |via: usize| EntranceReport {
             entrance: self.options.entrances[via].clone(),
             states: Components::from_fn(|component| self.entrance_state(via, component, &unix)),
+            sessions: self.sessions_state(via, &unix),
         };
         Report {
             at: unix(self.now),
             is_cut_off: self.is_cut_off || self.vantage.blind_since.is_some(),
-            offered: Components::from_fn(|component| self.offering(component).next().is_some()),
+            offered: Components::from_fn(|component| {
+                self.offering(component).next().is_some()
+                    || self.relays_for_users(component).next().is_some()
+            }),
             databases,
             canaries: self.databases.iter().filter(|it| it.1.is_canary).map(database).collect(),
             entrances: (0..self.gates.len()).map(entrance).collect(),
@@ -156,11 +192,17 @@ impl Monitor {
         }
     }
 
-    /// The stretch of each database and component at the time of the latest report.
+    /// The stretches of each database and component at the time of the latest report, the earlier one first.
     pub fn stretches(&self) -> impl Iterator<Item = (&str, Component, Stretch)> {
         self.serving_users().flat_map(|database| {
             let name = database.name.as_str();
-            database.views.iter().map(move |(component, view)| (name, component, view.stretch))
+            database.views.iter().flat_map(move |(component, view)| {
+                let episode = view.episode.map(|Episode { since, percent, .. }| Stretch {
+                    condition: Condition::Intermittent(percent),
+                    since,
+                });
+                episode.into_iter().chain([view.stretch]).map(move |it| (name, component, it))
+            })
         })
     }
 
@@ -169,7 +211,7 @@ impl Monitor {
     }
 
     /// Evidence that is older than this shows nothing about the present.
-    fn is_stale(&self, at: u64) -> bool {
+    pub(super) fn is_stale(&self, at: u64) -> bool {
         self.now.saturating_sub(at) > 2 * self.options.interval + self.options.timeout
     }
 
@@ -188,6 +230,7 @@ impl Monitor {
         }
         let closed_since = closed.into_iter().max();
         let backlog = Backlog::of(self, component);
+        let relay_outage = self.relay_outage(component);
         let judge = |database| {
             let since = if open.is_empty() {
                 closed_since.filter(|_| !has_unknown)
@@ -196,6 +239,7 @@ impl Monitor {
                 let last = last.or_else(|| backlog.presumed(database));
                 last.map(|streak| streak.since.max(closed_since.unwrap_or(0)))
             };
+            let since = since.into_iter().chain(relay_outage).min();
             (since, self.is_stale(database.views[component].shown_at))
         };
         let judged: Vec<_> = self.databases.values().map(judge).collect();
@@ -209,6 +253,22 @@ impl Monitor {
                 _ if is_stale => view.expire(),
                 _ => {}
             }
+        }
+    }
+
+    /// An interruption that is older than an episode is not made milder by it.
+    fn update_episodes(&mut self, component: Component) {
+        let episode = |database: &Database| {
+            let view = &database.views[component];
+            let is_older = |it: &Episode| view.is_failing() && view.stretch.since < it.since;
+            let episode = self.episode_of(database, component).filter(|it| !is_older(it));
+            episode.filter(|_| self.vantage.blind_since.is_none())
+        };
+        let episodes: Vec<_> = self.databases.values().map(episode).collect();
+        for (database, episode) in self.databases.values_mut().zip(episodes) {
+            let view = &mut database.views[component];
+            view.episode = episode;
+            view.stretch.since = view.stretch.since.max(episode.map_or(0, |it| it.until));
         }
     }
 
@@ -235,14 +295,37 @@ impl Monitor {
     /// then not the cause, so the directory or the authentication is down for all users of this entrance.
     pub(super) fn account_outage(&self, via: usize, component: Component) -> Option<&Streak> {
         let streak = self.gates[via].ports[component].account.confirmed()?;
-        let has_worked = |database: &Database| {
-            database.paths.iter().any(|path| path.tracks[component].good_at > Some(streak.since))
-        };
+        let has_worked = |it: &Database| it.has_worked_since(component, streak.since);
         self.serving_users().all(has_worked).then_some(streak)
     }
 
+    fn sessions_state(&self, via: usize, unix: impl Fn(u64) -> u64) -> State {
+        let offered =
+            Component::ESSENTIAL.into_iter().filter(|it| self.options.entrances[via].offers[*it]);
+        let mut ports = offered.map(|it| &self.gates[via].ports[it]);
+        let down = |port: &Port| {
+            Some(port.sessions.confirmed().filter(|_| port.episode(self.now).is_none())?.since)
+        };
+        match ports.clone().map(down).min().flatten() {
+            Some(since) if self.vantage.blind_since.is_none() => {
+                State::Failing { since: unix(since) }
+            }
+            None if ports.any(|it| it.sessions.good_at.is_some()) => State::Good,
+            _ => State::Unmeasured,
+        }
+    }
+
     fn entrance_state(&self, via: usize, component: Component, unix: impl Fn(u64) -> u64) -> State {
-        let port = &self.gates[via].ports[component];
+        let name = &self.options.entrances[via].name;
+        let relay =
+            self.options.relays.iter().position(|it| it.name == *name && it.component == component);
+        let port = match relay {
+            Some(at) if component == Component::Sending => &self.relays[at].0,
+            _ => &self.gates[via].ports[component],
+        };
+        if let Some(episode) = port.episode(self.now).filter(|it| it.is_current) {
+            return State::Failing { since: unix(episode.since) };
+        }
         let paths = self.serving_users().map(|it| &it.paths[via].tracks[component]);
         let tracks = paths.filter(|_| port.is_open()).chain([&port.sessions, &port.account]);
         let works = port.is_open() && port.worked_at.is_some_and(|at| !self.is_stale(at));
@@ -259,6 +342,9 @@ impl Monitor {
             let name = || entrance.name.clone();
             for (component, port) in gate.ports.iter() {
                 let Port { sessions, account, account_rejection, .. } = port;
+                if faults.add_intermittent(name(), component, port, self.now) {
+                    continue;
+                }
                 if let Some(streak) = sessions.confirmed() {
                     faults.add(Place::Entrance(name()), component, streak.since, &streak.cause);
                     continue;
@@ -271,6 +357,20 @@ impl Monitor {
                 for it in port.confirmed_rejection().into_iter().chain(account_rejection) {
                     faults.add(Place::Configuration(name()), component, it.since, &it.cause);
                 }
+            }
+        }
+        for (Relay { name, component, .. }, (port, _)) in
+            self.options.relays.iter().zip(&self.relays)
+        {
+            if faults.add_intermittent(name.clone(), *component, port, self.now) {
+                continue;
+            }
+            if let Some(streak) = port.sessions.confirmed() {
+                let place =
+                    if name.is_empty() { Place::Exchanger } else { Place::Relay(name.clone()) };
+                faults.add(place, *component, streak.since, &streak.cause);
+            } else if let Some(it) = port.confirmed_rejection() {
+                faults.add(Place::Configuration(name.clone()), *component, it.since, &it.cause);
             }
         }
         if let Some(streak) = self.exchanger.confirmed() {
@@ -296,7 +396,12 @@ impl Monitor {
             let lost_node =
                 node.filter(|_| database.is_mounted && !serving.contains(&database.node));
             for (component, open) in open.iter() {
-                if let Some(streak) = failure(database, component) {
+                let comes_and_goes = |via: &usize| {
+                    self.episode_through(database, *via, component).is_some_and(|it| it.is_current)
+                };
+                if let Some(streak) =
+                    failure(database, component).filter(|_| !open.iter().any(comes_and_goes))
+                {
                     let place = match lost_node {
                         Some(node) => Place::Node(node.clone()),
                         None => Place::Database(database.name.clone()),
@@ -304,7 +409,7 @@ impl Monitor {
                     faults.add_of(database, place, component, streak);
                     continue;
                 }
-                for via in open {
+                for via in open.iter().filter(|via| !comes_and_goes(via)) {
                     if let Some(streak) = database.paths[*via].tracks[component].confirmed() {
                         let entrance = self.options.entrances[*via].name.clone();
                         let place = Place::Path { entrance, node: node.cloned() };

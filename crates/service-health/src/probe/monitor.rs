@@ -6,10 +6,11 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::assess::View;
+use super::intermittence::Sampler;
 use super::schedule::{Running, Subject, Task};
 use super::track::Track;
 use super::vantage::Vantage;
-use super::{Component, Components, Entrance};
+use super::{Component, Components, Entrance, Relay};
 
 /// A port is misconfigured once it has rejected probes that started so many milliseconds apart.
 const REJECTED_FOR: u64 = 900;
@@ -19,6 +20,8 @@ const REJECTED_FOR: u64 = 900;
 pub struct Options {
     /// The gateways and public addresses.
     pub entrances: Vec<Entrance>,
+    /// The mail servers' ports.
+    pub relays: Vec<Relay>,
     /// Between the probes of a healthy database.
     pub interval: u64,
     /// Between the probes of an entrance, or of a database that fails.
@@ -79,7 +82,11 @@ pub struct Monitor {
     pub(super) databases: BTreeMap<u64, Database>,
     /// In the order of the entrances.
     pub(super) gates: Vec<Gate>,
+    /// In the order of the options, each with the time of its next probe.
+    pub(super) relays: Vec<(Port, u64)>,
     pub(super) exchanger: Track,
+    /// Its policy is against the console's messages, which says nothing about those of others.
+    pub(super) is_exchanger_rejecting: bool,
     pub(super) exchanger_due: u64,
     pub(super) running: Vec<Running>,
     pub(super) serial: u64,
@@ -145,6 +152,7 @@ pub(super) struct Port {
     pub worked_at: Option<u64>,
     pub rejection: Option<Rejection>,
     pub account_rejection: Option<Rejection>,
+    pub sampler: Option<Sampler>,
 }
 
 /// It lasts until a probe succeeds, because a server may delay further attempts until they time out.
@@ -167,7 +175,7 @@ impl Port {
     }
 }
 
-fn reject(rejection: &mut Option<Rejection>, started: u64, cause: String) {
+pub(super) fn reject(rejection: &mut Option<Rejection>, started: u64, cause: String) {
     let since = rejection.as_ref().map_or(started, |it| it.since);
     let latest = rejection.as_ref().map_or(started, |it| it.latest.max(started));
     *rejection = Some(Rejection { since, latest, cause });
@@ -179,7 +187,9 @@ impl Monitor {
         Self {
             databases: BTreeMap::new(),
             gates: vec![Gate::default(); options.entrances.len()],
+            relays: vec![Default::default(); options.relays.len()],
             exchanger: Track::default(),
+            is_exchanger_rejecting: false,
             exchanger_due: now,
             running: Vec::new(),
             serial: 0,
@@ -255,7 +265,9 @@ impl Monitor {
     pub(super) fn distrust(&mut self, since: u64) {
         self.trusted_from = self.now;
         self.exchanger = Track::default();
-        for port in self.gates.iter_mut().flat_map(|gate| &mut gate.ports.0) {
+        let relays = self.relays.iter_mut().map(|(port, _)| port);
+        for port in self.gates.iter_mut().flat_map(|gate| &mut gate.ports.0).chain(relays) {
+            port.sampler = None;
             port.sessions = Track::default();
             port.account = Track::default();
             port.worked_at = None;
@@ -277,12 +289,13 @@ impl Monitor {
             let Some(attempt) = attempt else { continue };
             match (task.subject, task.via[component]) {
                 (Subject::Exchanger, _) => self.finish_exchanger(task, attempt),
+                (Subject::Relay(at), _) => self.finish_relay(at, task, attempt),
                 (Subject::Account, Some(via)) => {
                     self.finish_account(via, component, task, attempt);
                 }
                 (Subject::Database(id), _) if !self.databases.contains_key(&id) => {}
                 (Subject::Database(id), Some(via)) => {
-                    self.finish_port(via, component, task, &attempt);
+                    self.finish_port(id, via, component, task, &attempt);
                     self.finish_path(id, via, component, task, attempt);
                 }
                 (_, None) => {}
@@ -292,13 +305,16 @@ impl Monitor {
 
     fn finish_exchanger(&mut self, task: &Task, attempt: Attempt) {
         let Task { started, heard, .. } = *task;
+        self.is_exchanger_rejecting = matches!(attempt.outcome, Outcome::Rejected(_));
         match attempt.outcome {
-            Outcome::Good => self.exchanger.succeed(attempt.finished),
-            Outcome::Silent(cause)
-            | Outcome::Unreachable(cause)
-            | Outcome::Failed(cause)
-            | Outcome::Rejected(cause) => self.exchanger.fail(started, heard, cause),
-        };
+            Outcome::Good if self.exchanger.succeed(attempt.finished).is_some() => self.probe_all(),
+            Outcome::Good => {}
+            Outcome::Rejected(cause) => _ = self.exchanger.fail(started, heard, cause),
+            Outcome::Silent(cause) | Outcome::Unreachable(cause) | Outcome::Failed(cause) => {
+                self.exchanger.fail(started, heard, cause);
+                self.exchanger_due = self.exchanger_due.min(self.now + 2 * self.options.retry);
+            }
+        }
     }
 
     fn finish_account(&mut self, via: usize, component: Component, task: &Task, attempt: Attempt) {
@@ -307,7 +323,7 @@ impl Monitor {
         let has_changed = match attempt.outcome {
             Outcome::Good => {
                 port.account_rejection = None;
-                port.account.succeed(attempt.finished)
+                port.account.succeed(attempt.finished).is_some()
             }
             Outcome::Failed(cause) if port.account_rejection.is_none() => {
                 port.account.fail(started, heard, cause)
@@ -325,13 +341,27 @@ impl Monitor {
         }
     }
 
-    fn finish_port(&mut self, via: usize, component: Component, task: &Task, attempt: &Attempt) {
+    fn finish_port(
+        &mut self,
+        id: u64,
+        via: usize,
+        component: Component,
+        task: &Task,
+        attempt: &Attempt,
+    ) {
         let Task { started, heard, .. } = *task;
         let port = &mut self.gates[via].ports[component];
         let was_open = port.is_open();
+        let is_sample = |it: &&mut Sampler| task.sampled == Some(component) && it.database == id;
+        if let Some(sampler) = port.sampler.as_mut().filter(is_sample) {
+            sampler.count(&attempt.outcome, attempt.finished);
+        }
         match &attempt.outcome {
             Outcome::Good => {
-                port.sessions.succeed(attempt.finished);
+                if let Some(streak) = port.sessions.succeed(attempt.finished) {
+                    let new = || Sampler::after(&streak, id, true, self.options.retry, self.now);
+                    port.sampler.get_or_insert_with(new);
+                }
                 port.worked_at = port.worked_at.max(Some(attempt.finished));
                 port.rejection = None;
             }
@@ -348,6 +378,7 @@ impl Monitor {
                 port.sessions.fail(started, heard, cause.clone());
             }
             Outcome::Rejected(cause) => {
+                port.sampler = None;
                 port.sessions.succeed(started);
                 reject(&mut port.rejection, started, cause.clone());
             }
@@ -367,18 +398,27 @@ impl Monitor {
     ) {
         let Task { started, heard, .. } = *task;
         let is_open = self.gates[via].ports[component].is_open();
-        let is_for_users =
-            self.is_for_users(via, component) && self.account_outage(via, component).is_none();
+        let is_for_users = self.is_for_users(via, component)
+            && self.account_outage(via, component).is_none()
+            && self.relay_outage(component).is_none();
         let Some(database) = self.databases.get_mut(&id) else { return };
         let track = &mut database.paths[via].tracks[component];
         match attempt.outcome {
             Outcome::Good => {
-                let has_recovered = track.succeed(attempt.finished);
+                let ended = track.succeed(attempt.finished);
                 if is_for_users {
                     database.views[component].succeed(attempt.finished);
                     database.proven[component] = database.proven[component].max(Some(started));
                 }
-                if has_recovered {
+                if let Some(streak) = ended {
+                    if !database.is_canary {
+                        let new =
+                            || Sampler::after(&streak, id, false, self.options.retry, self.now);
+                        self.gates[via].ports[component].sampler.get_or_insert_with(new);
+                    }
+                    if component == Component::Receiving && !self.is_exchanger_rejecting {
+                        self.exchanger.succeed(attempt.finished);
+                    }
                     // The account may live in this database, so its failures no longer show anything.
                     for gate in &mut self.gates {
                         gate.ports[component].account.succeed(attempt.finished);
@@ -420,6 +460,10 @@ impl Database {
     /// Whether its latest probe through some entrance has failed.
     pub fn has_failed(&self, component: Component) -> bool {
         self.paths.iter().any(|path| path.tracks[component].streak.is_some())
+    }
+
+    pub fn has_worked_since(&self, component: Component, since: u64) -> bool {
+        self.paths.iter().any(|path| path.tracks[component].good_at > Some(since))
     }
 
     /// Notes a sign of trouble. If the next probes fail, the interruption counts from here.

@@ -78,8 +78,23 @@ pub struct DatabaseReport {
     pub node: Option<String>,
     /// The state of each component.
     pub states: Components<State>,
+    /// For a component that is failing only in some attempts, their percentage.
+    pub intermittent: Components<Option<u8>>,
     /// Receiving and reading have both succeeded in probes that started at most so many milliseconds ago.
     pub success_age_ms: Option<u64>,
+}
+
+impl DatabaseReport {
+    /// The worst of receiving and reading, and of sending if that is failing.
+    pub fn state(&self) -> State {
+        let sending = Some(self.states[Component::Sending]).filter(|it| it.is_failing());
+        State::worst(Component::ESSENTIAL.map(|it| self.states[it]).into_iter().chain(sending))
+    }
+
+    /// Whether a component is failing in all attempts.
+    pub fn is_down(&self, component: Component) -> bool {
+        self.states[component].is_failing() && self.intermittent[component].is_none()
+    }
 }
 
 /// One gateway or public address.
@@ -89,6 +104,8 @@ pub struct EntranceReport {
     pub entrance: Entrance,
     /// A component is failing if the entrance does not respond, or if some database fails through it.
     pub states: Components<State>,
+    /// Whether it offers sessions for receiving or for reading.
+    pub sessions: State,
 }
 
 /// Where a fault lies.
@@ -96,6 +113,8 @@ pub struct EntranceReport {
 pub enum Place {
     /// An entrance does not respond, whatever the database.
     Entrance(String),
+    /// Some attempts through this entrance or relay fail.
+    Intermittent(String),
     /// The nodes report that this node serves, but none of its databases works through any entrance.
     Node(String),
     /// A database fails through every entrance.
@@ -109,7 +128,9 @@ pub enum Place {
     },
     /// The ordinary account fails through this entrance.
     Account(String),
-    /// Mail that is sent to the mail exchanger does not arrive.
+    /// The mail server of this gateway or public address offers no session.
+    Relay(String),
+    /// The mail exchanger offers no session, or its mail does not arrive.
     Exchanger,
     /// This entrance rejects the probes themselves, so nothing is measured through it.
     Configuration(String),

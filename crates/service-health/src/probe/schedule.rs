@@ -17,6 +17,8 @@ pub enum Subject {
     Account,
     /// A message to the ordinary account through the mail exchanger. Its result counts as receiving.
     Exchanger,
+    /// A session with the relay at this position of the options.
+    Relay(usize),
 }
 
 /// A probe to run. Its results go to [`Monitor::finish`].
@@ -31,6 +33,8 @@ pub struct Task {
     /// The console's latest contact with anything at that time.
     pub(super) heard: u64,
     pub(super) serial: u64,
+    /// The component for which it is a sample.
+    pub(super) sampled: Option<Component>,
 }
 
 #[derive(Debug)]
@@ -84,6 +88,8 @@ impl Monitor {
         if !self.is_cut_off {
             self.follow_slow_probes();
             self.check_databases();
+            self.take_samples();
+            self.check_relays();
             self.check_account();
             self.check_exchanger();
         }
@@ -95,10 +101,40 @@ impl Monitor {
         self.options.retry * 2 / 5
     }
 
-    fn start(&mut self, subject: Subject, via: Components<Option<usize>>, is_watched: bool) {
+    pub(super) fn start(
+        &mut self,
+        subject: Subject,
+        via: Components<Option<usize>>,
+        is_watched: bool,
+    ) -> &mut Task {
         self.serial += 1;
-        let task = Task { subject, via, started: self.now, heard: self.heard, serial: self.serial };
+        let Self { now: started, heard, serial, .. } = *self;
+        let task = Task { subject, via, started, heard, serial, sampled: None };
         self.running.push(Running { task, is_watched });
+        &mut self.running.last_mut().expect("it was just added").task
+    }
+
+    /// Samples ignore the limit on concurrency and whether the port is open, because either would bias them.
+    fn take_samples(&mut self) {
+        let now = self.now;
+        for via in 0..self.gates.len() {
+            for component in Component::ALL {
+                let sampler = &mut self.gates[via].ports[component].sampler;
+                sampler
+                    .take_if(|it| it.is_steady(now) || !self.databases.contains_key(&it.database));
+                let Some(id) =
+                    sampler.as_mut().and_then(|it| it.take_turn(now).then_some(it.database))
+                else {
+                    continue;
+                };
+                let mut ways = Components::from_fn(|it| (it == component).then_some(via));
+                if component == Component::Receiving {
+                    ways[Component::Reading] =
+                        self.rotate(Component::Reading, self.serial as usize);
+                }
+                self.start(Subject::Database(id), ways, false).sampled = Some(component);
+            }
+        }
     }
 
     /// These probes ignore the limit on concurrency, so that hanging databases hide no dead gateway. They visit
@@ -168,7 +204,8 @@ impl Monitor {
                 self.has_backlog = true;
                 return;
             }
-            let same = self.running.iter().filter(|it| it.task.subject == Subject::Database(id));
+            let ordinary = self.running.iter().filter(|it| it.task.sampled.is_none());
+            let same = ordinary.filter(|it| it.task.subject == Subject::Database(id));
             if same.count() >= RUNNING_OF_A_DATABASE {
                 continue;
             }
@@ -258,7 +295,7 @@ impl Monitor {
             && let Some(reader) = self.rotate(Component::Reading, self.serial as usize)
         {
             self.exchanger_due = self.now + interval;
-            self.start(Subject::Exchanger, Components([None, Some(reader), None]), false);
+            self.start(Subject::Exchanger, Components([None, Some(reader), None, None]), false);
         }
     }
 

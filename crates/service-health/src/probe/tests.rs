@@ -10,6 +10,8 @@ use crate::availability::{Availability, Record, Recorder};
 
 const TICK: u64 = 500;
 const TIMEOUT: u64 = 10_000;
+/// Stands for a relay where a fault asks for the entrance.
+const RELAY: usize = 9;
 const WALL: u64 = 1_800_000_000;
 
 /// What an entrance does with a probe. A fault takes the given time to show.
@@ -47,12 +49,14 @@ impl World {
             name: name.into(),
             site: None,
             is_public,
-            offers: Components([!is_public, true, !is_public]),
+            offers: Components([!is_public, true, false, !is_public]),
         };
         let mut entrances = vec![entrance("g0", false), entrance("g1", false)];
         entrances.extend(has_public.then(|| entrance("public", true)));
+        let relay = |component| Relay { name: "mail".into(), component, is_public: true };
         let options = Options {
             entrances,
+            relays: [Component::Receiving, Component::Sending].map(relay).into(),
             interval: 30_000,
             retry: 5_000,
             timeout: TIMEOUT,
@@ -95,8 +99,14 @@ impl World {
         }
         for task in self.monitor.due() {
             let attempts = Components::from_fn(|component| {
-                let (outcome, took) = fault(task.subject, task.via[component]?, component)
-                    .unwrap_or((Outcome::Good, 100));
+                let via = match task.subject {
+                    Subject::Relay(at) => {
+                        (self.monitor.options.relays[at].component == component).then_some(RELAY)?
+                    }
+                    _ => task.via[component]?,
+                };
+                let (outcome, took) =
+                    fault(task.subject, via, component).unwrap_or((Outcome::Good, 100));
                 if !matches!(outcome, Outcome::Silent(_) | Outcome::Unreachable(_)) {
                     self.monitor.hear(self.now);
                 }
@@ -104,9 +114,10 @@ impl World {
             });
             let end = attempts.0.iter().flatten().map(|it| it.finished).max().unwrap();
             self.running.push((end, task, attempts));
-            self.started += 1;
+            self.started +=
+                usize::from(!matches!(self.running.last().unwrap().1.subject, Subject::Relay(_)));
         }
-        assert!(self.running.len() <= 40 + 3 * 5);
+        assert!(self.running.iter().filter(|it| it.1.sampled.is_none()).count() <= 40 + 3 * 5 + 4);
         if self.now.is_multiple_of(1_000) {
             self.report = self.monitor.report(|time| self.recorder.unix(time));
             self.recorder.write(&mut self.record, self.now, self.monitor.stretches());
@@ -336,9 +347,9 @@ fn a_wrong_password_is_unmeasured_time_even_if_further_logins_time_out() {
     let mut world = World::new(10, false, 0);
     let logins = |fault: Fault| {
         move |subject, _, component| {
-            fault
-                .clone()
-                .filter(|_| subject != Subject::Account && component != Component::Receiving)
+            fault.clone().filter(|_| {
+                matches!(subject, Subject::Database(_)) && component != Component::Receiving
+            })
         }
     };
     world.run(60, logins(Some((Outcome::Rejected("password".into()), 1_000))));
@@ -471,4 +482,82 @@ fn rejections_for_a_database_that_was_replaced_hide_no_outage_of_its_successor()
     world.monitor.set_targets(vec![Target { id: 2, ..world.targets[0].clone() }]);
     world.run(45, |_, _, _| hangs());
     assert!(world.report.databases[0].states[Component::Receiving].is_failing());
+}
+
+impl World {
+    /// The seconds of interruption that the average database has on record.
+    fn downtime(&self, component: Component) -> u64 {
+        let time =
+            self.record.availability(self.record.databases(), component, 0..u64::MAX / 1_000_000);
+        time.failing / self.targets.len() as u64
+    }
+}
+
+#[test]
+fn a_dead_mail_server_interrupts_every_database() {
+    for component in [Component::Receiving, Component::Sending] {
+        let mut world = World::new(3, true, 3);
+        let refused = || (Outcome::Unreachable("refused".into()), 0);
+        world.run(300, |_, via, it| (via == RELAY && it == component).then(refused));
+        assert!(world.report.databases.iter().all(|it| it.is_down(component)));
+        assert_eq!(world.report.faults[0].place, Place::Relay("mail".into()));
+        world.run(90, healthy);
+        assert!(world.is_good());
+        for it in Component::ALL {
+            let expected = if it == component { 300 } else { 0 };
+            assert!(world.downtime(it).abs_diff(expected) <= expected / 20, "{it:?}");
+        }
+    }
+}
+
+#[test]
+fn intermittent_failures_are_one_lasting_fault_and_count_by_their_share() {
+    let closed = || (Outcome::Unreachable("closed".into()), 0);
+    let deferred = || (Outcome::Failed("451".into()), 100);
+    let kinds: [(usize, Component, &dyn Fn() -> _); 4] = [
+        (2, Component::Reading, &closed),
+        (2, Component::Reading, &deferred),
+        (2, Component::Reading, &|| hangs().unwrap()),
+        (RELAY, Component::Sending, &closed),
+    ];
+    for (seed, (port, component, failure)) in (1_u64..).zip(kinds.into_iter().cycle().take(16)) {
+        let mut world = World::new(if seed > 8 { 40 } else { 2 }, true, seed);
+        let state = core::cell::Cell::new(seed);
+        let fault = |_, via, it| {
+            state.set(state.get().wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
+            (via == port && it == component && state.get() >> 63 == 1).then(failure)
+        };
+        world.run(60, fault);
+        let first = world.report.databases[0].states[component];
+        for _ in 0..48 {
+            world.run(5, fault);
+            assert!(
+                first.is_failing() && world.report.databases[0].states[component] == first,
+                "{seed}"
+            );
+            let places: Vec<_> = world.report.faults.iter().map(|it| &it.place).collect();
+            assert!(matches!(places[..], [Place::Intermittent(_)]), "{seed}: {places:?}");
+        }
+        world.run(90, healthy);
+        assert!(world.is_good(), "{seed}");
+        let downtime = world.downtime(component);
+        assert!(downtime.abs_diff(150) <= 30, "{seed}: {downtime}");
+    }
+}
+
+#[test]
+fn slow_flapping_stays_one_failure_and_one_good_gateway_hides_it() {
+    for (has_public, expected) in [(true, 160), (false, 0)] {
+        let mut world = World::new(2, has_public, 0);
+        let port = if has_public { 2 } else { 1 };
+        for _ in 0..4 {
+            world.run(40, |_, via, _| {
+                (via == port).then(|| (Outcome::Unreachable("closed".into()), 0))
+            });
+            world.run(40, healthy);
+        }
+        assert_eq!(world.report.databases[0].state().is_failing(), has_public);
+        world.run(90, healthy);
+        assert!(world.downtime(Component::Reading).abs_diff(expected) <= expected / 10);
+    }
 }

@@ -11,7 +11,9 @@ pub(super) const CONTACT_MARGIN: u64 = 1_000;
 pub(super) struct Track {
     /// When the latest success finished.
     pub good_at: Option<u64>,
-    /// The failures since then.
+    /// When the latest failure started.
+    pub failed_at: Option<u64>,
+    /// The failures since the latest success.
     pub streak: Option<Box<Streak>>,
 }
 
@@ -25,15 +27,16 @@ pub(super) struct Streak {
 }
 
 impl Track {
-    /// Returns whether this ends a streak of failures.
-    pub fn succeed(&mut self, finished: u64) -> bool {
+    /// Returns the streak of failures that this ends.
+    pub fn succeed(&mut self, finished: u64) -> Option<Box<Streak>> {
         self.good_at = self.good_at.max(Some(finished));
-        self.streak.take_if(|streak| streak.latest <= finished).is_some()
+        self.streak.take_if(|streak| streak.latest <= finished)
     }
 
     /// Returns whether this starts a streak. `heard` is the console's latest contact before the probe started.
     /// Without contact since the first failure, a second one may only mean that the console is cut off.
     pub fn fail(&mut self, started: u64, heard: u64, cause: String) -> bool {
+        self.failed_at = self.failed_at.max(Some(started));
         if self.good_at.is_some_and(|good_at| started < good_at) {
             return false;
         }

@@ -62,8 +62,12 @@ impl Monitor {
     /// A lost site and a lost link to it look the same from the other site.
     fn partitioned_since(&self) -> Option<u64> {
         let since = self.vantage.isolated_since?;
-        let mut ports = self.essential_ports().filter(|(is_for_users, _)| *is_for_users);
-        let is_hidden = ports.any(|(_, port)| port.is_silent && port.sessions.streak.is_some());
+        let ports = self.essential_ports().filter(|(is_for_users, _)| *is_for_users);
+        let relays = Component::PROMISED.into_iter().flat_map(|it| self.relays_for_users(it));
+        let is_hidden = ports
+            .map(|(_, port)| port)
+            .chain(relays)
+            .any(|port| port.is_silent && port.sessions.streak.is_some());
         is_hidden.then(|| since.saturating_sub(self.options.timeout + NOTICED_WITHIN))
     }
 

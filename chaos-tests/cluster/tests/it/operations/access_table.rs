@@ -15,7 +15,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig};
 use tonic::{Code, Status};
 
-const ROLES: [&str; 9] = [
+const ROLES: [&str; 10] = [
     "operator",
     "viewer",
     "support",
@@ -25,6 +25,7 @@ const ROLES: [&str; 9] = [
     "creator",
     "backup",
     "login",
+    "recoverer",
 ];
 /// How long a call waits for its answer.
 const SILENCE: Duration = Duration::from_secs(60);

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
-use cluster::console::{Browser, Console};
+use cluster::console::{Browser, Console, Page};
 use cluster::secured::{CALM, Secured};
 use cluster::{ANN, ask};
 use dag_client::v1::{MoveMessagesRequest, UidSet};
@@ -58,15 +58,23 @@ async fn support_finds_mail_also_without_a_majority_and_each_look_is_audited() -
     let sam = console.sign_in("sam")?;
     sam.wait_for("/databases", "DB1")?;
     let moved = "Moved from INBOX to <i>Invoices";
-    let all =
-        ["Served", "DB1", "1 of 1", "Full", moved, "Deleted from INBOX", "OVER_QUOTA", "<i>4QB"];
+    let all = [
+        "reached its quota",
+        "DB1",
+        "1 of 1",
+        "Full",
+        moved,
+        "Deleted from INBOX",
+        "OVER_QUOTA",
+        "<i>4QB",
+    ];
     search(&sam, " Ann <ANN@example.org>", &all)?;
     for term in ["<Invoice@mx>", "4QA"] {
         let text = search(&sam, term, &[ANN, "Delivered to INBOX", moved])?;
         ensure!(!text.contains("notes@mx"), "{text}");
     }
     search(&sam, "bob@example.net", &["with this sender", "invoice@mx", "notes@mx", "late@mx"])?;
-    search(&sam, "ann+shop@example.org", &["has a tag", "Served", moved])?;
+    search(&sam, "ann+shop@example.org", &["has a tag", "reached its quota", moved])?;
     search(&sam, "nobody@example.org", &["No mailbox has this address", "has no message"])?;
     search(&sam, "\"><i>@ @", &["Nothing found"])?;
     for term in ["", "<>", &"x".repeat(2_000)] {
@@ -100,6 +108,94 @@ async fn support_finds_mail_also_without_a_majority_and_each_look_is_audited() -
     let is_refused = || Ok(sam.submit("/mailboxes", &[("q", ANN)])?.status == 503);
     ask::eventually("a refusal", CALM, is_refused)?;
     ensure!(!console.log().contains("@example"), "{}", console.log());
+    Ok(())
+}
+
+/// The hidden fields of the form with this ID.
+fn hidden(body: &str, id: &str) -> Vec<(String, String)> {
+    let form = body.split(&format!("<form id=\"{id}\"")).nth(1).unwrap_or_default();
+    let fields = form.split("</form>").next().unwrap_or_default().split("<input type=\"hidden\" ");
+    let field = |text: &str| {
+        let parts: Vec<&str> = text.split('"').collect();
+        (parts[1].to_owned(), parts[3].to_owned())
+    };
+    fields.skip(1).map(field).collect()
+}
+
+fn send(
+    browser: &Browser,
+    route: &str,
+    form: &[(String, String)],
+    typed: (&str, &str),
+) -> anyhow::Result<Page> {
+    let fields = form.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    browser.submit(route, &Vec::from_iter(fields.chain([typed])))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn users_are_changed_and_messages_recovered_once_and_only_with_a_grant() -> anyhow::Result<()>
+{
+    const BOB: &str = "bob@example.org";
+    const PASSWORD: &str = "a long password";
+    const CHANGE: &str = "/mailboxes/change";
+    let cluster = Secured::single("").await?;
+    cluster.dagctl(["domain", "add", "example.org"])?;
+    cluster.admit("operator", "pat", "provisioner")?;
+    cluster.admit("operator", "sam", "support,recoverer")?;
+    let console = Console::service(&cluster, "console-beta", "")?;
+    let (pat, sam) = (console.sign_in("pat")?, console.sign_in("sam")?);
+    pat.wait_for("/databases", "DB1")?;
+    ensure!(pat.post(CHANGE, &[])?.code() == Some("console-role-missing"));
+    cluster.grant("console-beta=provisioner,recoverer")?;
+    pat.wait_for("/mailboxes", "New user")?;
+
+    let change = |action: &str, value: &str, wanted: &str| {
+        let page = pat.submit("/mailboxes", &[("q", BOB)])?;
+        let plan = send(&pat, CHANGE, &hidden(&page.body, action), ("value", value))?;
+        ensure!(plan.status == 200 && !plan.body.contains(PASSWORD), "{action}: {}", plan.text());
+        let approved = hidden(&plan.body, "apply");
+        let done = send(&pat, CHANGE, &approved, ("reason", "ticket 7"))?.text();
+        ensure!(done.contains("Done.") && done.contains(wanted), "{action}: {done}");
+        Ok(approved)
+    };
+    change("add", PASSWORD, "Served")?;
+    let disabling = change("disable", "", "Login disabled")?;
+    ensure!(
+        ask::json(&cluster, &format!("user show {BOB}"))?["service"]["summary"] == "Login disabled"
+    );
+    change("enable", "", "Served")?;
+    let quota = change("quota", " 5GiB ", "of 5")?;
+    change("add-alias", "robert@example.org", "robert@example.org")?;
+    let forwarding = change("forward", "Ann <ann@example.org>, x@example.net", "Forwarded away")?;
+    for outdated in [disabling, quota, forwarding] {
+        let page = send(&pat, CHANGE, &outdated, ("reason", "again"))?;
+        ensure!(page.code() == Some("changed-meanwhile"), "{}", page.text());
+    }
+    search(&sam, "example.org", &[BOB, "Forwarded away", "x@example.net"])?;
+    change("forward", "", "Served")?;
+    change("remove-alias", "robert@example.org", "loses the alias")?;
+    let events = ask::json(&cluster, "events")?.to_string();
+    ensure!(
+        events.contains("pat via console-beta") && !(events + &console.log()).contains(PASSWORD)
+    );
+
+    cluster.dagctl(["mailbox", "set-quota", BOB, "--retention-days", "7"])?;
+    let client = cluster.client_as("operator")?;
+    let mail = Delivery::new("4QA", [BOB], "Subject: Confidential\r\n\r\nConfidential\r\n");
+    ensure!(client.deliver(mail).await?.all_stored());
+    let (folder_id, uids) = (client.inbox(BOB).await?.folder_id, UidSet::range(1, 1));
+    client.expunge(BOB, Expunge { folder_id, uids, ..Expunge::default() }).await?;
+    search(&sam, BOB, &["Deleted messages", "Recover…"])?;
+    let body = sam.submit("/mailboxes", &[("q", BOB)])?.body;
+    let item = body.split("name=\"items\" value=\"").nth(1).and_then(|it| it.split('"').next());
+    let fields = [("address", BOB), ("items", item.context("an item")?)];
+    let approved = hidden(&sam.submit("/mailboxes/recover", &fields)?.body, "apply");
+    ensure!(client.inbox(BOB).await?.exists == 0);
+    for status in [200, 404] {
+        let page = send(&sam, "/mailboxes/recover", &approved, ("reason", "ticket 8"))?;
+        ensure!(page.status == status && client.inbox(BOB).await?.exists == 1, "{}", page.text());
+    }
+    ensure!(sam.get("/manual/runbooks/probe-failing.md")?.text().contains("PROBE_FAILING"));
     Ok(())
 }
 

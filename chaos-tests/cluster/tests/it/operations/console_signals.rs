@@ -157,7 +157,7 @@ async fn only_a_delegate_reports_and_its_text_stays_text(cluster: &Secured) -> a
     let found = wait_cause(cluster, "NOTICE_OVERDUE")?;
     let summary = found["summary"].as_str().context("a summary")?;
     ensure!(summary.starts_with("first second [2Jxx") && summary.len() < 600, "{summary}");
-    ensure!(summary.ends_with("(reported by exposed)") && !cluster.warns("FORKED")?, "{summary}");
+    ensure!(summary.ends_with(", reported by exposed") && !cluster.warns("FORKED")?, "{summary}");
     cluster.dagctl(["access", "revoke", "exposed", "--skip", "callers-covered"])?;
     wait_exported(cluster, "NOTICE_OVERDUE", 0)?;
     wait_exported(cluster, "CONSOLE_SILENT", 1)

@@ -14,7 +14,7 @@ use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use testkit::scratch::Scratch;
 
 /// Each of these names has the role of the same name.
-const ROLES: [&str; 10] = [
+const ROLES: [&str; 11] = [
     "operator",
     "support",
     "viewer",
@@ -25,11 +25,12 @@ const ROLES: [&str; 10] = [
     "backup",
     "delegate",
     "login",
+    "recoverer",
 ];
 /// A name without a grant, an operator who is blocked, and a browser without a certificate.
 const OTHERS: [&str; 3] = ["stranger", "blocked", "nobody"];
 
-const STATUS: &str = "operator support viewer provisioner";
+const STATUS: &str = "operator support viewer provisioner recoverer";
 const VIEWS: &str = "operator viewer";
 const CHANGES: &str = "operator";
 const MAILBOXES: &str = "operator support";
@@ -74,8 +75,13 @@ const ROUTES: &[(&str, &str)] = &[
     ("GET /operations/{number}", VIEWS),
     ("POST /operations/{number}/cancel", CHANGES),
     ("GET /operations/requests/{id}", VIEWS),
-    ("GET /mailboxes", MAILBOXES),
-    ("POST /mailboxes", MAILBOXES),
+    ("GET /mailboxes", "operator support provisioner"),
+    ("POST /mailboxes", "operator support provisioner"),
+    ("POST /mailboxes/change", "operator provisioner"),
+    ("POST /mailboxes/recover", "operator recoverer"),
+    ("GET /manual/{*path}", STATUS),
+    ("GET /plan/undrain", CHANGES),
+    ("POST /plan/undrain", CHANGES),
     ("GET /reports", MAILBOXES),
     ("POST /reports", MAILBOXES),
     ("GET /reports/style.css", ANYBODY),
@@ -139,6 +145,7 @@ async fn every_route_obeys_its_roles() -> anyhow::Result<()> {
     let grants: Vec<_> = ROLES[1..].iter().map(|role| format!("{role}={role}")).collect();
     cluster.grant(&format!("{} blocked=operator exposed=delegate,viewer", grants.join(" ")))?;
     cluster.dagctl(["access", "block", "blocked"])?;
+    cluster.grant("console-beta=delegate,provisioner,recoverer")?;
     let console = Console::service(&cluster, "console-beta", "")?;
     let node = cluster.names().remove(0);
     for name in ROLES.into_iter().chain(OTHERS).chain([node.as_str(), "console-beta"]) {

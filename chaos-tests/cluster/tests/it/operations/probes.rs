@@ -130,6 +130,38 @@ async fn faults_of_gateways_and_wrong_settings_are_named_and_are_no_outage() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_total_outage_and_a_dead_mail_server_are_interruptions() -> anyhow::Result<()> {
+    let mut probed = Probed::up("single-node", &[], "").await?;
+    probed.wait_for("good time", |it| reading(it).0 > 0)?;
+    let start = now()?;
+    probed.gateways.iter_mut().for_each(|it| it.kill());
+    let names = probed.cluster.names();
+    probed.cluster.kill_all(&names)?;
+    probed.wait_for("the outage", |it| reading(it).1 >= 15)?;
+    probed.cluster.start(&names[0])?;
+    probed.gateways.iter_mut().try_for_each(|it| it.start())?;
+    probed.wait_good()?;
+    let service = probed.wait_for("the record", |it| reading(it).1 >= 15)?;
+    let is_whole =
+        |it: &Value| it["component"] == "reading" && it["from"].as_u64() <= Some(start + 3);
+    ensure!(ask::items(&service["interruptions"]).any(is_whole), "{start}: {service:#}");
+
+    probed.console.stop()?;
+    let closed = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    probed.console.set(&format!(
+        "probes.public = [{{name = 'mx', smtp = '{closed}', submission = '{closed}'}}]"
+    ))?;
+    probed.console.start()?;
+    wait_warning(&probed, "PROBE_FAILING", "the mail server at mx does not respond")?;
+    probed.wait_for("only reading works", |it| {
+        let states =
+            ["receiving", "reading", "sending"].map(|part| it["databases"]["DB1"][part].clone());
+        states == ["failing", "good", "failing"]
+    })?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs namespaces"]
 async fn an_outage_that_only_gateways_see_is_measured_and_the_consoles_own_are_not()
 -> anyhow::Result<()> {

@@ -264,7 +264,10 @@ async fn all_three_levels_keep_a_report_and_leave_everything_as_it_was() -> anyh
 
     let is_answered = |status: &Value| {
         let outlook = &status["verdict"]["outlook"];
-        outlook["capacity"]["answer"] == "rehearsed"
+        outlook["capacity"]["answer"] == "not proven"
+            && outlook["capacity"]["why"]
+                .to_string()
+                .contains("no console has learned the usual peak")
             && outlook["duration"]["why"].to_string().contains("switch of 2 databases took")
     };
     ask::wait_for(cluster, "the verdict knows the result", CALM, is_answered)?;

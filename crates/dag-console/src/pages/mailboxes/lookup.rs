@@ -26,6 +26,8 @@ const EFFORT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct Findings {
     pub account: Account,
+    /// The person may not search the trace.
+    pub is_untraced: bool,
     /// The mailbox's address, if the term is that address with a `+tag`.
     pub untagged: Option<String>,
     /// The field in which the messages matched. None if they are those of the mailbox, or if there are none.
@@ -63,6 +65,12 @@ impl Findings {
         self.since.is_none() && self.stale.is_empty() && self.unread.is_empty()
     }
 
+    /// The mailbox and its folders, if they could be read.
+    pub fn mailbox(&self) -> Option<&(Mailbox, Vec<Folder>)> {
+        let Account::Found(_, read) = &self.account else { return None };
+        (**read).as_ref().ok().map(|it| &it.value)
+    }
+
     /// Whether the messages show that the term is an address.
     pub fn is_about_address(&self) -> bool {
         matches!(self.field, Some(Field::Sender | Field::Recipient))
@@ -76,8 +84,9 @@ struct Lookup<'a> {
 }
 
 /// Fails only if the nodes reject the person.
-pub async fn find(search: &Search<'_>, term: &Term) -> Result<Findings> {
-    let mut lookup = Lookup { search, until: Instant::now() + EFFORT, found: Findings::default() };
+pub async fn find(search: &Search<'_>, term: &Term, may_trace: bool) -> Result<Findings> {
+    let found = Findings { is_untraced: !may_trace, ..Findings::default() };
+    let mut lookup = Lookup { search, until: Instant::now() + EFFORT, found };
     match lookup.locate(term).await? {
         Some(place) => lookup.mailbox(&place).await?,
         None => lookup.messages(term).await?,
@@ -166,6 +175,9 @@ impl Lookup<'_> {
         databases: Vec<DatabaseId>,
         filter: &SearchMessageTraceRequest,
     ) -> Result<Vec<(DatabaseId, Vec<TraceEvent>)>> {
+        if self.found.is_untraced {
+            return Ok(Vec::new());
+        }
         let (search, until) = (self.search, self.until);
         let read = |database| async move {
             (database, search.latest(database, filter, 2 * SHOWN, until).await)

@@ -2,19 +2,22 @@
 
 use std::collections::HashMap;
 
-use dag_admin::failure::Failure;
+use dag_admin::failure::{Failure, Result};
+use dag_admin::losses::{Loss, Merge};
 use dag_admin::names::Names;
+use dag_admin::served::Service;
 use dag_admin::trace::{Reading, time};
 use dag_api::Reason;
-use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
+use dag_api::admin::v1::GetStatusResponse;
 use dag_api::mailbox::v1::{Folder, Mailbox, MessageState, TraceEvent, TraceEventKind};
 use dag_types::DatabaseId;
 use units::show::bytes;
 
+use super::directory::{Listing, Table};
 use super::lookup::{Account, Findings, SHOWN};
 use super::story::{Story, count};
 use super::term::Term;
-use crate::layout::{Icon, Mark, words};
+use crate::layout::{Icon, Mark, service_mark, words};
 use crate::web::{Markup, UserText, link, segment};
 
 /// The most folders on a page.
@@ -22,6 +25,9 @@ const FOLDERS: usize = 200;
 
 pub struct Report {
     pub doubts: Vec<Doubt>,
+    /// Whether the address is served, and why. None if it is not one of ours.
+    pub service: Option<(Mark, Markup)>,
+    pub tables: Vec<Table>,
     pub mailbox: Option<MailboxCard>,
     pub heading: String,
     pub messages: Vec<MessageRow>,
@@ -39,8 +45,6 @@ pub struct MailboxCard {
     pub address: UserText,
     pub database: String,
     pub database_link: String,
-    pub availability: Mark,
-    pub availability_detail: String,
     pub aliases: Vec<UserText>,
     pub quotas: Vec<Quota>,
     pub facts: Vec<(&'static str, String)>,
@@ -72,7 +76,13 @@ pub struct MessageRow {
 }
 
 impl Report {
-    pub fn new(term: &Term, found: &Findings, status: &GetStatusResponse) -> Self {
+    pub fn new(
+        term: &Term,
+        found: &Findings,
+        listing: &Result<Listing>,
+        status: &GetStatusResponse,
+    ) -> Self {
+        let is_hosted = listing.as_ref().is_ok_and(Listing::is_hosted);
         let mailbox = match &found.account {
             Account::Found(database, read) => {
                 let address = found.untagged.as_deref().unwrap_or(term.as_str());
@@ -82,13 +92,15 @@ impl Report {
         };
         let heading = match found.field {
             Some(field) => format!("Messages with this {}", field.name()),
-            None if mailbox.is_some() => "Messages".to_owned(),
+            None if mailbox.is_some() || is_hosted || found.is_untraced => "Messages".to_owned(),
             None if found.is_complete() => "Nothing found".to_owned(),
             None => "The search was incomplete".to_owned(),
         };
         let remarks = remarks(term, found);
         Self {
-            doubts: doubts(found, status),
+            doubts: doubts(found, listing.as_ref().err(), status),
+            service: service(found, listing.as_ref().ok(), status),
+            tables: listing.as_ref().map(|it| it.tables(status)).unwrap_or_default(),
             mailbox,
             heading,
             messages: found.stories.iter().map(MessageRow::new).collect(),
@@ -97,7 +109,22 @@ impl Report {
     }
 }
 
-fn doubts(found: &Findings, status: &GetStatusResponse) -> Vec<Doubt> {
+fn service(
+    found: &Findings,
+    listing: Option<&Listing>,
+    status: &GetStatusResponse,
+) -> Option<(Mark, Markup)> {
+    let entry = listing.and_then(|it| it.entry.as_ref());
+    let database = match &found.account {
+        Account::Found(database, _) => Some(database.0),
+        _ if entry.is_some_and(|it| it.resolution.domain_hosted) => None,
+        _ => return None,
+    };
+    let service = Service::of_address(status, database, entry, found.mailbox().map(|it| &it.0));
+    Some((service_mark(&service), words::prose(&service.reasons.join(" "))))
+}
+
+fn doubts(found: &Findings, unlisted: Option<&Failure>, status: &GetStatusResponse) -> Vec<Doubt> {
     let names = Names::of(status);
     let why = |failure: &Failure| match failure.is(Reason::NotActiveCopy) {
         true => "No active copy responds.".to_owned(),
@@ -116,6 +143,21 @@ fn doubts(found: &Findings, status: &GetStatusResponse) -> Vec<Doubt> {
             }
         }
         _ => {}
+    }
+    if let Some(failure) = unlisted {
+        add("Accounts and forwards could not be read.", why(failure));
+    }
+    let is_concerned = |database: &str| match &found.account {
+        Account::Found(id, _) => name(status, *id) == database,
+        _ => true,
+    };
+    for loss in Loss::of_trace(status, is_concerned) {
+        let title = if loss.merge == Merge::Finished {
+            "Mail was recovered."
+        } else {
+            "Mail may be missing."
+        };
+        add(title, loss.words());
     }
     if let Some(address) = &found.untagged {
         let text = format!("By default, gateways deliver mail for this address to {address}.");
@@ -145,7 +187,9 @@ fn remarks(term: &Term, found: &Findings) -> Vec<String> {
     if is_absent && (found.field.is_none() || found.is_about_address()) {
         remarks.push("No mailbox has this address.".to_owned());
     }
-    if found.stories.is_empty() {
+    if found.is_untraced {
+        remarks.push("Searching for messages needs the role support.".to_owned());
+    } else if found.stories.is_empty() {
         let fields: Vec<&str> = term.fields().iter().map(|field| field.name()).collect();
         let what = match (&found.account, fields.split_last()) {
             (Account::Found(..), _) | (_, None) => {
@@ -184,14 +228,11 @@ impl MailboxCard {
         read: Option<&Reading<(Mailbox, Vec<Folder>)>>,
         status: &GetStatusResponse,
     ) -> Self {
-        let (availability, availability_detail) = availability(database, read, status);
         let database = name(status, database);
         let mut card = Self {
             address: UserText::new(address),
             database_link: link(&format!("/databases/{}", segment(&database))),
             database,
-            availability,
-            availability_detail,
             aliases: Vec::new(),
             quotas: Vec::new(),
             facts: Vec::new(),
@@ -220,30 +261,6 @@ impl MailboxCard {
         card.folders = folder_rows(folders);
         card.folders_left_out = (mailbox.folders as usize).saturating_sub(card.folders.len());
         card
-    }
-}
-
-/// A read from the active copy needs its majority, so it proves more than the status does.
-fn availability<T>(
-    database: DatabaseId,
-    read: Option<&Reading<T>>,
-    status: &GetStatusResponse,
-) -> (Mark, String) {
-    let mut copies = status.copies.iter().filter(|copy| copy.database_id == database.0);
-    let active = copies.find(|copy| copy.status() == CopyStatus::Mounted);
-    let active = active.map(|copy| Names::of(status).name(copy.node_id));
-    match active {
-        _ if read.is_some_and(|it| it.stale_on.is_none()) => {
-            (Icon::OK.with("Served"), active.map(|node| format!("by {node}")).unwrap_or_default())
-        }
-        Some(node) => (
-            Icon::UNKNOWN.with("Unknown"),
-            format!("(the active copy is on {node}, but this console could not read it)"),
-        ),
-        None => (
-            Icon::STOP.with("No service"),
-            "(the user cannot open it, and new mail waits with its senders)".to_owned(),
-        ),
     }
 }
 
@@ -367,7 +384,8 @@ mod tests {
 
     fn said(found: &Findings) -> String {
         let term = Term::parse("ann@example.org").unwrap();
-        let report = Report::new(&term, found, &GetStatusResponse::default());
+        let report =
+            Report::new(&term, found, &Ok(Listing::default()), &GetStatusResponse::default());
         let doubts = report.doubts.iter().map(|doubt| format!("{} {}", doubt.title, doubt.text));
         doubts.chain(remarks(&term, found)).collect::<Vec<_>>().join(" ")
     }

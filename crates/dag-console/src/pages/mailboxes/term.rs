@@ -57,7 +57,12 @@ impl Term {
     }
 
     pub fn may_be_address(&self) -> bool {
-        self.0.contains('@')
+        self.0.contains('@') && !self.0.starts_with('@')
+    }
+
+    /// The domain of an address, or the term itself if it may be a domain.
+    pub fn domain(&self) -> Option<&str> {
+        self.0.rsplit('@').next().filter(|it| !it.is_empty() && self.0.contains(['.', '@']))
     }
 
     /// The address without its `+tag`, to which a gateway delivers by default.

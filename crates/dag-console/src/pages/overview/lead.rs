@@ -19,7 +19,7 @@ pub struct Lead {
     pub state: Mark,
     pub headline: String,
     pub paragraphs: Vec<Markup>,
-    /// The activation of a site, and whether it is the advice.
+    /// The activation of a site, and whether it would help now.
     pub activation: Option<(Action, bool)>,
     pub answers: Vec<Reply>,
     /// A headline and an explanation each.
@@ -152,7 +152,8 @@ fn activation(verdict: &Verdict) -> Option<(Action, bool)> {
         .find_map(|action| action.site_to_activate.as_deref());
     let outlook = verdict.outlook.as_ref().filter(|it| it.loss.is_some() || !it.unreachable);
     let site = advised.or(outlook.map(|it| &*it.other_site))?;
-    let is_urgent = advised.is_some() || outlook.is_some_and(|it| it.unreachable);
+    let is_urgent = advised.is_some()
+        || (verdict.state == State::Outage && outlook.is_some_and(|it| it.unreachable));
     Some((Action::new(format!("Plan activation of {site}…"), &links::activation(site)), is_urgent))
 }
 
@@ -186,6 +187,7 @@ fn answers(dag: &Dag, outlook: &Outlook, proof: impl Fn(&str) -> Option<Answer>)
     // What rules the site out counts for more than what it has carried before.
     let proven = proof(other_site).filter(|_| capacity.answer != "no");
     let proven = proven.map(|usual| match capacity.answer.as_str() {
+        "rehearsed" if usual.answer != "yes" => capacity.clone(),
         "rehearsed" => Answer { why: format!("{}; {}", usual.why, capacity.why), ..usual },
         _ => usual,
     });

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use active_manager::control::ControlState;
 use active_manager::health::Code;
+use active_manager::health::consoles::GATEWAY_PREFIX;
 use dag_api::admin::v1 as api;
 use dag_types::{Millis, NodeId};
 use units::show;
@@ -45,15 +46,12 @@ impl Node {
         let (Some(state), entries) = (self.control(), self.current_machines()) else {
             return Vec::new();
         };
-        let is_up = |id: u64| {
-            id == self.id().0 || self.reports.of(NodeId(id)).is_some_and(|it| it.is_fresh())
-        };
         let has_signer = entries.iter().any(|entry| entry.is_fresh() && entry.report.renews);
         let mut found = Vec::new();
         // A machine whose node is down has a finding already.
         let entries: Vec<&Entry> = entries
             .iter()
-            .filter(|it| it.report.node_id == 0 || is_up(it.report.node_id))
+            .filter(|it| it.report.node_id == 0 || self.is_up(it.report.node_id))
             .collect();
         for entry in &entries {
             let due = entry.report.certificates.iter().filter(|it| it.warn_ms <= self.wall().0);
@@ -67,6 +65,31 @@ impl Node {
         let fresh = entries.iter().filter(|entry| entry.is_fresh()).map(|entry| &entry.report);
         found.extend(differences(&state, &fresh.collect::<Vec<_>>()));
         found
+    }
+
+    /// The gateways on the servers. If a machine's report and its node are both missing, its gateway is down too.
+    pub fn gateways_of_machines(&self, state: &ControlState) -> Vec<api::GatewayStatus> {
+        let gateway = |entry: Entry| {
+            let (node, runs) =
+                (state.node(NodeId(entry.report.node_id))?, entry.report.gateway_running?);
+            let down = if entry.is_fresh() { !runs } else { !self.is_up(node.node) };
+            Some(api::GatewayStatus {
+                name: format!("{GATEWAY_PREFIX}{}", node.name),
+                site: node.site.clone(),
+                down,
+            })
+        };
+        self.current_machines().into_iter().filter_map(gateway).collect()
+    }
+
+    /// Whether a server has a Postfix that is connected to its gateway, if its upkeep service has said so.
+    pub fn has_postfix(&self, node: u64) -> Option<bool> {
+        let entry = self.current_machines().into_iter().find(|it| it.report.node_id == node)?;
+        entry.report.problems.is_empty().then_some(entry.report.postfix.is_some())
+    }
+
+    fn is_up(&self, id: u64) -> bool {
+        id == self.id().0 || self.reports.of(NodeId(id)).is_some_and(|it| it.is_fresh())
     }
 
     /// The reports of services, except on machines that were removed or blocked.
@@ -107,7 +130,9 @@ fn of_machine(entry: &Entry) -> Vec<api::Warning> {
         );
         finding(Code::PostfixQueueOld, text)
     });
-    problems.chain(stopped).chain(late).collect()
+    let gateway = (entry.report.gateway_running == Some(false))
+        .then(|| finding(Code::GatewayStopped, format!("the gateway on {name} is not running")));
+    problems.chain(gateway).chain(stopped).chain(late).collect()
 }
 
 /// Compares the settings of each Postfix with those of the first one.
@@ -149,7 +174,10 @@ fn expiring(
         }
         ("mail", true) => "renew it with its CA, and run `dagctl cert install`",
         (_, true) => "renew it with its CA",
-        _ if left.is_none() => &format!("run `dagctl invite {} --renew`", report.name),
+        _ if left.is_none() => &format!(
+            "run `dagctl invite {} --renew`, with `--backup` or `--console` if it is one of those",
+            report.name
+        ),
         _ if has_signer => "it should have been renewed; `dagctl cert renew` shows why it was not",
         _ => "run `dagctl cert renew` on the machine that has the CA keys",
     };

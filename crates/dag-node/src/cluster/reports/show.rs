@@ -292,6 +292,7 @@ impl Node {
             state: self.state().into(),
             message: self.message(&stage),
             starting: self.is_starting(),
+            absences: self.absences.all(),
             ..api::GetStatusResponse::default()
         };
         if let Some(formation) = stage.formation() {
@@ -330,6 +331,7 @@ impl Node {
                 let left = site_failover_in(&state, &self.cluster_reports(STALE));
                 response.site_failover_in_ms = left.map(|left| left.0);
             }
+            self.show_gateways(&state, &mut response);
             self.show_sites(member, &state, &mut response);
         }
         let members = member.peers.members();

@@ -42,6 +42,11 @@ impl Node {
                 status.closed_losses.extend(show_losses(&database.name, &own));
             }
         }
+        for past in &state.past_losses {
+            let Some(database) = state.database(DatabaseId(past.loss.database)) else { continue };
+            let shown = show_losses(&database.name, &[past.loss]).remove(0);
+            status.past_losses.push(api::OpenLoss { incomplete: past.is_incomplete, ..shown });
+        }
         status.merges = state.merges.iter().map(|merge| self.show_merge(state, merge)).collect();
     }
 
@@ -85,6 +90,7 @@ pub fn show_losses(name: &str, losses: &[LossRecord]) -> Vec<api::OpenLoss> {
         database_name: name.to_owned(),
         after_ms: loss.after_ms,
         until_ms: loss.until_ms,
+        incomplete: false,
     };
     losses.iter().map(shown).collect()
 }

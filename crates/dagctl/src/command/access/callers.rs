@@ -14,13 +14,14 @@ use crate::output::{Form, span, table};
 use crate::time::time;
 
 /// From the role that allows least to the one that allows most.
-const MODEST_FIRST: [Role; 9] = [
+const MODEST_FIRST: [Role; 10] = [
     Role::Viewer,
     Role::Delivery,
     Role::Creator,
     Role::Login,
     Role::Mail,
     Role::Support,
+    Role::Recoverer,
     Role::Provisioner,
     Role::Backup,
     Role::Operator,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dag_admin::losses::{Loss, Merge};
 use dag_admin::trace::{self, CONCURRENT, Reading, Search, name, uids, without_brackets};
 use dag_api::admin::v1::GetStatusResponse;
 use dag_api::mailbox::v1::{MessageState, SearchMessageTraceRequest, TraceEvent, TraceEventKind};
@@ -90,7 +91,7 @@ pub async fn run(args: &TraceArgs, admin: &Admin, form: Form) -> Result {
     let read = |database| async move { (database, search.events(database, request).await) };
     let all: Vec<_> = stream::iter(databases).map(read).buffered(CONCURRENT).collect().await;
     let (mut lines, mut stale, mut unread) = (Vec::new(), Vec::new(), Vec::new());
-    let searched = all.len();
+    let names_searched: Vec<String> = all.iter().map(|(id, _)| name_in(status, *id)).collect();
     for (database, found) in all {
         let name = name_in(status, database);
         match found {
@@ -102,7 +103,7 @@ pub async fn run(args: &TraceArgs, admin: &Admin, form: Form) -> Result {
         }
     }
     lines.sort_by_cached_key(order);
-    if unread.len() < searched {
+    if unread.len() < names_searched.len() {
         form.print(&lines, |lines| show(lines))?;
     }
     if !stale.is_empty() {
@@ -112,6 +113,10 @@ pub async fn run(args: &TraceArgs, admin: &Admin, form: Form) -> Result {
              may be missing.",
             stale.join(", ")
         ));
+    }
+    let losses = Loss::of_trace(status, |name| names_searched.iter().any(|it| it == name));
+    for loss in losses.iter().filter(|it| it.merge != Merge::Finished) {
+        warn(&format!("warning: {} Its events are missing too.", loss.words()));
     }
     let names: Vec<&str> = unread.iter().map(|(name, _)| name.as_str()).collect();
     let what = format!("Cannot read the trace of {}.", names.join(", "));

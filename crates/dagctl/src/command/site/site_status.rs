@@ -43,7 +43,11 @@ fn show(sites: &[SiteLine]) -> String {
     let mut lines = vec![table(["SITE", "STATE", "ACTIVE", "HEALTHY COPIES", "NODES"], rows)];
     let pending: Vec<&str> =
         sites.iter().flat_map(|it| &it.merged.pending).map(|it| &**it).collect();
-    for SiteLine { site, state, if_lost, missing, merged, without_whole_copy, .. } in sites {
+    for SiteLine {
+        site, state, if_lost, missing, merged, without_whole_copy, no_gateway, ..
+    } in sites
+    {
+        lines.extend(no_gateway.then(|| format!("Every gateway in {site} is down.")));
         if matches!(*state, "serves" | "not ready") {
             lines.extend(list(
                 format!("Databases without a healthy copy in {site}:"),

@@ -1,11 +1,16 @@
 //! `dagctl user show` and `dagctl user list`.
 
+use std::time::Duration;
+
 use dag_admin::accounts::Accounts;
 use dag_admin::addresses::{AddressSet, alias_warning, diversions};
+use dag_admin::connect::connect;
+use dag_admin::served::{Entry, Service, State};
 use dag_api::admin::v1::GetStatusResponse;
 use dag_client::v1::{Account, AppPassword, ListAccountsRequest, ListForwardsRequest};
 use dag_types::DatabaseId;
 use serde::Serialize;
+use tokio::time::timeout;
 
 use crate::admin::Admin;
 use crate::command::forward::ForwardLine;
@@ -13,6 +18,9 @@ use crate::command::mailbox::{forwards, name_in};
 use crate::failure::Result;
 use crate::output::{Form, table};
 use crate::time::time;
+
+/// An account is shown even if its database does not respond.
+const MAILBOX_LIMIT: Duration = Duration::from_secs(3);
 
 /// An account without its hashes.
 #[derive(Serialize)]
@@ -127,11 +135,12 @@ struct AccountPage {
     forwards: Vec<ForwardLine>,
     /// The other mailboxes with whose addresses the user may send.
     sends_as: Vec<String>,
+    service: Service,
 }
 
 impl AccountPage {
     fn page(&self) -> String {
-        let mut page = self.account.page();
+        let mut page = format!("Service:      {}\n{}", self.service.words(), self.account.page());
         if !self.sends_as.is_empty() {
             page = format!("{}\n\nMay send as {}.\n", page.trim_end(), self.sends_as.join(", "));
         }
@@ -145,7 +154,19 @@ impl AccountPage {
 pub async fn one(address: &str, admin: &Admin, form: Form) -> Result {
     let accounts = Accounts::connect(admin).await?;
     let (account, status) = tokio::join!(accounts.get(address), admin.get_status());
-    let account = AccountLine::of(account?, &status?);
+    let (account, status) = (account?, status?);
+    let database = account.database_id;
+    let mut mailbox = None;
+    if !account.mailbox_deleted && Service::of_database(&status, database).state == State::Served {
+        let client = connect(admin).await?;
+        mailbox = timeout(MAILBOX_LIMIT, client.mailbox(&*account.address))
+            .await
+            .ok()
+            .and_then(|it| it.ok());
+    }
+    let entry = Entry::read(&account.address, admin).await.ok();
+    let service = Service::of_address(&status, Some(database), entry.as_ref(), mailbox.as_ref());
+    let account = AccountLine::of(account, &status);
     let all = accounts.forwards(ListForwardsRequest::default()).await?;
     let names = [std::slice::from_ref(&account.address), &account.other_addresses].concat();
     let own = AddressSet::of(&names);
@@ -155,7 +176,7 @@ pub async fn one(address: &str, admin: &Admin, form: Form) -> Result {
     let grants = accounts.grants().await?.into_iter();
     let grants = grants.filter(|it| it.targets.iter().any(|user| own.has(user)));
     let sends_as = grants.map(|it| it.source).collect();
-    form.print(&AccountPage { account, forwards, sends_as }, AccountPage::page)?;
+    form.print(&AccountPage { account, forwards, sends_as, service }, AccountPage::page)?;
     forwards::show(warnings);
     Ok(())
 }

@@ -1,0 +1,47 @@
+//! Ends the maintenance that a drain has started.
+
+use dag_admin::change::change_activation;
+use dag_admin::names::Names;
+use dag_api::admin::v1::change_activation_request::Change;
+use serde::Deserialize;
+
+use super::proposal::{Consent, Proposal};
+use super::{APPLYING, status};
+use crate::links;
+use crate::web::{Outcome, Reply, Visit, segment};
+
+#[derive(Deserialize)]
+struct Fields {
+    node: String,
+}
+
+pub async fn plan(visit: Visit) -> Outcome {
+    show(&visit, visit.query::<Fields>()?.node)
+}
+
+pub async fn apply(visit: Visit) -> Outcome {
+    let Fields { node } = visit.form()?;
+    let Some(reason) = Consent::of(&visit)? else { return show(&visit, node) };
+    let change = Change::UndrainNode(number(&visit, &node)?);
+    change_activation(change, reason, &visit.admin(APPLYING)).await?;
+    Ok(Reply::redirect(&format!("/nodes/{}", segment(&node))))
+}
+
+fn show(visit: &Visit, node: String) -> Outcome {
+    number(visit, &node)?;
+    let proposal = Proposal {
+        headline: format!("{node} leaves maintenance."),
+        consequences: vec![
+            "Databases may become active there again. None moves now, unless automatic balancing is on."
+                .to_owned(),
+            format!("`dagctl node undrain {node}` does the same."),
+        ],
+        route: links::UNDRAIN,
+        fields: vec![("node", node)],
+    };
+    proposal.show(visit, "Undrain a node")
+}
+
+fn number(visit: &Visit, node: &str) -> Result<u64, crate::web::Refusal> {
+    Ok(Names::of(status(&visit.console.watch.current())?).number(node)?)
+}
