@@ -82,7 +82,7 @@ export async function activate(user, { site, reason }) {
 // Gives the text of the result.
 export async function search(user, { term }) {
   await user.follow(user.link("Mailboxes"));
-  await user.fill(user.field("Address, Message-ID or queue ID"), term);
+  await user.fill(user.field("Address, domain, Message-ID or queue ID"), term);
   await user.follow(user.button("Search"));
   assert.match(user.page.url().slice(user.root.length), /^\/mailboxes\?search=[0-9a-f-]{36}$/);
   return user.page.locator("main").innerText();

@@ -24,6 +24,7 @@ mod history;
 mod layout;
 mod links;
 mod lookup;
+mod manual;
 mod metrics;
 mod operations;
 mod pages;

@@ -3,7 +3,7 @@
 use askama::Template;
 pub use units::show::{count, counted, whole_span as span};
 
-use crate::pages::manual;
+use crate::manual;
 use crate::watch::now_ms;
 use crate::web::Markup;
 

@@ -1,13 +1,11 @@
-//! The manual of this release. It is a part of the program, so runbooks can be read without any network.
+//! A page of the manual.
 
 use askama::Template;
 use pulldown_cmark::{CowStr, Event, Options, Parser, Tag, TagEnd};
 
 use crate::layout::Frame;
-use crate::web::{Markup, Outcome, Refusal, Reply, Visit, link};
-
-/// Each page's path below `docs`, and its Markdown.
-const PAGES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/manual.rs"));
+use crate::manual::find;
+use crate::web::{Markup, Outcome, Refusal, Reply, Visit};
 
 #[derive(Template)]
 #[template(
@@ -17,16 +15,6 @@ const PAGES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/manual.rs"));
 struct Page {
     frame: Frame,
     text: Markup,
-}
-
-/// The link to a page that advice names, such as `docs/runbooks/disk-low.md`.
-pub fn href(file: &str) -> Option<String> {
-    let path = file.strip_prefix("docs/")?;
-    find(path.split('#').next()?).map(|_| link(&format!("/manual/{path}")))
-}
-
-fn find(path: &str) -> Option<&'static str> {
-    PAGES.iter().find(|(name, _)| *name == path).map(|(_, text)| *text)
 }
 
 pub async fn page(visit: Visit) -> Outcome {
@@ -102,6 +90,5 @@ mod tests {
         let html = Markup::of_markdown(events("runbooks/a.md", text).into_iter()).to_string();
         assert!(html.contains(r#"id="a-b-c""#), "{html}");
         assert!(html.contains(r#"<a href="../probes.md#y">x</a> z &lt;script&gt;"#), "{html}");
-        assert!(href("docs/runbooks/probe-failing.md").is_some() && href("docs/x.md").is_none());
     }
 }

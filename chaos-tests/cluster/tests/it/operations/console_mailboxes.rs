@@ -117,7 +117,7 @@ fn hidden(body: &str, id: &str) -> Vec<(String, String)> {
     let fields = form.split("</form>").next().unwrap_or_default().split("<input type=\"hidden\" ");
     let field = |text: &str| {
         let parts: Vec<&str> = text.split('"').collect();
-        (parts[1].to_owned(), parts[3].to_owned())
+        (parts[1].to_owned(), parts[3].replace("&#60;", "<").replace("&#62;", ">"))
     };
     fields.skip(1).map(field).collect()
 }

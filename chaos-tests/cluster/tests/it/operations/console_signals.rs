@@ -141,7 +141,7 @@ async fn only_a_delegate_reports_and_its_text_stays_text(cluster: &Secured) -> a
         ..ServiceFinding::default()
     };
     let findings = vec![finding("NOTICE_OVERDUE"), finding("FORKED")];
-    let report = Some(ServiceReport { serial: 1, findings, probes: Vec::new() });
+    let report = Some(ServiceReport { serial: 1, findings, ..Default::default() });
     let request = ReportServiceRequest { report, ..Default::default() };
     let node = cluster.nodes()[0].admin;
     let mut operator = ConsoleServiceClient::new(cluster.channel_as("operator", node)?);

@@ -138,7 +138,7 @@ async fn a_total_outage_and_a_dead_mail_server_are_interruptions() -> anyhow::Re
     let names = probed.cluster.names();
     probed.cluster.kill_all(&names)?;
     probed.wait_for("the outage", |it| reading(it).1 >= 15)?;
-    probed.cluster.start(&names[0])?;
+    probed.cluster.start(&names[0], local_cluster::Lifetime::WithParent).await?;
     probed.gateways.iter_mut().try_for_each(|it| it.start())?;
     probed.wait_good()?;
     let service = probed.wait_for("the record", |it| reading(it).1 >= 15)?;
