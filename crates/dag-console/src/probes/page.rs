@@ -90,7 +90,9 @@ pub async fn json(visit: Visit) -> Outcome {
     let console = &visit.console;
     let report = console.probes.report();
     let states = |states: Components<State>| -> Value {
-        states.iter().map(|(component, state)| (component.key(), metrics::key(*state))).collect()
+        let listed =
+            states.iter().filter(|(it, _)| *it != Component::Sending || report.offered[*it]);
+        listed.map(|(component, state)| (component.key(), metrics::key(*state))).collect()
     };
     let fault = |it: &Fault| {
         let (subject, message) = findings::describe(&report, it);

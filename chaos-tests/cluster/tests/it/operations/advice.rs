@@ -57,7 +57,8 @@ async fn the_first_advice_helps_with_a_single_node() -> anyhow::Result<()> {
     stage.enter(State::NodeFrozen).await?;
     let found = verdict(&stage.cluster, "at_risk")?;
     let advice = found["advice"].as_str().unwrap_or_default();
-    ensure!(advice.starts_with("start the node") && advice.contains(FROZEN), "{found:#}");
+    ensure!(advice.starts_with("start the node") && advice.contains("node-lost.md"), "{found:#}");
+    ensure!(found["summary"].to_string().contains(FROZEN), "{found:#}");
     expect_service(&stage)?;
     let verified = stage.run("db verify DB1")?;
     let said = text(&verified);

@@ -78,7 +78,7 @@ const ROUTES: &[(&str, &str)] = &[
     ("GET /mailboxes", "operator support provisioner"),
     ("POST /mailboxes", "operator support provisioner"),
     ("POST /mailboxes/change", "operator provisioner"),
-    ("POST /mailboxes/recover", "operator recoverer"),
+    ("POST /mailboxes/recover", "operator provisioner recoverer"),
     ("GET /manual/{*path}", STATUS),
     ("GET /plan/undrain", CHANGES),
     ("POST /plan/undrain", CHANGES),
