@@ -274,7 +274,7 @@ async fn a_mail_exchanger_that_loses_mail_is_named_and_the_accounts_mail_is_left
     ask::eventually("a message arrives", CALM, arrived)?;
     loses.store(true, Ordering::SeqCst);
     let service = wait_fault(&probed, "PROBE_FAILING", "the mail exchanger")?;
-    ensure!(service["databases"]["DB1"]["receiving"] == "good", "{service:#}");
+    ensure!(service["databases"]["DB1"]["receiving"] == "failing", "{service:#}");
     let mut session = probed.gateways[0].login("ann")?;
     session.expect("SELECT INBOX", "* 1 EXISTS")?;
     session.expect("FETCH 1 BODY[TEXT]", "Keep this")
