@@ -376,10 +376,9 @@ fn a_node_that_does_not_respond_is_reported_before_the_others_miss_it() {
         let unanswered = vec![silent("a1"), silent("a2")];
         Verdict::of(&Survey { responses: world.0.clone(), unanswered })
     };
-    assert_eq!(of(&mut World::new()).state, State::Well, "every member has responded");
-    let mut world = World::new();
-    world.0.truncate(1);
-    let early = of(&mut world);
+    let mut all = World([3, 1, 2, 4, 5].map(|node| healthy(node, 1)).into());
+    assert_eq!(of(&mut all).state, State::Well, "every member has responded");
+    let early = of(&mut World::new());
     assert!(early.headline().starts_with("AT RISK: a1 and a2 did not respond"), "{early:#?}");
     assert!(early.action.wait);
     assert_eq!(of(World::new().lose_alpha()), verdict(World::lose_alpha));
