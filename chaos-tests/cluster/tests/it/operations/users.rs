@@ -232,6 +232,17 @@ async fn a_sync_carries_aliases_forwards_alias_domains_and_quotas() -> anyhow::R
     run(&sync(&[("--forwards", "team@example.org|nobody\n")])?, 4, "forward list")?;
     run(&sync(&[("--quotas", "cat@example.org|1MB\n")])?, 1, "cat@example.org: quota")?;
 
+    // A customer leaves, who had nothing but a forward.
+    let team = "team@example.org|anna@example.org\n";
+    run(&sync(&[("--forwards", &format!("{team}info@gone.example|x@example.com\n"))])?, 0, "gone")?;
+    run(&sync(&[("--forwards", team)])?, 0, "info@gone.example")?;
+    run("forward resolve info@gone.example", 0, "is rejected")?;
+    // Cat's alias is not the file's to give away.
+    run("user add cat@example.org --generate", 0, "")?;
+    run("mailbox add-address cat@example.org c@example.org", 0, "")?;
+    let taken = format!("{}c@example.org|ann@example.org\n", moved[0].1);
+    run(&sync(&[("--aliases", &taken)])?, 1, "alias of cat@example.org")?;
+
     // A grant is no forward, and does not pass to an address's next owner.
     let mail = client(&cluster, CALM)?;
     let owners = async |address: &str| {

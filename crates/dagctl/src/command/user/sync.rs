@@ -306,9 +306,10 @@ impl Transfer<'_> {
         }
         let accounts = self.accounts.list(ListAccountsRequest::default()).await?;
         let forwards = self.accounts.forwards(ListForwardsRequest::default()).await?;
+        let (_, synced_domains) = self.accounts.domains_with_synced().await?;
         Ok(Addressing::between(
             (self.source, self.lists),
-            (&accounts, &forwards),
+            (&accounts, &forwards, &synced_domains),
             &self.args.policy,
         ))
     }

@@ -63,7 +63,9 @@ async fn a_site_is_added_and_removed_and_the_first_gateway_follows() -> Result<(
 
     fleet.refuses("n1", "site remove main", "it is the active site")?;
     fleet.plans(remove, "DB1@n3")?;
+    ensure!(fleet.run("n1", "access list")?.contains("root-n3"));
     fleet.run("n1", remove)?;
+    ensure!(!fleet.run("n1", "access list")?.contains("-n3"));
     fleet.power_off("n3");
     ensure!(!fleet.run("n1", "site status")?.contains("beta"));
     fleet.run("n1", "status --wait-healthy --timeout 120")?;
@@ -86,6 +88,7 @@ async fn certificates_renew_unless_blocked_and_the_backup_restores_through_init(
     fleet.invite("n1", "n2 --renew --days 2m", "n2")?;
     fleet.invite("n1", "gone --backup --address {n4} --days 2m", "n4")?;
     fleet.invite("n1", "vault --backup --address {n3} --days 2m", "n3")?;
+    fleet.invite("n1", "desk --operator --address {laptop} --with-ca --days 2m", "laptop")?;
     fleet.run("n3", "backup init repository --spare-key spare.key")?;
     let watched = [("n2", "node"), ("n2", "gateway"), ("n2", "operator"), ("vault", "backup")];
     let all = || watched.iter().map(|it| fleet.expiries(it.0, it.1)).collect::<Result<Vec<_>>>();
@@ -116,11 +119,17 @@ async fn certificates_renew_unless_blocked_and_the_backup_restores_through_init(
     })?;
     ensure!([fs::read(&blocked)?, fs::read(&key)?] == unchanged);
     fleet.serves("n2", &authority)?;
+    // Nothing renews a person's certificate unasked, but the CA keys still help after its expiry.
+    eventually(|| fleet.refuses("laptop", "cert list", "docs/upkeep.md"))?;
+    fleet.run("laptop", "invite desk --renew")?;
+    fleet.run("laptop", "cert list")?;
     eventually(|| fleet.run("n3", "backup status"))?;
     fleet.run("n3", &format!("backup drill {ANN}"))?;
 
     MACHINES.into_iter().for_each(|machine| fleet.power_off(machine));
     let restore = "--restore n3/etc/holdfast/backup.toml";
+    let init = "init example.org --server n1={n1},n2={n2} --witness w={w}";
+    fleet.refuses("n1", &format!("{init} {restore}"), "without `--restore`")?;
     fleet.run("new-n1", &format!("init example.org --server n1={{new-n1}} {restore}"))?;
     fleet.serves("new-n1", &fleet.root("new-n1").join(MAIL_AUTHORITY))
 }

@@ -59,13 +59,17 @@ pub struct Addressing {
 impl Addressing {
     pub fn between(
         (source, lists): (&Source, &Lists),
-        (accounts, forwards): (&[Account], &[Forward]),
+        (accounts, forwards, synced_domains): (&[Account], &[Forward], &[String]),
         policy: &Policy,
     ) -> Self {
         let users: HashSet<String> = source.entries.iter().map(|it| key(&it.address)).collect();
         let rows = lists.rows.iter().filter(|it| it.kind != Kind::Quota && policy.covers(&it.name));
         let named = users.iter().chain(rows.clone().map(|it| &it.name));
-        let domains: HashSet<String> = named.map(|it| domain_key(it)).collect();
+        // The files no longer mention the domain of a customer who has left.
+        let former = accounts.iter().filter(|it| !it.source_hash.is_empty()).map(|it| &it.address);
+        let domains = named.chain(former).map(|it| domain_key(it));
+        let domains: HashSet<String> =
+            domains.chain(synced_domains.iter().map(|it| key(it))).collect();
 
         let mut current = HashMap::new();
         for account in accounts.iter().filter(|it| !it.mailbox_deleted) {
@@ -276,7 +280,8 @@ mod tests {
         ];
         let forwards =
             forwards.map(|(it, to)| Forward { source: it.into(), targets: vec![to.into()] });
-        let found = Addressing::between((&source, &lists(files)), (&accounts, &forwards), policy);
+        let found =
+            Addressing::between((&source, &lists(files)), (&accounts, &forwards, &[]), policy);
         found.changes.iter().map(|it| format!("{}>{}", it.name, it.after.join(","))).collect()
     }
 
