@@ -88,6 +88,26 @@ export async function search(user, { term }) {
   return user.page.locator("main").innerText();
 }
 
+// Asks for the plan of a new user.
+export async function planUser(user, { address, password }) {
+  await user.follow(user.link("Mailboxes"));
+  await user.fill(user.page.getByLabel("Address", { exact: true }), address);
+  await user.fill(user.field("Password"), password);
+  await user.follow(user.button("Add the user…"));
+}
+
+// Asks for the plan that recovers the only deleted message on the open page.
+export async function planRecovery(user) {
+  await user.follow(user.button("Recover…"));
+}
+
+// Applies the open plan of a change to a mailbox. Gives the text of the result.
+export async function applyChange(user, { reason }) {
+  await user.fill(user.field("Reason or ticket"), reason);
+  await user.follow(user.button("Apply"));
+  return user.page.locator("main").innerText();
+}
+
 // Leaves the open page and returns with the browser's Back button. Gives the text of its content.
 export async function comeBack(user) {
   await user.follow(user.link("Databases"));

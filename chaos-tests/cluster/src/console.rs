@@ -1,5 +1,7 @@
 //! `holdfast-console` as a process, personal or as a service.
 
+mod customer;
+mod frontage;
 mod http;
 mod probed;
 
@@ -18,6 +20,8 @@ use tempfile::TempDir;
 use testkit::process::TestProcess;
 use testkit::scratch::{self, ScratchCluster};
 
+pub use self::customer::{Customer, SERVICES};
+pub use self::frontage::{Admission, Frontage, Port};
 pub use self::http::{Browser, Page, Stream};
 pub use self::probed::{Firewall, Gateway, Probed};
 use crate::secured::{CALM, Secured};

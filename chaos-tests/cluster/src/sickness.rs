@@ -30,6 +30,12 @@ pub fn slow_disk(cluster: &ScratchCluster, node: &str, is_slow: bool) -> anyhow:
     Ok(if is_slow { fs::write(flag, "") } else { fs::remove_file(flag) }?)
 }
 
+/// The same, but no sync ends meanwhile.
+pub fn stall_disk(cluster: &ScratchCluster, node: &str, is_stalled: bool) -> anyhow::Result<()> {
+    let flag = flag(cluster, node);
+    Ok(if is_stalled { fs::write(flag, "stalled") } else { fs::remove_file(flag) }?)
+}
+
 fn flag(cluster: &ScratchCluster, node: &str) -> PathBuf {
     cluster.folder().join(format!("{node}.slow"))
 }

@@ -1,12 +1,18 @@
-/* Preloaded into a node: every sync takes two seconds longer while the file $SLOW_SYNC_FLAG exists. */
+/* Preloaded into a node: every sync takes two seconds longer while the file $SLOW_SYNC_FLAG exists. If the file is
+ * not empty, syncs wait until it is removed. */
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
 static int delayed(long call, int descriptor) {
     const char *flag = getenv("SLOW_SYNC_FLAG");
-    if (flag != NULL && access(flag, F_OK) == 0) {
+    struct stat file;
+    while (flag != NULL && stat(flag, &file) == 0) {
         sleep(2);
+        if (file.st_size == 0) {
+            break;
+        }
     }
     return (int)syscall(call, descriptor);
 }

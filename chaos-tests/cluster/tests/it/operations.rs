@@ -20,6 +20,7 @@ pub mod customers;
 pub mod deadlines;
 pub mod drift;
 pub mod enrolment;
+pub mod experience;
 pub mod foreign_text;
 pub mod imap;
 pub mod imap_faults;

@@ -6,15 +6,15 @@ use service_health::probe::Outcome;
 
 use super::wire::{Dial, Result, Wire};
 
-/// Response codes that blame the console's settings or its number of connections, and not the service.
-const REJECTIONS: [&str; 7] = [
+/// Response codes that blame the console's settings, and not the service. `[LIMIT]` is not among them, because
+/// connections pile up in an outage, and users then get it too.
+const REJECTIONS: [&str; 6] = [
     "[AUTHENTICATIONFAILED]",
     "[AUTHORIZATIONFAILED]",
     "[EXPIRED]",
     "[PRIVACYREQUIRED]",
     "[CANNOT]",
     "[CONTACTADMIN]",
-    "[LIMIT]",
 ];
 /// The response code for a mailbox that has not received its first probe.
 pub const NO_MAILBOX: &str = "[NONEXISTENT]";
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(login("* ok hi\r\n* CAPABILITY X\r\np ok\r\n").await, Ok(()));
         for (responses, wanted) in [
             ("* BYE shutting down\r\n", "Unreachable"),
-            ("* BYE [LIMIT] too many connections\r\n", "Rejected"),
+            ("* BYE [LIMIT] too many connections\r\n", "Unreachable"),
             ("220 this is LMTP\r\n", "Rejected"),
             ("* OK\r\np NO [AUTHENTICATIONFAILED] not hunter2\r\n", "Rejected"),
             ("* OK\r\np BAD unknown: AHVzZXIAaHVudGVyMg==\r\n", "Rejected"),

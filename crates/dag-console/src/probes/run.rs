@@ -61,6 +61,7 @@ pub async fn run(console: Arc<Console>, settings: Settings) {
         successes: &console.probes.successes,
         origin: Instant::now(),
         greeted: Cell::new(0),
+        is_password_right: Cell::new(false),
     };
     let mut observer = Observer {
         console: &console,

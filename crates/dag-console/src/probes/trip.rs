@@ -38,6 +38,8 @@ pub struct Prober<'a> {
     pub origin: Instant,
     /// When a server last sent a greeting.
     pub greeted: Cell<u64>,
+    /// The account's password was accepted when it was last judged.
+    pub is_password_right: Cell<bool>,
 }
 
 /// A message that no other probe sends.
@@ -129,9 +131,16 @@ impl Trip<'_> {
         let round_trip = async {
             let delivery = self.if_tried(Component::Receiving, self.deliver(&user, Some(&message)));
             let session = self.if_tried(Component::Reading, login(Component::Reading));
-            let (delivery, session) = tokio::join!(delivery, session);
-            let is_delivered = delivery.as_ref().is_some_and(|it| it.outcome == Outcome::Good);
-            let reading = session.map(|it| self.read(it, is_delivered.then_some(&message)));
+            let is_good = |it: &Option<Attempt>| it.iter().any(|it| it.outcome == Outcome::Good);
+            // Samples are frequent, so sessions that waited for their deliveries would reach the gateway's limit.
+            let (delivery, session) = match self.task.sampled {
+                Some(Component::Receiving) => match delivery.await {
+                    delivery if is_good(&delivery) => (delivery, session.await),
+                    delivery => (delivery, None),
+                },
+                _ => tokio::join!(delivery, session),
+            };
+            let reading = session.map(|it| self.read(it, is_good(&delivery).then_some(&message)));
             (delivery, OptionFuture::from(reading).await)
         };
         let emergency = async { self.examine(login(Component::Emergency).await).await };
@@ -146,7 +155,8 @@ impl Trip<'_> {
     async fn account(&self) -> [Option<Attempt>; 4] {
         let Some((user, password)) = self.credentials() else { return Default::default() };
         let reading = async {
-            self.examine(self.login(Component::Reading, user, password, PENALTY).await).await
+            let session = self.login(Component::Reading, user, password, self.grace()).await;
+            self.examine(self.note_password(session)).await
         };
         let (receiving, reading) = tokio::join!(
             self.if_tried(Component::Receiving, self.deliver(user, None)),
@@ -171,7 +181,10 @@ impl Trip<'_> {
         let dial = self.dial_relay(at, &on_greeting);
         let session = match relay.component {
             Component::Sending => {
-                lmtp::Session::submission(dial, self.credentials(), settings.insecure).await
+                let dial = Dial { deadline: self.deadline() + self.grace(), ..dial };
+                let session =
+                    lmtp::Session::submission(dial, self.credentials(), settings.insecure);
+                self.note_password(session.await)
             }
             _ => lmtp::Session::smtp(dial, None).await,
         };
@@ -332,7 +345,7 @@ impl Trip<'_> {
         self.dial_at(address, via, on_greeting)
     }
 
-    /// A mail server may delay its greeting on purpose, and a gateway the response to a login.
+    /// A mail server may delay its greeting on purpose.
     fn dial_relay<'b>(&'b self, at: usize, on_greeting: &'b dyn Fn()) -> Dial<'b> {
         let Settings { endpoints, relays, .. } = self.prober.settings;
         let dial = self.dial_at(&relays[at].1, endpoints.len() + at, on_greeting);
@@ -361,6 +374,18 @@ impl Trip<'_> {
 
     fn deadline(&self) -> Instant {
         Instant::now() + self.prober.settings.timeout.0
+    }
+
+    /// How much longer than other steps the account's login may take.
+    fn grace(&self) -> Duration {
+        if self.prober.is_password_right.get() { Duration::ZERO } else { PENALTY }
+    }
+
+    fn note_password<T>(&self, login: Result<T>) -> Result<T> {
+        if matches!(login, Ok(_) | Err(Outcome::Rejected(_))) {
+            self.prober.is_password_right.set(login.is_ok());
+        }
+        login
     }
 
     fn note_greeting(&self) {

@@ -47,7 +47,7 @@ pub struct Request {
     /// Separated by line feeds.
     pub groups: String,
     pub next_update: String,
-    /// When the trouble began: an age or a time.
+    /// When the incident began: an age or a time.
     pub since: String,
     /// The start and the length of a maintenance.
     pub start: String,

@@ -127,10 +127,11 @@ pub fn percentage(availability: &Availability) -> Option<String> {
     })
 }
 
-/// What a percentage leaves out. It is rounded up.
+/// What a percentage leaves out. It is rounded up, but is 100 % only if nothing was measured.
 pub fn unmeasured(availability: &Availability) -> String {
     let whole = u128::from(availability.total()).max(1);
-    match (u128::from(availability.unmeasured) * 10_000).div_ceil(whole) {
+    let most = if availability.unmeasured < availability.total() { 9_999 } else { 10_000 };
+    match (u128::from(availability.unmeasured) * 10_000).div_ceil(whole).min(most) {
         0 => "all time was measured".to_owned(),
         hundredths => format!(
             "{}.{:02}\u{a0}% of the time was not measured",

@@ -50,7 +50,7 @@ enum Notice {
         /// probes [default: unchanged, or degraded for a new incident]
         #[arg(long, ignore_case = true, value_parser = ["working", "degraded", "partial-outage", "major-outage"])]
         impact: Option<String>,
-        /// When the trouble began: an age such as 20m, or a time such as "2026-12-24 09:30". With
+        /// When the incident began: an age such as 20m, or a time such as "2026-12-24 09:30". With
         /// major-outage, unmeasured time since then counts as an interruption for good
         #[arg(long, value_name = "TIME")]
         since: Option<String>,

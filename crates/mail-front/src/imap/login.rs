@@ -31,12 +31,13 @@ pub async fn run<'a>(
     is_reading_room: bool,
 ) -> Result<Option<Account<'a>>> {
     let mut is_proxy = gateway.settings.imap.proxies.contains(connection.peer);
-    let slot = (!is_proxy).then(|| gateway.guests.take(connection.peer.into()));
-    if matches!(slot, Some(None)) {
-        return Err(Failure::Bye(
-            "[LIMIT] too many unauthenticated connections from your address".into(),
-        ));
-    }
+    let guest = (!is_proxy).then_some(connection.peer);
+    let admit = || {
+        let refusal = "[LIMIT] too many unauthenticated connections from your address";
+        let take = |it: IpAddr| gateway.guests.take(it.into()).ok_or(Failure::Bye(refusal.into()));
+        guest.map(take).transpose()
+    };
+    let mut slot = admit()?;
     connection.line(format!("* OK [CAPABILITY {}] Holdfast", capabilities(gateway, connection)));
     let (end, mut account) = (Instant::now() + LOGIN_WITHIN, None);
     while account.is_none() {
@@ -70,6 +71,8 @@ pub async fn run<'a>(
                         Attempt { service: Service::Imap, peer: connection.peer, is_reading_room };
                     let identity =
                         authenticate(gateway, connection, attempt, &mechanism, response).await?;
+                    // Logins that wait for one database must not lock out the other users at their address.
+                    slot = None;
                     Ok(Account::open(gateway, identity, is_reading_room).await?)
                 };
                 result = opened
@@ -79,6 +82,9 @@ pub async fn run<'a>(
             _ => result = Err(Failure::bad("log in first")),
         }
         failure::answer(connection, &tag, result)?;
+        if slot.is_none() && account.is_none() {
+            slot = admit()?;
+        }
     }
     Ok(account)
 }

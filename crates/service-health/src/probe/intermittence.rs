@@ -55,11 +55,12 @@ impl Sampler {
         Self { database, is_port_wide, cause, retry, since, until: now, runs: 1, ..Self::default() }
     }
 
-    /// Whether a sample is to start now.
-    pub fn take_turn(&mut self, now: u64) -> bool {
+    /// Whether a sample is to start now. Only a share that counts for users is worth the load of frequent ones.
+    pub fn take_turn(&mut self, now: u64, is_counted: bool) -> bool {
         let is_due = self.due <= now;
         if is_due {
-            self.due = (self.due + self.retry / SAMPLES_PER_RETRY).max(now);
+            let samples = if is_counted { SAMPLES_PER_RETRY } else { 1 };
+            self.due = (self.due + self.retry / samples).max(now);
         }
         is_due
     }

@@ -46,7 +46,7 @@ impl Monitor {
         for at in 0..self.relays.len() {
             let (port, due) = &mut self.relays[at];
             port.sampler.take_if(|it| it.is_steady(now));
-            let is_due = port.sampler.as_mut().map_or(*due <= now, |it| it.take_turn(now));
+            let is_due = port.sampler.as_mut().map_or(*due <= now, |it| it.take_turn(now, true));
             if is_due {
                 *due = now
                     + match port.sessions.streak {

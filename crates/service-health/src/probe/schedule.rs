@@ -34,7 +34,7 @@ pub struct Task {
     pub(super) heard: u64,
     pub(super) serial: u64,
     /// The component for which it is a sample.
-    pub(super) sampled: Option<Component>,
+    pub sampled: Option<Component>,
 }
 
 #[derive(Debug)]
@@ -119,11 +119,14 @@ impl Monitor {
         let now = self.now;
         for via in 0..self.gates.len() {
             for component in Component::ALL {
+                let is_counted =
+                    component != Component::Emergency && self.is_for_users(via, component);
                 let sampler = &mut self.gates[via].ports[component].sampler;
                 sampler
                     .take_if(|it| it.is_steady(now) || !self.databases.contains_key(&it.database));
-                let Some(id) =
-                    sampler.as_mut().and_then(|it| it.take_turn(now).then_some(it.database))
+                let Some(id) = sampler
+                    .as_mut()
+                    .and_then(|it| it.take_turn(now, is_counted).then_some(it.database))
                 else {
                     continue;
                 };

@@ -11,7 +11,8 @@ use cluster::console::Console;
 use cluster::secured::{CALM, Secured};
 use cluster::sites::ALPHA;
 use cluster::{ANN, BOB, ask, trial};
-use dag_client::{Client, Delivery};
+use dag_client::v1::UidSet;
+use dag_client::{Client, Delivery, Expunge};
 use jiff::Timestamp;
 use local_cluster::mail::dense_lines;
 use serde_json::{Value, json};
@@ -317,6 +318,41 @@ async fn every_page_is_accessible_when_healthy_and_in_an_outage() -> anyhow::Res
     let mut inspection = Inspection { browser: Chromium::start()?, pictures: None, faults: vec![] };
     inspection.through_an_outage().await?;
     expect_none(&inspection.faults.into())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
+async fn support_adds_a_user_and_recovers_a_message() -> anyhow::Result<()> {
+    let mut it = with_pictures()?;
+    let cluster = Secured::single("").await?;
+    cluster.dagctl(["domain", "add", "example.org"])?;
+    cluster.admit("operator", "on-call", "support,provisioner,recoverer")?;
+    let console = Console::service(&cluster, "console-beta", "")?;
+    cluster.grant("console-beta=provisioner,recoverer")?;
+    console.sign_in("on-call")?.wait_for("/mailboxes", "New user")?;
+    let apply = |it: &mut Inspection, name: &str, wanted: &str| {
+        it.open_page(&format!("{name}-plan"))?;
+        let page = it.browser.text("applyChange", json!({"reason": "ticket 7"}))?;
+        ensure!(page.contains("Done.") && page.contains(wanted), "{page}");
+        it.open_page(name)
+    };
+
+    sign_in(&mut it.browser, &console, json!({"keyboard": true}))?;
+    it.browser.step("planUser", json!({"address": BOB, "password": "a long password"}))?;
+    apply(&mut it, "user-added", "Served")?;
+    cluster.dagctl(["mailbox", "set-quota", BOB, "--retention-days", "7"])?;
+    let client = cluster.client_as("operator")?;
+    ensure!(client.deliver(message(1, BOB, 100)).await?.all_stored());
+    let (folder_id, uids) = (client.inbox(BOB).await?.folder_id, UidSet::range(1, 1));
+    client.expunge(BOB, Expunge { folder_id, uids, ..Expunge::default() }).await?;
+    it.search("message-deleted", BOB)?;
+    it.browser.step("planRecovery", json!({}))?;
+    apply(&mut it, "message-recovered", "1 message")?;
+    ensure!(client.inbox(BOB).await?.exists == 1);
+    it.search("domain", "example.org")?;
+    it.browser.step("visit", json!({"path": "/manual/runbooks/probe-failing.md"}))?;
+    it.open_page("manual")?;
+    expect_none(&it.faults.into())
 }
 
 fn with_pictures() -> anyhow::Result<Inspection> {

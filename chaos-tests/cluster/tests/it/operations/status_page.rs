@@ -293,17 +293,15 @@ async fn the_page_stays_true_through_silence_crashes_a_hanging_hook_and_a_total_
     fs::remove_file(folder.join("hang"))?;
     wait_for_page(&web, "Mail is working")?;
 
-    // To the console, this is the same as losing its own network.
+    // The hosts refuse connections, so the console has not lost its own network.
     let before = document(&public, "incidents")["incidents"].take();
     it.gateways[0].kill();
     let names = it.cluster.names();
     it.cluster.kill_all(&names)?;
-    wait_for_page(&web, "The current status is unknown")?;
-    // This outlasts `open_after`, during which an incident would have opened.
-    std::thread::sleep(Duration::from_secs(6));
-    ensure!(document(&public, "status")["status"]["indicator"] == "minor");
+    wait_for_page(&web, "We have not posted any details yet")?;
+    ensure!(document(&public, "status")["status"]["indicator"] == "critical");
     let after = document(&public, "incidents")["incidents"].take();
-    ensure!(after.as_array().map(Vec::len) == before.as_array().map(Vec::len), "{after:#}");
+    ensure!(ask::items(&after).count() == ask::items(&before).count() + 1, "{after:#}");
     Ok(())
 }
 

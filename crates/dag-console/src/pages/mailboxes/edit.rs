@@ -1,6 +1,7 @@
 //! Changes to a user, an alias, a forward or a quota. The nodes plan and audit them as they do for `dagctl`.
 //!
-//! Every form carries what its author has seen, so a change that somebody made meanwhile is never overwritten.
+//! A form that replaces a value carries what its author has seen, and is refused if that has changed meanwhile. The
+//! forms for aliases add or remove a single item, so they replace nothing.
 
 use axum::http::StatusCode;
 use dag_admin::accounts::{Accounts, Mode, key, rejection};
