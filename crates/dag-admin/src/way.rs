@@ -245,12 +245,8 @@ fn advice(trouble: Trouble) -> &'static str {
         Trouble::NodeSpeaksPlainly => {
             "omit --tls-authority and unset HOLDFAST_TLS_AUTHORITY, or check the port"
         }
-        Trouble::CertificateWanted => {
+        Trouble::CertificateWanted | Trouble::CertificateRefused => {
             "specify a certificate from the DAG's CA with --tls-certificate and --tls-key"
-        }
-        Trouble::CertificateRefused => {
-            "specify a certificate from the DAG's CA with --tls-certificate and --tls-key; if the saved one has \
-             expired, see docs/upkeep.md"
         }
         Trouble::NodeOfAnotherAuthority => {
             "check --tls-authority, and that this node belongs to the intended DAG"

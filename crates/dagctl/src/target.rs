@@ -5,7 +5,9 @@
 //! only shows.
 
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
+use certificates::pem;
 pub use dag_admin::target::{Known, Target};
 use local_cluster::LocalCluster;
 use local_cluster::record::FILE;
@@ -47,6 +49,7 @@ impl TargetArgs {
             return Ok(Target { nodes, folder: None, way });
         }
         if let Some(profile) = self.profile()? {
+            warn_of_expiry(&profile.complete(&self.tls));
             return profile.target(&self.tls);
         }
         let folder = self.folder();
@@ -171,6 +174,18 @@ pub fn of(cluster: &LocalCluster) -> Result<Target> {
     });
     let folder = Some(cluster.folder().to_path_buf());
     Ok(Target { nodes: known.collect(), folder, way: cluster.way()? })
+}
+
+/// A node may just close the connection, which looks like a fault of the network.
+fn warn_of_expiry(files: &TlsArgs) {
+    let Some(file) = &files.tls_certificate else { return };
+    let expiry = pem::load("profile", file, |text| pem::expiry(&pem::chain(text)?[0]));
+    if expiry.is_ok_and(|(_, end)| SystemTime::UNIX_EPOCH + end < SystemTime::now()) {
+        let file = file.display();
+        crate::output::warn(&format!(
+            "warning: {file} has expired, so the nodes reject it. See docs/upkeep.md."
+        ));
+    }
 }
 
 fn nothing_known(folder: &Path) -> Failure {

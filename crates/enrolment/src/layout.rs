@@ -10,10 +10,8 @@ pub const NAME_MAX: usize = 48;
 /// The largest number that can be added to every port.
 pub const PORT_OFFSET_MAX: u16 = 50_000;
 
-/// Precedes a server's name in the certificate of its gateway.
-pub const GATEWAY_PREFIX: &str = "gateway-";
-/// The same for its saved profile.
-pub const ROOT_PREFIX: &str = "root-";
+const GATEWAY_PREFIX: &str = "gateway-";
+const ROOT_PREFIX: &str = "root-";
 
 /// What a machine is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]

@@ -10,7 +10,8 @@ use serde_json::Value;
 
 use super::{Add, Stage};
 
-const DEFAULTS: &str = "[probes]\ninterval = '30s'\nretry = '5s'\ntimeout = '10s'";
+const DEFAULTS: &str = "[probes]\ninterval = '30s'\nretry = '5s'\ntimeout = '10s'\n\
+    [status_page]\nname = 'Mail'\nurl = 'https://status.example.org'\ndirectory = 'public'";
 const OUTAGE: Duration = Duration::from_secs(300);
 /// How often each fault of a gateway is timed.
 const TRIALS: u64 = 3;
@@ -28,9 +29,10 @@ pub fn cost(stage: Stage, window: Duration, add: Add<'_>) -> anyhow::Result<()> 
     let idle = Console::service(&probed.cluster, "console-idle", "")?;
     // The first round probes every database at once.
     std::thread::sleep(Duration::from_secs(10));
-    let cpu = |console: &Console| {
-        anyhow::Ok(Figures::of(console.pid().context("the console runs")? as i32)?.cpu)
+    let figures = |console: &Console| {
+        anyhow::Ok(Figures::of(console.pid().context("the console runs")? as i32)?)
     };
+    let cpu = |console: &Console| figures(console).map(|it| it.cpu);
     let count =
         || probed.console.metric("probe_duration_seconds_count{stage=\"read\"}").unwrap_or(0.0);
     let before = (count(), cpu(&probed.console)?, cpu(&idle)?);
@@ -39,6 +41,8 @@ pub fn cost(stage: Stage, window: Duration, add: Add<'_>) -> anyhow::Result<()> 
     let without = 100.0 * (cpu(&idle)? - before.2).div_duration_f64(window);
     add("successful probes a second".into(), vec![(count() - before.0) / window.as_secs_f64()])?;
     add("CPU of the console, % of a core".into(), vec![with])?;
+    let memory = figures(&probed.console)?.resident_bytes as f64 / 1e6;
+    add("resident memory of the console, MB".into(), vec![memory])?;
     add("CPU that probes add, % of a core".into(), vec![with - without])
 }
 

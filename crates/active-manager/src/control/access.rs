@@ -14,6 +14,7 @@ use super::command::Command;
 use super::record::{AuditRow, DAG, DagRecord, text_key};
 use super::response::FailedCheck;
 use crate::access::{Grant, Name};
+use crate::health::consoles::GATEWAY_PREFIX;
 
 pub(crate) const ACCESS: &[u8] = &[0x23];
 const GRANTS: u8 = 0x24;
@@ -317,6 +318,27 @@ pub(super) fn apply<V: StateView>(
         )?;
     }
     Ok(Verdict::Audited)
+}
+
+/// Takes the roles from the two names that enrolment gives a server. In a cluster that was set up by hand, the name
+/// `root-SERVER` has no grant, and a gateway may well outlive the node of its name.
+pub(super) fn revoke_server<V: StateView>(
+    change: &mut Change<'_, V>,
+    at: LogId,
+    command: &Command,
+    server: &str,
+) -> Result<(), Fault<V::Error>> {
+    let (root, gateway) = (format!("root-{server}"), format!("clients/{GATEWAY_PREFIX}{server}"));
+    let Some(grant) = read::<V, GrantRecord>(change.before(), &text_key(GRANTS, &root), "a grant")?
+    else {
+        return Ok(());
+    };
+    let all = read::<V, AccessRecord>(change.before(), ACCESS, "the grants")?.unwrap_or_default();
+    let is_last = grant.is_operator() && all.operators == 1;
+    let names = [gateway].into_iter().chain((!is_last).then_some(root));
+    let entries = names.map(|name| AccessEntry { name, roles: 0 }).collect();
+    let order = ChangeAccess { change: AccessChange::Revoke.into(), entries, by_settings: true };
+    apply(change, at, command, &order).map(drop)
 }
 
 /// What a name had before the change that a row of [`apply`] records. None for any other row.

@@ -67,7 +67,7 @@ pub fn apply<V: StateView>(
         Order::RemoveCopy(order) => seed::remove(&mut change, order)?,
         Order::RetireNode(order) => members::retire(&mut change, at, order)?,
         Order::PlaceControlVoters(order) => members::place_voters(&mut change, at, order)?,
-        Order::RemoveNode(order) => members::remove(&mut change, at, order)?,
+        Order::RemoveNode(order) => members::remove(&mut change, at, command, order)?,
         Order::AdmitNode(order) => joining::admit(&mut change, at, order)?,
         Order::SettleNode(order) => joining::settle(&mut change, at, order)?,
         Order::DismissNode(order) => joining::dismiss(&mut change, at, order)?,

@@ -425,6 +425,9 @@ fn describe(created: &Created, args: &InitArgs, place: &Place, layout: &Layout) 
     }
     let add = |address: &str| place.command(&format!("user add {address}"));
     parts.push(match (&created.user, &args.user) {
+        _ if args.restore.is_some() && !created.changed => {
+            "An earlier run has restored the mail. This one has not read the backup.".to_owned()
+        }
         _ if args.restore.is_some() => {
             format!(
                 "The mail is restored. To continue the backup: {}",

@@ -97,32 +97,6 @@ pub async fn grant(machines: impl IntoIterator<Item = &Machine>, admin: &Admin) 
         .map(drop)
 }
 
-/// Takes the roles from the gateways and the saved profiles of servers that have been removed.
-pub async fn revoke(servers: &[String], admin: &Admin) {
-    use enrolment::layout::{GATEWAY_PREFIX, ROOT_PREFIX};
-
-    if admin.way().tls().is_none() {
-        return;
-    }
-    let names = servers
-        .iter()
-        .flat_map(|it| [format!("clients/{GATEWAY_PREFIX}{it}"), format!("{ROOT_PREFIX}{it}")]);
-    for name in names {
-        let request = ChangeAccessRequest {
-            change: AccessChange::Revoke.into(),
-            grants: vec![Grant { name: name.clone(), ..Grant::default() }],
-            reason: "its server was removed".to_owned(),
-            ..ChangeAccessRequest::default()
-        };
-        if let Err(failure) = admin.change("", ATTEMPT, &request, Client::change_access).await {
-            let why = failure.why.join("; ");
-            crate::output::warn(&format!(
-                "warning: {name} may still have roles: {why}. Run `dagctl access revoke {name}`."
-            ));
-        }
-    }
-}
-
 /// Gives a new DAG its first database and its first domain.
 pub async fn furnish(layout: &Layout, admin: &Admin) -> Result {
     limit_servers(admin).await?;

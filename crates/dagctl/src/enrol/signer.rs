@@ -69,7 +69,8 @@ fn check_chain(text: &str) -> Result<(), String> {
 
     let chain = pem::chain(text.as_bytes())?;
     let Some((leaf, others)) = chain.split_first() else { return Ok(()) };
-    let is_self_signed = details::is_signed_by(leaf, leaf);
+    let has_expired =
+        |it| pem::expiry(it).is_ok_and(|end| end.as_secs() < UnixTime::now().as_secs());
     if !others.is_empty() && !chain.iter().any(|it| details::is_signed_by(leaf, it)) {
         return Err("none of the other certificates in the chain has signed the first".into());
     }
@@ -78,14 +79,17 @@ fn check_chain(text: &str) -> Result<(), String> {
         Err(Error::InvalidCertificate(Why::InvalidPurpose | Why::InvalidPurposeContext { .. })) => {
             return Err("the certificate is not for a server".into());
         }
-        Err(Error::InvalidCertificate(Why::UnknownIssuer))
-            if others.is_empty() && !is_self_signed =>
-        {
-            crate::output::warn(
-                "warning: the file has no intermediate certificate, and this machine does not trust its issuer. \
-             With certbot, use fullchain.pem.",
-            )
+        // The name is checked last, so this machine trusts the chain.
+        Err(Error::InvalidCertificate(
+            Why::NotValidForName | Why::NotValidForNameContext { .. },
+        )) => {}
+        _ if others.iter().any(has_expired) => {
+            return Err("an issuer in the chain has expired".into());
         }
+        _ if !chain.iter().any(|it| details::is_signed_by(it, it)) => crate::output::warn(
+            "warning: this machine does not trust the certificate. Unless its CA is your own, an intermediate \
+             certificate is missing. With certbot, use fullchain.pem.",
+        ),
         _ => {}
     }
     Ok(())

@@ -19,6 +19,8 @@ use crate::login_result;
 
 /// Bounds the wait for a failover. Postfix itself waits 100 seconds for a lookup.
 const LOOKUP_MAX: Duration = Duration::from_secs(20);
+/// Postfix accepts the message if the quota is unknown, so this is not worth holding its process for.
+const QUOTA_MAX: Duration = Duration::from_secs(3);
 
 /// The answer is not known at present. The cause has been logged.
 #[derive(Debug)]
@@ -103,7 +105,7 @@ impl Store for Backend {
     }
 
     async fn admit(&self, mailbox: &Mailbox, bytes: u64) -> Result<bool, Unavailable> {
-        let room = timeout(LOOKUP_MAX, Box::pin(room(&self.gateway, mailbox.id))).await;
+        let room = timeout(QUOTA_MAX, Box::pin(room(&self.gateway, mailbox.id))).await;
         let fits = room.map_err(unavailable)??.is_none_or(|room| bytes <= room);
         if !fits {
             self.gateway.quota_warnings.rejected(mailbox.id, &mailbox.address);

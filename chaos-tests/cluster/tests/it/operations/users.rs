@@ -237,11 +237,21 @@ async fn a_sync_carries_aliases_forwards_alias_domains_and_quotas() -> anyhow::R
     run(&sync(&[("--forwards", &format!("{team}info@gone.example|x@example.com\n"))])?, 0, "gone")?;
     run(&sync(&[("--forwards", team)])?, 0, "info@gone.example")?;
     run("forward resolve info@gone.example", 0, "is rejected")?;
+    // Another had a user, in a domain that was added by hand.
+    run("domain add left.example", 0, "")?;
+    let line = sync(&[("--forwards", &format!("{team}info@left.example|x@example.com\n"))])?;
+    let users = fs::read_to_string(folder.path().join("list"))?;
+    fs::write(folder.path().join("list"), format!("{users}kim@left.example|{HASH}\n"))?;
+    run(&line, 0, "info@left.example")?;
+    run(&format!("{} --missing remove", sync(&[("--forwards", team)])?), 0, "")?;
+    run("forward resolve info@left.example", 0, "is rejected")?;
     // Cat's alias is not the file's to give away.
     run("user add cat@example.org --generate", 0, "")?;
     run("mailbox add-address cat@example.org c@example.org", 0, "")?;
     let taken = format!("{}c@example.org|ann@example.org\n", moved[0].1);
     run(&sync(&[("--aliases", &taken)])?, 1, "alias of cat@example.org")?;
+    let given = format!("{}kitty@example.org|cat@example.org\n", moved[0].1);
+    run(&sync(&[("--aliases", &given)])?, 1, "not a user of this sync")?;
 
     // A grant is no forward, and does not pass to an address's next owner.
     let mail = client(&cluster, CALM)?;

@@ -20,8 +20,11 @@ use dag_types::{DagVersion, DatabaseId, LogId, NodeId, StateView};
 
 use super::operation::wrong_term;
 use super::{Verdict, put_database};
+use crate::control::access;
 use crate::control::activation::{CopyPolicy, NODE_POLICIES, OPENINGS};
-use crate::control::command::{PlaceControlVoters, RebuildControlCopy, RemoveNode, RetireNode};
+use crate::control::command::{
+    Command, PlaceControlVoters, RebuildControlCopy, RemoveNode, RetireNode,
+};
 use crate::control::record::{
     COUNTERS, Counters, DatabaseRecord, NODES, NodeRecord, ReplicaRecord, SITES, number_key,
     text_key,
@@ -91,6 +94,7 @@ pub(super) fn place_voters<V: StateView>(
 pub(super) fn remove<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
+    command: &Command,
     order: &RemoveNode,
 ) -> Result<Verdict, V> {
     let (state, node) = match member(change, at, order.node, order.term)? {
@@ -101,6 +105,9 @@ pub(super) fn remove<V: StateView>(
         return Ok(Verdict::failed(check));
     }
     forget(change, &state, &node);
+    if state.dag.version() >= DagVersion::GROWTH {
+        access::revoke_server(change, at, command, &node.name)?;
+    }
     Ok(Verdict::changed())
 }
 

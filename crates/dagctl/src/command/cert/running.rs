@@ -148,7 +148,7 @@ async fn renew(place: Place, dir: Option<PathBuf>, admin: &Admin, form: Form) ->
             names.extend(overdue(round));
         }
         seen.extend(names.clone());
-        names.into_iter().map(|name| format!("{name} is still due")).collect()
+        BTreeSet::from_iter(names).into_iter().map(|name| format!("{name} is still due")).collect()
     };
     let (round, mut why) = upkeep.until(admin, PATIENCE, waiting).await?;
     let refused = round.judgements.iter().filter_map(|it| Some((it, it.outcome.err()?)));

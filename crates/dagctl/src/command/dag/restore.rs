@@ -31,6 +31,9 @@ pub struct RestoreArgs {
     /// Also restore the roles and blocked names. Omit this if an intruder may have changed them
     #[arg(long)]
     with_grants: bool,
+    /// `init` grants the roles itself.
+    #[arg(skip)]
+    sets_roles: bool,
     #[command(flatten)]
     job: JobArgs,
     /// Perform the restore
@@ -64,7 +67,8 @@ pub async fn run(
 
 /// Restores a point onto the nodes of a definition, with the default options.
 pub async fn apply(point: PointArgs, file: &Path, way: &Way, form: Form) -> Result {
-    let args = RestoreArgs { point, ..crate::invocation::arguments(&["--apply"])? };
+    let args =
+        RestoreArgs { point, sets_roles: true, ..crate::invocation::arguments(&["--apply"])? };
     restore_onto(&args, &DagFile::read(file)?, way.clone(), form).await.map(drop)
 }
 
@@ -79,6 +83,7 @@ async fn restore_onto(args: &RestoreArgs, dag: &DagFile, way: Way, form: Form) -
     let work = restore(&request, dag, args.with_grants, &again, &admin, &mut report);
     let outcome = waiting::tell(&admin, form, work).await;
     drop(progress);
+    report.warnings.retain(|it| !(args.sets_roles && it.contains("--with-grants")));
     if report.was_complete {
         return form
             .print(&report, |_| format!("DAG {} has already been restored.", dag.name))

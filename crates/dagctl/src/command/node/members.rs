@@ -228,10 +228,7 @@ pub async fn carry(
 
 /// Removes a node, and waits until it is gone.
 pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
-    let removed = Vec::from_iter((!args.how.plan).then(|| args.node.clone()));
-    leave(args, false, admin, form).await?;
-    crate::enrol::cluster::revoke(&removed, admin).await;
-    Ok(())
+    leave(args, false, admin, form).await
 }
 
 /// Removes a node of a site that is being removed.

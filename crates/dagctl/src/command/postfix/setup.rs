@@ -187,7 +187,19 @@ pub fn warnings(main: &str, master: &str) -> Vec<&'static str> {
         |it: &&str| ["loopback-only", "localhost", "127.0.0.1", "[::1]", "::1"].contains(it);
     let interfaces = present("inet_interfaces");
     let is_replaced = master.split_whitespace().any(|it| it == SUBMISSION[1]);
+    let is_exchanger = |line: &str| {
+        let [service, kind] = [0, 1].map(|at| line.split_whitespace().nth(at).unwrap_or_default());
+        kind == "inet" && matches!(service.rsplit(':').next(), Some("smtp" | "25"))
+    };
     let all = [
+        (
+            !master.lines().any(is_exchanger),
+            "Nothing listens on port 25, so other servers cannot deliver. Restore the service `smtp/inet` in master.cf.",
+        ),
+        (
+            !present("defer_transports").is_empty(),
+            "`defer_transports` keeps mail in the queue. Run `postconf -X defer_transports`, and reload Postfix.",
+        ),
         (
             !interfaces.is_empty() && interfaces.iter().all(is_loopback),
             "`inet_interfaces` lets only this machine connect. Run `postconf -e inet_interfaces=all`, and restart Postfix.",

@@ -123,7 +123,7 @@ pub async fn add(args: AddArgs, target: &TargetArgs, admin: &Admin, form: Form) 
     }
     let outcome = Outcome { site, servers: names, copies };
     form.print_line(&outcome, |_| {
-        format!("Site {site} has copies of every database.\nNext: dagctl site rehearse {site}")
+        format!("Site {site} has copies of every database. Next: dagctl site rehearse {site}")
     })
     .map(drop)
 }
@@ -153,7 +153,6 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
         .await
         .map_err(resumable)?;
     }
-    crate::enrol::cluster::revoke(&outcome.servers, admin).await;
     form.print(&outcome, |_| {
         format!("Site {site} is removed. Stop its servers, and erase their disks.")
     })

@@ -24,7 +24,7 @@ use dag_admin::accounts::{Accounts, Mode, is_retryable, key, rejection};
 use dag_admin::addresses::arrivals;
 use dag_admin::check::refused;
 use dag_admin::connect::connect;
-use dag_client::v1::{ExportAccountsRequest, ItemResult, ListAccountsRequest, ListForwardsRequest};
+use dag_client::v1::{ExportAccountsRequest, ItemResult, ListForwardsRequest};
 use futures::stream::{self, StreamExt as _};
 
 use self::addressing::{Addressing, Calls};
@@ -304,7 +304,7 @@ impl Transfer<'_> {
         if self.lists.kinds.iter().all(|kind| *kind == Kind::Quota) {
             return Ok(Addressing::default());
         }
-        let accounts = self.accounts.list(ListAccountsRequest::default()).await?;
+        let accounts = self.accounts.export(ExportAccountsRequest::default()).await?;
         let forwards = self.accounts.forwards(ListForwardsRequest::default()).await?;
         let (_, synced_domains) = self.accounts.domains_with_synced().await?;
         Ok(Addressing::between(
@@ -322,11 +322,7 @@ impl Transfer<'_> {
     ) -> Result {
         let (client, is_plan) = (&connect(admin).await?, self.args.how.plan);
         let calls = Calls { accounts: self.accounts, client, policy: &self.args.policy, is_plan };
-        for change in addressing.conflicts {
-            let owner = change.before.join(", ");
-            let why = format!(
-                "it is an alias of {owner}, whom the file does not list; --overwrite moves it"
-            );
+        for (change, why) in addressing.conflicts {
             report.record(change, Some(why));
         }
         let mut changes = calls.host(addressing.changes, report).await?;

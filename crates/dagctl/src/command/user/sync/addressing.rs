@@ -50,8 +50,8 @@ impl Change {
 #[derive(Debug, Default)]
 pub struct Addressing {
     pub changes: Vec<Change>,
-    /// Aliases that belong to a user whom the file does not list.
-    pub conflicts: Vec<Change>,
+    /// Aliases that would leave or join a user whom the file does not list, each with its reason.
+    pub conflicts: Vec<(Change, String)>,
     /// How many items exist for which the lists decide.
     pub existing: usize,
 }
@@ -65,11 +65,16 @@ impl Addressing {
         let users: HashSet<String> = source.entries.iter().map(|it| key(&it.address)).collect();
         let rows = lists.rows.iter().filter(|it| it.kind != Kind::Quota && policy.covers(&it.name));
         let named = users.iter().chain(rows.clone().map(|it| &it.name));
-        // The files no longer mention the domain of a customer who has left.
-        let former = accounts.iter().filter(|it| !it.source_hash.is_empty()).map(|it| &it.address);
-        let domains = named.chain(former).map(|it| domain_key(it));
+        // The files no longer mention a customer who has left. A domain with an account of our own is no customer's.
+        let (synced, own): (Vec<_>, Vec<_>) =
+            accounts.iter().partition(|it| !it.source_hash.is_empty());
+        let own: HashSet<String> = own.iter().map(|it| domain_key(&it.address)).collect();
+        let former = synced.iter().map(|it| domain_key(&it.address));
+        let former =
+            former.chain(synced_domains.iter().map(|it| key(it))).filter(|it| !own.contains(it));
+        let domains = named.map(|it| domain_key(it)).chain(former);
         let domains: HashSet<String> =
-            domains.chain(synced_domains.iter().map(|it| key(it))).collect();
+            domains.chain(policy.domain.iter().map(|it| key(it))).collect();
 
         let mut current = HashMap::new();
         for account in accounts.iter().filter(|it| !it.mailbox_deleted) {
@@ -103,8 +108,21 @@ impl Addressing {
             let is_void = keys(&row.values) == BTreeSet::from([key(&row.name)]);
             let after = if is_void { &[][..] } else { &row.values };
             if !row.values.is_empty() && keys(before) != keys(after) {
-                let list = if is_foreign { &mut conflicts } else { &mut changes };
-                list.push(Change { after: after.to_vec(), ..Change::of(row, before.to_vec()) });
+                let change = Change { after: after.to_vec(), ..Change::of(row, before.to_vec()) };
+                let is_listed = |it: &&String| users.contains(&key(it)) && policy.covers(it);
+                match after.iter().find(|it| row.kind == Kind::Alias && !is_listed(it)) {
+                    Some(user) => {
+                        conflicts.push((change, format!("{user} is not a user of this sync")))
+                    }
+                    None if is_foreign => {
+                        let owner = before.join(", ");
+                        let why = format!(
+                            "it is an alias of {owner}, whom the file does not list; --overwrite moves it"
+                        );
+                        conflicts.push((change, why));
+                    }
+                    None => changes.push(change),
+                }
             }
         }
         let missing = current.into_values().filter(|it| it.3 && decides(it.0, it.1));

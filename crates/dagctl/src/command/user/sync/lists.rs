@@ -13,6 +13,9 @@ use serde::Serialize;
 
 use super::source::{decoded, is_decoration, stated_rows};
 
+/// A smaller number was meant in another unit.
+const QUOTA_MIN: u64 = 100_000;
+
 /// The files of the lists.
 #[derive(Debug, Default, clap::Args)]
 pub struct ListArgs {
@@ -156,24 +159,27 @@ impl Lists {
     }
 }
 
-/// Fails if a header says that the columns mean something else than their position does.
+/// Fails unless a header confirms what the columns mean by their position.
 fn check_header(kind: Kind, cells: &[&str]) -> Result<(), String> {
     let Some((first, rest)) = cells.split_first() else { return Ok(()) };
     let (first, rest) = (first.to_lowercase(), rest.join("_").to_lowercase());
-    let is_target = ["goto", "target", "dest"].iter().any(|it| first.starts_with(it));
-    if kind != Kind::Quota && (is_target || rest.starts_with("alias") || rest.starts_with("source"))
-    {
-        return Err(format!(
-            "its header has {first} first; swap the columns, so that the target comes last"
-        ));
+    let is_source = |name: &str| ["alias", "source", "from"].iter().any(|it| name.starts_with(it));
+    let (fits, example) = match kind {
+        Kind::Quota => {
+            (["quota", "quota_bytes", "bytes", "size", "limit"].contains(&&*rest), "user,quota")
+        }
+        _ => {
+            let is_plain = ["address", "email", "domain"].contains(&&*first);
+            ((is_source(&first) || is_plain) && !is_source(&rest), "source,target")
+        }
+    };
+    if fits || first.starts_with("sep=") {
+        return Ok(());
     }
-    let is_unit = |it: &&str| ["kb", "mb", "gb", "kib", "mib", "gib"].contains(it);
-    match rest.split(|it: char| !it.is_alphanumeric()).find(is_unit) {
-        Some(unit) if kind == Kind::Quota => Err(format!(
-            "its header has the unit {unit}, but a plain number means bytes; move the unit into each row"
-        )),
-        _ => Ok(()),
-    }
+    Err(format!(
+        "its header may mean another order or unit; check that the columns are `{example}` and that a plain size is in \
+         bytes, and then use that header or none"
+    ))
 }
 
 fn values(kind: Kind, cells: &[&str]) -> Result<Vec<String>, String> {
@@ -185,7 +191,10 @@ fn values(kind: Kind, cells: &[&str]) -> Result<Vec<String>, String> {
         }
         (Kind::Quota, _) => {
             let size = units::size::bytes(&cells.concat());
-            Ok(vec![size.map_err(|error| error.to_string())?.to_string()])
+            match size.map_err(|error| error.to_string())? {
+                1..QUOTA_MIN => Err("the quota is below 100 KB; add the unit, as in 500MB".into()),
+                size => Ok(vec![size.to_string()]),
+            }
         }
         (Kind::Forward, [target]) if target.starts_with('@') => Ok(vec![domain(target)?]),
         (Kind::Forward, _) => cells.iter().map(|it| address(it)).collect(),
@@ -222,10 +231,14 @@ mod tests {
         };
         assert_eq!(problems(Kind::Forward, "sep=,\naddress,goto\na@x.org,b@x.org\n"), Ok(0));
         assert_eq!(problems(Kind::Quota, "bob,5GB\na@x.org,5GB\n"), Ok(1));
+        assert_eq!(problems(Kind::Quota, "a@x.org,500\n"), Ok(1));
         assert_eq!(problems(Kind::Alias, "alias,user\ninfo,bob\n"), Ok(1));
         for (kind, header) in [
             (Kind::Forward, "goto,address"),
+            (Kind::Forward, "to,from"),
             (Kind::Alias, "user,alias"),
+            (Kind::Alias, "mailbox,address"),
+            (Kind::Quota, "user,QuotaMB"),
             (Kind::Quota, "user,Quota (MB)"),
         ] {
             assert!(problems(kind, &format!("{header}\n")).is_err(), "{header}");
