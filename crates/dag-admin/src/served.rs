@@ -17,6 +17,9 @@ use crate::failure::{Failure, Result};
 /// The account is a part of other answers, which do not wait for a directory that is down.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+/// A rejected message uses no storage, so a full mailbox keeps some room. Ordinary mail needs more than this.
+const ROOM_MIN: u64 = 64 << 10;
+
 /// From the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -108,10 +111,14 @@ impl Service {
         }
         let settings = mailbox.and_then(|it| Some((it, it.settings.as_ref()?)));
         if settings.is_some_and(|(it, limits)| {
-            (1..=it.used_bytes).contains(&limits.quota_bytes)
+            let least_room = ROOM_MIN.min(limits.quota_bytes / 2);
+            (1..=it.used_bytes + least_room).contains(&limits.quota_bytes)
                 || (1..=it.messages).contains(&limits.quota_messages)
         }) {
-            service.restrict("Full", "The mailbox has reached its quota, so it takes no new mail.");
+            service.restrict(
+                "Full",
+                "The mailbox is at its quota, so it rejects new mail that does not fit.",
+            );
         }
         service
     }

@@ -133,6 +133,7 @@ fn gateway(text: &str) -> Result<Gateway, String> {
         reading_room: None,
         smtp: None,
         submission: None,
+        submissions: None,
     })
 }
 

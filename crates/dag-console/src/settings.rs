@@ -70,6 +70,7 @@ pub struct Gateway {
     /// The ports of the mail server in front of it: for other servers, and for submission.
     pub smtp: Option<HostPort>,
     pub submission: Option<HostPort>,
+    pub submissions: Option<HostPort>,
 }
 
 #[derive(Debug, Clone, Deserialize)]

@@ -78,7 +78,7 @@ impl MailProgram {
         let hello = [("", "220"), ("EHLO example.net", "250")];
         match SERVICES[service] {
             "receiving" => {
-                talk(self.connect(smtp)?, &hello)?;
+                talk(self.connect(smtp)?, &[hello[0], hello[1], ("MAIL FROM:<>", "250")])?;
                 let recipient = format!("RCPT TO:<{ANN}>");
                 let text = format!("Subject: {:?}\r\n\r\nText\r\n.", Instant::now());
                 let start = [("", "220"), ("LHLO example.net", "250"), ("MAIL FROM:<>", "250")];

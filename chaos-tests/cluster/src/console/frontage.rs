@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -46,7 +47,11 @@ impl Port {
     }
 
     /// Greets as an SMTP server, and agrees to every command. A login is checked at one of these IMAP servers.
-    pub fn mail_server(address: SocketAddr, servers: Vec<SocketAddr>) -> Self {
+    pub fn mail_server(
+        address: SocketAddr,
+        servers: Vec<SocketAddr>,
+        has_filter: Arc<AtomicBool>,
+    ) -> Self {
         let accepts = move |proof: &str| {
             let server = TcpStream::connect(&servers[..])?;
             writeln!(&server, "a AUTHENTICATE PLAIN {proof}\r")?;
@@ -61,6 +66,9 @@ impl Port {
                 let reply = match line.strip_prefix("AUTH PLAIN ").map(&accepts) {
                     Some(Ok(true)) => "235 yes\r\n",
                     Some(_) => "454 later\r\n",
+                    None if line.starts_with("MAIL") && !has_filter.load(Ordering::Relaxed) => {
+                        "451 4.7.1 later\r\n"
+                    }
                     None if line == "QUIT" => "221 bye\r\n",
                     None => "250 yes\r\n",
                 };
@@ -117,6 +125,8 @@ pub struct Frontage {
     pub smtp: Port,
     /// The port for submission.
     pub submission: Port,
+    /// Without its filter, the mail server defers every sender.
+    pub has_filter: Arc<AtomicBool>,
 }
 
 impl Frontage {
@@ -124,11 +134,13 @@ impl Frontage {
     pub fn open(host: IpAddr, gateways: &[super::Gateway]) -> Self {
         let servers = |at: usize| Vec::from_iter(gateways.iter().map(|it| it.mail_addresses()[at]));
         let balancer = |at| Port::balancer((host, servers(at)[0].port()).into(), servers(at));
+        let has_filter = Arc::new(AtomicBool::new(true));
         Self {
             lmtp: balancer(0),
             imaps: balancer(2),
-            smtp: Port::mail_server((host, 1025).into(), Vec::new()),
-            submission: Port::mail_server((host, 1587).into(), servers(1)),
+            smtp: Port::mail_server((host, 1025).into(), Vec::new(), has_filter.clone()),
+            submission: Port::mail_server((host, 1587).into(), servers(1), has_filter.clone()),
+            has_filter,
         }
     }
 

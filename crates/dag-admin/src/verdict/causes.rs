@@ -310,7 +310,24 @@ pub(super) fn of(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> V
             id => is_unmounted(id),
         };
         match absence.or((is_explained && !causes.is_empty()).then_some(0)).or(access) {
-            Some(at) => causes[at].add(warning),
+            Some(at) => {
+                let cause = &mut causes[at];
+                if cause.code == warning.code && OF_ACCESS[..2].contains(&&*cause.code) {
+                    let joint = if cause.findings.iter().any(|it| it.code == cause.code) {
+                        "or"
+                    } else {
+                        "nor"
+                    };
+                    let summary = format!(
+                        "{}, {joint} on {}",
+                        cause.summary,
+                        Names::of(best).name(warning.node_id)
+                    );
+                    cause.message = cause.message.replacen(&cause.summary, &summary, 1);
+                    cause.summary = summary;
+                }
+                cause.add(warning);
+            }
             None => {
                 access = (!is_symptom).then_some(causes.len());
                 causes.push(Cause::of(warning));

@@ -1,11 +1,21 @@
 //! The plan of a change that takes effect at once, and has no operation to follow.
 
+use std::collections::VecDeque;
+use std::sync::Mutex;
+
 use askama::Template;
+use axum::http::StatusCode;
 use serde::Deserialize;
+use uuid::Uuid;
 
 use crate::layout::{Frame, words};
+use crate::lock;
 use crate::reason::reason_fault;
 use crate::web::{Markup, Outcome, Refusal, Reply, UserText, Visit, link};
+
+/// The IDs of the latest plans that have not been applied. Each can be applied once.
+static OPEN: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
+const OPEN_MAX: usize = 1_000;
 
 /// What is shown before the change is made.
 #[derive(Debug, Default)]
@@ -24,6 +34,7 @@ pub struct Proposal {
 pub struct Consent {
     apply: String,
     reason: String,
+    plan: String,
 }
 
 #[derive(Template)]
@@ -38,7 +49,12 @@ struct Page {
 }
 
 impl Proposal {
-    pub fn show(self, visit: &Visit, title: &'static str) -> Outcome {
+    pub fn show(mut self, visit: &Visit, title: &'static str) -> Outcome {
+        let (id, mut open) = (Uuid::new_v4().to_string(), lock(&OPEN));
+        open.truncate(OPEN_MAX - 1);
+        open.push_front(id.clone());
+        drop(open);
+        self.fields.push(("plan", id));
         let sentence = |it: &String| words::prose(&words::sentence(it, |_| false));
         Reply::html(&Page {
             frame: Frame::new(visit, title),
@@ -54,11 +70,21 @@ impl Proposal {
 impl Consent {
     /// The reason for the audit log, or None if the request only asks for the plan.
     pub fn of(visit: &Visit) -> Result<Option<String>, Refusal> {
-        let Self { apply, reason } = visit.form()?;
+        let Self { apply, reason, plan } = visit.form()?;
         match reason_fault(&reason) {
             _ if apply != "yes" => Ok(None),
-            None => Ok(Some(reason.trim().to_owned())),
+            None => use_up(&plan).map(|()| Some(reason.trim().to_owned())),
             Some(fault) => Err(Refusal::invalid("Nothing was changed.").why(fault)),
         }
     }
+}
+
+fn use_up(plan: &str) -> Result<(), Refusal> {
+    let mut open = lock(&OPEN);
+    let found = open.iter().position(|it| it == plan).and_then(|at| open.remove(at));
+    found.map(drop).ok_or_else(|| {
+        Refusal::new(StatusCode::CONFLICT, "plan-used", "Nothing was changed by this request.")
+            .why("This form has been sent before, or the console has restarted since it was shown.")
+            .next("Look at the present state, and plan the change again if it is still needed.")
+    })
 }

@@ -1,5 +1,7 @@
 //! Ends the maintenance that a drain has started.
 
+use std::time::{Duration, Instant};
+
 use dag_admin::change::change_activation;
 use dag_admin::names::Names;
 use dag_api::admin::v1::change_activation_request::Change;
@@ -24,6 +26,16 @@ pub async fn apply(visit: Visit) -> Outcome {
     let Some(reason) = Consent::of(&visit)? else { return show(&visit, node) };
     let change = Change::UndrainNode(number(&visit, &node)?);
     change_activation(change, reason, &visit.admin(APPLYING)).await?;
+    // The node's page comes from the console's last poll, which must not still offer the undrain.
+    let is_drained = || {
+        let snapshot = visit.console.watch.current();
+        let mut nodes = snapshot.best().into_iter().flat_map(|it| &it.nodes);
+        nodes.any(|it| it.node.iter().any(|it| it.name == node) && it.maintenance == "drained")
+    };
+    let end = Instant::now() + Duration::from_secs(3);
+    while is_drained() && Instant::now() < end {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
     Ok(Reply::redirect(&format!("/nodes/{}", segment(&node))))
 }
 

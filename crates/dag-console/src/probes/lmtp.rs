@@ -37,6 +37,18 @@ impl Session {
         Ok(Self::open(dial, "SMTP greeting", &hello).await?.0)
     }
 
+    /// Fails if the server defers every sender, as it does while its filter is down. Replies that depend on the client,
+    /// such as 450 for its rate, show nothing.
+    pub async fn offer_mail(mut self) -> Result<Self> {
+        self.0.step = "sender";
+        self.0.send("MAIL FROM:<>").await?;
+        let reply = self.reply().await?.pop().unwrap_or_default();
+        if reply.starts_with('4') && !reply.starts_with("450") {
+            return Err(self.0.failure(&reply));
+        }
+        Ok(self)
+    }
+
     /// Connects as a mail program does (RFC 6409), and logs in if there is an account (RFC 4954).
     pub async fn submission(
         dial: Dial<'_>,

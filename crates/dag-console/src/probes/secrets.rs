@@ -21,6 +21,8 @@ pub struct Secrets {
     pub tls: Vec<Arc<ClientConfig>>,
     /// Changes with the CAs that the settings name.
     pub authorities: String,
+    /// The machine has a store of CAs.
+    pub trusts_public: bool,
     pub loaded: Instant,
 }
 
@@ -36,6 +38,7 @@ impl Secrets {
         let Some(settings) = &console.probes else { return Ok(None) };
         let passwords = Passwords::load(settings)?;
         let mut roots = client::system_roots();
+        let trusts_public = !roots.is_empty();
         let own = console.tls.iter().map(|tls| ("tls.authority", &tls.authority));
         let mut authorities = blake3::Hasher::new();
         for (key, path) in own.chain(settings.authority.iter().map(|it| ("probes.authority", it))) {
@@ -45,7 +48,10 @@ impl Secrets {
         let config = Arc::new(client::trusting(roots).with_no_client_auth());
         let tls = vec![config; settings.endpoints.len() + settings.relays.len()];
         let authorities = authorities.finalize().to_string();
-        Ok(Some(Self { passwords, tls, authorities, loaded: Instant::now() }.without_sessions()))
+        Ok(Some(
+            Self { passwords, tls, authorities, trusts_public, loaded: Instant::now() }
+                .without_sessions(),
+        ))
     }
 
     /// A resumed TLS session shows no certificate, so it must not outlast a wrong one for long.
@@ -59,6 +65,7 @@ impl Secrets {
             passwords: self.passwords.clone(),
             tls: self.tls.iter().map(with_own_sessions).collect(),
             authorities: self.authorities.clone(),
+            trusts_public: self.trusts_public,
             loaded: self.loaded,
         }
     }

@@ -77,6 +77,7 @@ struct Public {
     reading_room: Option<HostPort>,
     smtp: Option<HostPort>,
     submission: Option<HostPort>,
+    submissions: Option<HostPort>,
 }
 
 /// An entrance with its addresses.
@@ -93,6 +94,8 @@ pub struct Address {
     pub name: ServerName<'static>,
     /// Whether TLS starts with the first byte. Otherwise STARTTLS is used.
     pub has_implicit_tls: bool,
+    /// The same server's port with implicit TLS. A mail program uses only one of the two, so both must work.
+    pub companion: Option<Box<Address>>,
 }
 
 fn seconds<const SECONDS: u64>() -> Span {
@@ -193,7 +196,8 @@ impl Settings {
         let direct = gateways.iter().map(|it| {
             (&it.name, it.site.clone(), false, [&it.lmtp, &it.imap, &it.imaps, &it.reading_room])
         });
-        let has_relay = |it: &Public| it.smtp.is_some() || it.submission.is_some();
+        let has_relay =
+            |it: &Public| it.smtp.is_some() || it.submission.is_some() || it.submissions.is_some();
         let public = (self.public.iter())
             .map(|it| (&it.name, None, true, [&it.lmtp, &it.imap, &it.imaps, &it.reading_room]));
         let mut endpoints: Vec<Endpoint> = Vec::new();
@@ -231,23 +235,38 @@ impl Settings {
     }
 
     fn gather_relays(&self, gateways: &[Gateway]) -> anyhow::Result<Vec<(Relay, Address)>> {
-        let direct = gateways.iter().map(|it| (&*it.name, false, [&it.smtp, &it.submission]));
-        let public = self.public.iter().map(|it| (&*it.name, true, [&it.smtp, &it.submission]));
+        let direct = gateways
+            .iter()
+            .map(|it| (&*it.name, false, [&it.smtp, &it.submission, &it.submissions]));
+        let public = self
+            .public
+            .iter()
+            .map(|it| (&*it.name, true, [&it.smtp, &it.submission, &it.submissions]));
         let mut relays = Vec::new();
-        for (name, is_public, sockets) in
-            direct.chain(public).chain([("", true, [&self.mx, &None])])
+        for (name, is_public, [smtp, submission, submissions]) in
+            direct.chain(public).chain([("", true, [&self.mx, &None, &None])])
         {
             let server_name = self.server_name.as_deref().filter(|_| !is_public);
-            for (component, socket) in
-                [Component::Receiving, Component::Sending].iter().zip(sockets)
+            let address = |socket: &Option<HostPort>, is_implicit: bool| {
+                let new = |it| {
+                    Address::new(
+                        it,
+                        server_name,
+                        is_implicit || it.to_string().ends_with(SUBMISSIONS),
+                    )
+                };
+                socket.as_ref().map(new).transpose()
+            };
+            let sending = match (address(submission, false)?, address(submissions, true)?) {
+                (Some(first), second) => Some(Address { companion: second.map(Box::new), ..first }),
+                (None, second) => second,
+            };
+            for (component, address) in
+                [(Component::Receiving, address(smtp, false)?), (Component::Sending, sending)]
             {
-                let Some(socket) = socket else { continue };
-                let address =
-                    Address::new(socket, server_name, socket.to_string().ends_with(SUBMISSIONS))?;
-                relays.push((
-                    Relay { name: name.to_owned(), component: *component, is_public },
-                    address,
-                ));
+                relays.extend(
+                    address.map(|it| (Relay { name: name.to_owned(), component, is_public }, it)),
+                );
             }
         }
         Ok(relays)
@@ -289,7 +308,7 @@ impl Address {
         let name = name.map_or(host, str::trim);
         let name = ServerName::try_from(name.to_owned())
             .with_context(|| format!("probes: no certificate can be valid for {name:?}"))?;
-        Ok(Self { socket: socket.clone(), name, has_implicit_tls })
+        Ok(Self { socket: socket.clone(), name, has_implicit_tls, companion: None })
     }
 }
 

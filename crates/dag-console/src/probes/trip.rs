@@ -182,11 +182,17 @@ impl Trip<'_> {
         let session = match relay.component {
             Component::Sending => {
                 let dial = Dial { deadline: self.deadline() + self.grace(), ..dial };
+                let second = address.companion.as_deref().map(|address| Dial { address, ..dial });
+                let second =
+                    second.map(|it| lmtp::Session::submission(it, None, settings.insecure));
                 let session =
                     lmtp::Session::submission(dial, self.credentials(), settings.insecure);
-                self.note_password(session.await)
+                match tokio::join!(session, OptionFuture::from(second)) {
+                    (Ok(_), Some(Err(outcome))) => Err(outcome),
+                    (session, _) => self.note_password(session),
+                }
             }
-            _ => lmtp::Session::smtp(dial, None).await,
+            _ => async { lmtp::Session::smtp(dial, None).await?.offer_mail().await }.await,
         };
         match session {
             Ok(session) => {
@@ -362,6 +368,7 @@ impl Trip<'_> {
             address,
             tls: &self.secrets.tls[tls],
             authorities: &self.secrets.authorities,
+            trusts_public: self.secrets.trusts_public,
             successes: self.prober.successes,
             deadline: self.deadline(),
             on_greeting,

@@ -34,6 +34,8 @@ pub struct Dial<'a> {
     pub tls: &'a Arc<ClientConfig>,
     /// Identifies the CAs that `tls` trusts.
     pub authorities: &'a str,
+    /// Without the machine's CAs, a good public certificate is unknown too.
+    pub trusts_public: bool,
     pub successes: &'a Successes,
     pub deadline: Instant,
     /// Called when the server has sent its greeting or refused the connection, which proves that the console is not
@@ -104,6 +106,13 @@ impl Wire {
             Some(rustls::Error::InvalidCertificate(
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
             )) => on_invalid(cause),
+            Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer))
+                if !dial.trusts_public =>
+            {
+                Outcome::Rejected(format!(
+                    "{cause}; install ca-certificates, and restart the console"
+                ))
+            }
             _ if dial.was_verified() => on_invalid(cause),
             Some(rustls::Error::InvalidCertificate(_) | rustls::Error::InvalidMessage(_)) => {
                 Outcome::Rejected(cause)

@@ -200,6 +200,11 @@ async fn publish(caller: &Caller<'_>, request: &Value, is_plan: bool, form: Form
             .next("look at the status page, and at the log of the console that publishes it"));
     }
     receipt.warnings.iter().for_each(|warning| form.say(format!("Warning: {warning}")));
+    if let Some(since) =
+        request["since"].as_str().filter(|_| receipt.note.impact.starts_with("major"))
+    {
+        form.say(format!("With --since {since}, the unmeasured time since then counts as an interruption for good."));
+    }
     if is_plan {
         return Err(Failure::new(
             Exit::WouldChange,

@@ -263,7 +263,7 @@ pub fn list_postfix(console: &mut SettingsFile, server: &Machine, is_present: bo
     else {
         return false;
     };
-    for (key, port) in [("smtp", 25), ("submission", 587)] {
+    for (key, port) in [("smtp", 25), ("submission", 587), ("submissions", 465)] {
         match is_present {
             true => {
                 table.insert(key, std::net::SocketAddr::new(server.ip(), port).to_string().into())

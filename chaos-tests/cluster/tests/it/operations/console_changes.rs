@@ -195,6 +195,12 @@ async fn a_reseed_is_watched_and_cancelled_and_a_node_is_drained() -> anyhow::Re
     ann.wait_for(&drain, "is in maintenance, and no database is active there")?;
     ensure!(ops::of_kind(&cluster, "DrainNode")?.len() == 1);
 
+    let plan = ann.open(&format!("/plan/undrain?node={first}"))?.field("plan").context("a plan")?;
+    let undrain = [("apply", "yes"), ("node", &first), ("plan", &plan), REASON];
+    ensure!(!ann.submit("/plan/undrain", &undrain)?.text().contains("Undrain"));
+    ask::json(&cluster, &format!("node drain {first}"))?;
+    expect(&ann.post("/plan/undrain", &undrain)?, 409, &["sent before"])?;
+
     // A plan does not keep its reader waiting for frozen nodes.
     let names = cluster.names();
     names.iter().try_for_each(|node| cluster.pause(node))?;

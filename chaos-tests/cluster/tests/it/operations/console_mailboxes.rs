@@ -165,11 +165,22 @@ async fn users_are_changed_and_messages_recovered_once_and_only_with_a_grant() -
     );
     change("enable", "", "Served")?;
     let quota = change("quota", " 5GiB ", "of 5")?;
-    change("add-alias", "robert@example.org", "robert@example.org")?;
+    let alias = change("add-alias", "robert@example.org", "robert@example.org")?;
+    let page = pat.submit("/mailboxes", &[("q", BOB)])?.body;
+    for (action, value) in [("add-alias", "*@example.org"), ("remove-alias", ANN)] {
+        ensure!(
+            send(&pat, CHANGE, &hidden(&page, action), ("value", value))?.status == 400,
+            "{action}"
+        );
+    }
+    let plan = send(&pat, CHANGE, &hidden(&page, "quota"), ("value", "1GB"))?;
+    cluster.dagctl(["mailbox", "set-quota", BOB, "--storage", "2GB"])?;
+    let outdated = send(&pat, CHANGE, &hidden(&plan.body, "apply"), ("reason", "late"))?;
+    ensure!(outdated.code() == Some("changed-meanwhile"), "{}", outdated.text());
     let forwarding = change("forward", "Ann <ann@example.org>, x@example.net", "Forwarded away")?;
-    for outdated in [disabling, quota, forwarding] {
-        let page = send(&pat, CHANGE, &outdated, ("reason", "again"))?;
-        ensure!(page.code() == Some("changed-meanwhile"), "{}", page.text());
+    for applied in [disabling, quota, alias, forwarding] {
+        let page = send(&pat, CHANGE, &applied, ("reason", "again"))?;
+        ensure!(page.code() == Some("plan-used"), "{}", page.text());
     }
     search(&sam, "example.org", &[BOB, "Forwarded away", "x@example.net"])?;
     change("forward", "", "Served")?;
@@ -191,7 +202,7 @@ async fn users_are_changed_and_messages_recovered_once_and_only_with_a_grant() -
     let fields = [("address", BOB), ("items", item.context("an item")?)];
     let approved = hidden(&sam.submit("/mailboxes/recover", &fields)?.body, "apply");
     ensure!(client.inbox(BOB).await?.exists == 0);
-    for status in [200, 404] {
+    for status in [200, 409] {
         let page = send(&sam, "/mailboxes/recover", &approved, ("reason", "ticket 8"))?;
         ensure!(page.status == status && client.inbox(BOB).await?.exists == 1, "{}", page.text());
     }

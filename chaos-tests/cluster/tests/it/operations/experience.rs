@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -27,6 +28,7 @@ enum Fault {
     BalancerIntermittent,
     WrongCertificate,
     ExchangerDown,
+    FilterDown,
     SubmissionDown,
     GatewaysKilled,
     NodesFrozen,
@@ -39,11 +41,12 @@ enum Fault {
     Failover,
 }
 
-const FAULTS: [Fault; 11] = [
+const FAULTS: [Fault; 12] = [
     Fault::BalancerDown,
     Fault::BalancerIntermittent,
     Fault::WrongCertificate,
     Fault::ExchangerDown,
+    Fault::FilterDown,
     Fault::SubmissionDown,
     Fault::GatewaysKilled,
     Fault::NodesFrozen,
@@ -104,6 +107,7 @@ impl Provider {
             Fault::BalancerDown => admit(&ports[..2], Admission::None),
             Fault::BalancerIntermittent => admit(&ports[..2], Admission::Half),
             Fault::ExchangerDown => admit(&[&frontage.smtp], Admission::None),
+            Fault::FilterDown => frontage.has_filter.store(!is_on, Ordering::Relaxed),
             Fault::SubmissionDown => admit(&[&frontage.submission], Admission::None),
             Fault::WrongCertificate if is_on => certify(it, Ipv4Addr::new(192, 0, 2, 1).into())?,
             Fault::WrongCertificate => certify(it, frontage.imaps.address.ip())?,

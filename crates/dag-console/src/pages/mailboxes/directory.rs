@@ -86,8 +86,10 @@ impl Listing {
             state: it.source.starts_with('@').then(|| Icon::INFO.with("Catch-all")),
             text: UserText::new(units::show::listed(&it.targets, 20)),
         };
-        let users =
-            self.users.iter().map(|all| Table::new(["users", "Users", "Service"], all, user));
+        let users = self
+            .users
+            .iter()
+            .map(|all| Table::new(["users", "Users", "Service, apart from quotas"], all, user));
         let forwards = Table::new(["forwards", "Forwards", "Goes to"], &self.forwards, forward);
         users.chain([forwards]).filter(|it| !it.rows.is_empty()).collect()
     }

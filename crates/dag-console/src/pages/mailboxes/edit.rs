@@ -5,7 +5,7 @@
 
 use axum::http::StatusCode;
 use dag_admin::accounts::{Accounts, Mode, key, rejection};
-use dag_admin::addresses::arrivals;
+use dag_admin::addresses::{AddressSet, arrivals};
 use dag_admin::admin::Admin;
 use dag_admin::connect::{cannot, connect, rejected_plan};
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
@@ -117,11 +117,7 @@ pub fn forms(address: &str, listing: &Listing, mailbox: Option<&Mailbox>) -> Vec
 pub async fn submit(visit: Visit) -> Outcome {
     let mut edit: Edit = visit.form()?;
     let reason = Consent::of(&visit)?;
-    let term = Term::parse(&edit.address).map_err(|why| Refusal::invalid(REJECTED).why(why))?;
-    if !term.may_be_address() || term.as_str().starts_with("*@") {
-        return Err(Refusal::invalid(REJECTED).why("Enter the address of one user."));
-    }
-    term.as_str().clone_into(&mut edit.address);
+    edit.address = single_address(&edit.address)?;
     let is_plan = reason.is_none();
     if matches!(edit.action, Action::Add | Action::Password) && (is_plan || edit.hash.is_empty()) {
         edit.hash = hash(std::mem::take(&mut edit.value)).await?;
@@ -227,9 +223,8 @@ impl Edit {
 
     async fn alias(&self, is_plan: bool, admin: &Admin) -> Effects {
         let address = self.address.as_str();
-        let alias = Term::parse(&self.value).map_err(|why| Refusal::invalid(REJECTED).why(why))?;
-        let alias = alias.as_str().to_owned();
-        let accounts = Accounts::connect(admin).await?;
+        let alias = single_address(&self.value)?;
+        let (accounts, client) = (Accounts::connect(admin).await?, connect(admin).await?);
         let mut request =
             ChangeMailboxAddressesRequest { mailbox: address.into(), ..Default::default() };
         let (headline, notes) = if self.action == Action::AddAlias {
@@ -245,12 +240,17 @@ impl Edit {
                 .why("This is the address of the page.")
                 .next(next));
         } else {
+            let own = client.mailbox(address).await.map_err(cannot("read the mailbox"))?.addresses;
+            if !AddressSet::of(&own).has(&alias) {
+                return Err(
+                    Refusal::invalid(REJECTED).why(format!("{alias} is no alias of {address}."))
+                );
+            }
             request.remove = vec![alias.clone()];
             let note =
                 "Its mail no longer reaches this mailbox. Forwards that name it are changed too.";
             (format!("{address} loses the alias {alias}."), vec![note.to_owned()])
         };
-        let client = connect(admin).await?;
         if is_plan {
             let planned =
                 client.plan_mailbox_change(address, Request::ChangeAddresses(request)).await;
@@ -290,6 +290,16 @@ impl Edit {
             accounts.set_forwards(vec![change], Mode { dry_run, add_domains: false }).await?;
         Ok((headline, [judge(&results[0])?, warnings].concat()))
     }
+}
+
+fn single_address(typed: &str) -> Result<String, Refusal> {
+    let term = Term::parse(typed).map_err(|why| Refusal::invalid(REJECTED).why(why))?;
+    if !term.may_be_address() || term.as_str().starts_with("*@") {
+        return Err(
+            Refusal::invalid(REJECTED).why("Enter one address. A catch-all needs `dagctl`.")
+        );
+    }
+    Ok(term.as_str().to_owned())
 }
 
 /// Fails if the item did, and notes if it changes nothing.

@@ -117,6 +117,7 @@ fn service(
     let entry = listing.and_then(|it| it.entry.as_ref());
     let database = match &found.account {
         Account::Found(database, _) => Some(database.0),
+        Account::Unknown(_) if found.field.is_none() => Some(DatabaseId::DIRECTORY.0),
         _ if entry.is_some_and(|it| it.resolution.domain_hosted) => None,
         _ => return None,
     };

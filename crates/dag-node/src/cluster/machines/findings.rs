@@ -117,12 +117,10 @@ fn of_machine(entry: &Entry) -> Vec<api::Warning> {
         return vec![finding(Code::UpkeepFailing, text)];
     }
     let problems = problems.iter().map(|it| finding(Code::UpkeepFailing, format!("{name}: {it}")));
-    let stopped = postfix.as_ref().filter(|it| !it.running).map(|_| {
-        finding(
-            Code::PostfixStopped,
-            format!("Postfix is not running on {name}, which accepts no mail"),
-        )
-    });
+    let stopped = postfix
+        .as_ref()
+        .filter(|it| !it.running)
+        .map(|_| finding(Code::PostfixStopped, format!("Postfix is not running on {name}")));
     let late = postfix.as_ref().filter(|it| it.late_messages > 0).map(|it| {
         let (count, age) = (it.late_messages, show::span(it.oldest_ms));
         let text = format!(
@@ -131,7 +129,7 @@ fn of_machine(entry: &Entry) -> Vec<api::Warning> {
         finding(Code::PostfixQueueOld, text)
     });
     let gateway = (entry.report.gateway_running == Some(false))
-        .then(|| finding(Code::GatewayStopped, format!("the gateway on {name} is not running")));
+        .then(|| finding(Code::GatewayStopped, format!("the gateway is not running on {name}")));
     problems.chain(gateway).chain(stopped).chain(late).collect()
 }
 
