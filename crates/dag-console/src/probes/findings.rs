@@ -24,6 +24,9 @@ pub fn describe(report: &Report, fault: &Fault) -> (String, String) {
         Place::Entrance(name) | Place::Relay(name) if is_of_certificate(fault) => {
             (entrance(name), format!("presents a certificate that clients reject for {what}"))
         }
+        Place::Relay(name) if fault.cause.starts_with("sender: 4") => {
+            (entrance(name), "defers every sender, as it does if its filter is down".to_owned())
+        }
         Place::Entrance(name) | Place::Relay(name) => {
             (entrance(name), format!("does not respond for {what}"))
         }

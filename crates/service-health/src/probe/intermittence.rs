@@ -43,7 +43,7 @@ pub(super) struct Episode {
     pub since: u64,
     pub until: u64,
     pub percent: u8,
-    /// The next failure may still come.
+    /// The next failure may still come. A long run of failures is an interruption instead.
     pub is_current: bool,
 }
 
@@ -98,7 +98,10 @@ impl Sampler {
             since: self.since,
             until: self.until,
             percent: percent as u8,
-            is_current: self.run_since.is_some() || now < self.until + pause,
+            is_current: match self.run_since {
+                Some(since) => now < since + BRIEF * self.retry,
+                None => now < self.until + pause,
+            },
         })
     }
 }

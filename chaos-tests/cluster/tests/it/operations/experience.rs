@@ -88,6 +88,9 @@ impl Provider {
         it.console
             .set(&format!("[probes]\naccount = '{ANN}'\naccount_password_file = 'password'"))?;
         it.start()?;
+        // The time before a console's first saved measurement is never corrected.
+        it.console.stop()?;
+        it.start()?;
         let public = PublicServer::start(it.console.folder(), host, SERVING)?;
         let patience = patience * SECOND;
         let customer =

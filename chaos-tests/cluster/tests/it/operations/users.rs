@@ -245,6 +245,8 @@ async fn a_sync_carries_aliases_forwards_alias_domains_and_quotas() -> anyhow::R
     run(&line, 0, "info@left.example")?;
     run(&format!("{} --missing remove", sync(&[("--forwards", team)])?), 0, "")?;
     run("forward resolve info@left.example", 0, "is rejected")?;
+    run("forward add late@left.example x@example.com", 0, "")?;
+    run(&sync(&[("--forwards", team)])?, 0, "left.example has forwards")?;
     // Cat's alias is not the file's to give away.
     run("user add cat@example.org --generate", 0, "")?;
     run("mailbox add-address cat@example.org c@example.org", 0, "")?;

@@ -322,6 +322,12 @@ impl Transfer<'_> {
     ) -> Result {
         let (client, is_plan) = (&connect(admin).await?, self.args.how.plan);
         let calls = Calls { accounts: self.accounts, client, policy: &self.args.policy, is_plan };
+        report.warnings.extend(addressing.strays.iter().map(|domain| {
+            format!(
+                "{domain} has forwards, but no user and no row in the files; if its customer has left, remove them \
+                 (`dagctl forward list`)"
+            )
+        }));
         for (change, why) in addressing.conflicts {
             report.record(change, Some(why));
         }

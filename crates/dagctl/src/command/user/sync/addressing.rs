@@ -52,6 +52,8 @@ pub struct Addressing {
     pub changes: Vec<Change>,
     /// Aliases that would leave or join a user whom the file does not list, each with its reason.
     pub conflicts: Vec<(Change, String)>,
+    /// Domains that have forwards and no user, and that are not the sync's. A customer may have left them behind.
+    pub strays: BTreeSet<String>,
     /// How many items exist for which the lists decide.
     pub existing: usize,
 }
@@ -125,6 +127,9 @@ impl Addressing {
                 }
             }
         }
+        let strays = current.values().filter(|it| it.0 == Kind::Forward && decides(it.0, it.1));
+        let strays = strays.filter(|it| !it.3 && !key(it.1).starts_with("postmaster@"));
+        let strays = strays.map(|it| domain_key(it.1)).filter(|it| !own.contains(it)).collect();
         let missing = current.into_values().filter(|it| it.3 && decides(it.0, it.1));
         let mut removals: Vec<Change> = missing
             .filter(|_| policy.missing != Missing::Keep)
@@ -136,7 +141,7 @@ impl Addressing {
         removals.sort_by(|one, other| one.name.cmp(&other.name));
         // A removal comes first, because it may break what would otherwise be a loop.
         removals.extend(changes);
-        Self { changes: removals, conflicts, existing }
+        Self { changes: removals, conflicts, strays, existing }
     }
 
     /// How many items would go because their list no longer has them.
