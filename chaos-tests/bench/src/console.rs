@@ -48,7 +48,7 @@ pub enum Part {
     Nodes,
     /// Probes of 100 databases through two gateways: the console's CPU
     Probes,
-    /// From a dead or frozen gateway or database to its name, and the error of a five-minute outage
+    /// From a dead or frozen gateway or database to its name
     Faults,
 }
 

@@ -1,4 +1,4 @@
-//! Probes with their default timing: what they cost, how soon they name a fault, and how well they measure it.
+//! Probes with their default timing: what they cost, and how soon they name a fault.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,6 @@ use super::{Add, Stage};
 
 const DEFAULTS: &str = "[probes]\ninterval = '30s'\nretry = '5s'\ntimeout = '10s'\n\
     [status_page]\nname = 'Mail'\nurl = 'https://status.example.org'\ndirectory = 'public'";
-const OUTAGE: Duration = Duration::from_secs(300);
 /// How often each fault of a gateway is timed.
 const TRIALS: u64 = 3;
 
@@ -70,18 +69,7 @@ pub fn faults(stage: Stage, add: Add<'_>) -> anyhow::Result<()> {
     let names = arena.cluster.names();
     let start = Instant::now();
     names.iter().try_for_each(|node| arena.cluster.pause(node))?;
-    add("until a frozen database is named, s".into(), vec![until_named(&probed, start, "DB1")?])?;
-    std::thread::sleep(OUTAGE.saturating_sub(start.elapsed()));
+    let named = until_named(&probed, start, "DB1");
     names.iter().try_for_each(|node| arena.cluster.resume(node))?;
-    probed.gateways[0]
-        .login("ann")
-        .or_else(|_| probed.gateways[0].login("ann"))?
-        .ok("SELECT INBOX")?;
-    let truth = start.elapsed().as_secs_f64();
-    probed.wait_good()?;
-    let service = probed.wait_for("the interruptions", |it| it["interruptions"][0].is_object())?;
-    let interruptions = service["interruptions"].as_array().into_iter().flatten();
-    let error = |it: &Value| Some(it["to"].as_f64()? - it["from"].as_f64()? - truth);
-    let errors = interruptions.filter(|it| it["component"] != "emergency").filter_map(error);
-    add("measured length of a five-minute outage minus a user's, s".into(), errors.collect())
+    add("until a frozen database is named, s".into(), vec![named?])
 }

@@ -89,6 +89,11 @@ impl Provider {
             .set(&format!("[probes]\naccount = '{ANN}'\naccount_password_file = 'password'"))?;
         it.start()?;
         // The time before a console's first saved measurement is never corrected.
+        let has_history = |row: &Value| row["mailbox_seconds"]["good"].as_u64() > Some(0);
+        it.wait_for("measured time", |service| {
+            service["availability"][0].is_object()
+                && ask::items(&service["availability"]).all(has_history)
+        })?;
         it.console.stop()?;
         it.start()?;
         let public = PublicServer::start(it.console.folder(), host, SERVING)?;

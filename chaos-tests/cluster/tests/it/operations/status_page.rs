@@ -414,21 +414,3 @@ async fn cut_links_neither_invent_an_outage_nor_double_one() -> anyhow::Result<(
     say(&it, &beta_console, "resolve", "It is over.")?;
     both_show("Resolved in")
 }
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "tool: a measurement that takes three minutes"]
-async fn time_until_an_incident_is_public_with_the_default_periods() -> anyhow::Result<()> {
-    let (page, _) = PUBLISHING.split_once("open_after").context("the periods")?;
-    let settings = format!("{page}[probes]\ninterval = '30s'\nretry = '5s'\ntimeout = '10s'");
-    let mut it = Probed::up("two-site-witness", &["DB1", "DB2"], &settings).await?;
-    let public = it.console.folder().join("public");
-    it.cluster.kill_all(&ALPHA.names())?;
-    let lost = Instant::now();
-    wait_for_page(&public, "We are checking")?;
-    eprintln!("the page showed a problem after {:?}", lost.elapsed());
-    ask::eventually("an incident is public", 4 * CALM, || {
-        Ok(document(&public, "summary")["incidents"][0].is_object())
-    })?;
-    eprintln!("the incident was public after {:?}", lost.elapsed());
-    Ok(())
-}
