@@ -59,7 +59,7 @@ async fn support_finds_mail_also_without_a_majority_and_each_look_is_audited() -
     sam.wait_for("/databases", "DB1")?;
     let moved = "Moved from INBOX to <i>Invoices";
     let all = [
-        "reached its quota",
+        "at its quota",
         "DB1",
         "1 of 1",
         "Full",
@@ -74,7 +74,7 @@ async fn support_finds_mail_also_without_a_majority_and_each_look_is_audited() -
         ensure!(!text.contains("notes@mx"), "{text}");
     }
     search(&sam, "bob@example.net", &["with this sender", "invoice@mx", "notes@mx", "late@mx"])?;
-    search(&sam, "ann+shop@example.org", &["has a tag", "reached its quota", moved])?;
+    search(&sam, "ann+shop@example.org", &["has a tag", "at its quota", moved])?;
     search(&sam, "nobody@example.org", &["No mailbox has this address", "has no message"])?;
     search(&sam, "\"><i>@ @", &["Nothing found"])?;
     for term in ["", "<>", &"x".repeat(2_000)] {
