@@ -346,7 +346,7 @@ mod tests {
                 "ann@a.test;\"1,000\"\r\nbob@a.test;5 GB\r\ncat@a.test;-1\r\ndan@a.test;10",
             ),
         ]);
-        assert_eq!(Vec::from_iter(read.problems.iter().map(|it| it.0)), [1, 1, 3]);
+        assert_eq!(Vec::from_iter(read.problems.iter().map(|it| it.0)), [1, 1, 3, 4]);
         assert_eq!(read.rows[2].values, ["5000000000"]);
         assert!(read.truncation.is_some());
     }
