@@ -30,7 +30,7 @@ pub fn is_an_end(action: &str) -> bool {
 
 /// Whether an event is about a mailbox or about mail.
 pub fn concerns_mail(action: &str, object: &str) -> bool {
-    object.starts_with("mailbox ") || action.contains("mail")
+    object.starts_with("mailbox ") || action.contains("mail") || action == "view accounts"
 }
 
 /// An action with its object, in which no noun is repeated: "activate site" has the object "site beta".

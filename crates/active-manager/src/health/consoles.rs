@@ -81,7 +81,7 @@ impl Place {
             Self::Gateway => "check that holdfast-front runs there, and that its ports are open",
             Self::PublicAddress => "check that address's DNS record, load balancer and firewall",
             Self::Certificate => "install a valid certificate with `dagctl cert install`",
-            Self::MailServer => "check that Postfix runs there, and read its log",
+            Self::MailServer => "check that Postfix and its filter run there, and read their logs",
         };
         format!("{check}, as described in docs/runbooks/probe-failing.md")
     }

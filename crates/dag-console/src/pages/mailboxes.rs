@@ -59,6 +59,8 @@ struct Page {
     done: Option<UserText>,
     report: Option<Report>,
     may_edit: bool,
+    /// The person may change users, but not through this console.
+    lacks_grant: bool,
     /// The address to which the forms and the deleted messages belong.
     address: String,
     forms: Vec<edit::Form>,
@@ -77,6 +79,7 @@ impl Page {
             done: fields.done.as_ref().map(UserText::new),
             report: None,
             may_edit: visit.person.may("SetAccounts"),
+            lacks_grant: visit.person.may_only_directly("SetAccounts"),
             address: String::new(),
             forms: Vec::new(),
             deleted: Vec::new(),

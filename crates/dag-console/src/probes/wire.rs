@@ -54,6 +54,29 @@ impl Dial<'_> {
     }
 }
 
+fn failed_handshake(
+    error: Option<&rustls::Error>,
+    trusts_public: bool,
+    was_verified: bool,
+    on_invalid: fn(String) -> Outcome,
+) -> fn(String) -> Outcome {
+    match error {
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::Expired | CertificateError::ExpiredContext { .. },
+        )) => on_invalid,
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer))
+            if !trusts_public =>
+        {
+            |cause| Outcome::Rejected(cause + "; install ca-certificates, and restart the console")
+        }
+        _ if was_verified => on_invalid,
+        Some(rustls::Error::InvalidCertificate(_) | rustls::Error::InvalidMessage(_)) => {
+            Outcome::Rejected
+        }
+        _ => Outcome::Unreachable,
+    }
+}
+
 pub struct Wire {
     stream: BufReader<Box<dyn Stream>>,
     room: u64,
@@ -102,23 +125,8 @@ impl Wire {
             Err(error) => error,
         };
         let cause = format!("TLS with {}: {}", dial.address.socket, quote(&error.to_string()));
-        Err(match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            Some(rustls::Error::InvalidCertificate(
-                CertificateError::Expired | CertificateError::ExpiredContext { .. },
-            )) => on_invalid(cause),
-            Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer))
-                if !dial.trusts_public =>
-            {
-                Outcome::Rejected(format!(
-                    "{cause}; install ca-certificates, and restart the console"
-                ))
-            }
-            _ if dial.was_verified() => on_invalid(cause),
-            Some(rustls::Error::InvalidCertificate(_) | rustls::Error::InvalidMessage(_)) => {
-                Outcome::Rejected(cause)
-            }
-            _ => Outcome::Unreachable(cause),
-        })
+        let error = error.get_ref().and_then(|inner| inner.downcast_ref());
+        Err(failed_handshake(error, dial.trusts_public, dial.was_verified(), on_invalid)(cause))
     }
 
     /// Sends text and a line end.
@@ -197,6 +205,14 @@ pub mod tests {
     pub fn scripted(responses: impl Into<Vec<u8>>) -> Wire {
         let stream = tokio::io::join(io::Cursor::new(responses.into()), tokio::io::sink());
         Wire::new(stream, "test", Instant::now() + Duration::from_secs(600))
+    }
+
+    #[test]
+    fn an_unknown_issuer_is_an_outage_only_if_the_machine_has_a_store_of_cas() {
+        let error = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
+        let with = |store| failed_handshake(Some(&error), store, true, Outcome::Failed)("x".into());
+        assert_eq!(with(true), Outcome::Failed("x".into()));
+        assert!(matches!(with(false), Outcome::Rejected(why) if why.contains("ca-certificates")));
     }
 
     #[tokio::test]

@@ -31,6 +31,11 @@ impl Person {
         has_role(self.roles, method) && self.is_delegated(method)
     }
 
+    /// Whether the person has the role for a method, and this console does not.
+    pub fn may_only_directly(&self, method: &str) -> bool {
+        has_role(self.roles, api_method(method)) && !self.may(method)
+    }
+
     fn is_delegated(&self, method: &Method) -> bool {
         let needed = Method { roles: method.delegate_roles.or(method.roles), ..*method };
         self.console_roles.is_none_or(|roles| method.delegable && has_role(roles, &needed))

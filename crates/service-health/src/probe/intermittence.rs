@@ -34,6 +34,8 @@ pub(super) struct Sampler {
     counted: (u32, u32),
     runs: u32,
     run_since: Option<u64>,
+    /// When the latest run started, and the failures and samples before it.
+    latest_run: (u64, (u32, u32)),
     longest_pause: u64,
 }
 
@@ -74,9 +76,7 @@ impl Sampler {
             Outcome::Good => {}
             Outcome::Silent(cause) | Outcome::Unreachable(cause) | Outcome::Failed(cause) => {
                 if self.run_since.is_none() {
-                    self.run_since = Some(at);
-                    self.runs += 1;
-                    self.longest_pause = self.longest_pause.max(at.saturating_sub(self.until));
+                    self.start_run(at);
                 }
                 self.is_port_wide |= !matches!(outcome, Outcome::Failed(_));
                 self.cause.clone_from(cause);
@@ -84,6 +84,20 @@ impl Sampler {
             }
         }
         self.counted.1 += 1;
+    }
+
+    fn start_run(&mut self, at: u64) {
+        let pause = at.saturating_sub(self.until);
+        // After a much longer pause than this one, the first run was a fault of its own.
+        if self.runs + 1 == RUNS_MIN && self.longest_pause > (2 * pause).max(BRIEF * self.retry) {
+            let (since, before) = self.latest_run;
+            let rest = |all: (u32, u32)| (all.0 - before.0, all.1 - before.1);
+            (self.settled, self.counted) = (rest(self.settled), rest(self.counted));
+            (self.since, self.runs, self.longest_pause) = (since, self.runs - 1, 0);
+        }
+        (self.run_since, self.latest_run) = (Some(at), (at, self.counted));
+        self.runs += 1;
+        self.longest_pause = self.longest_pause.max(pause);
     }
 
     pub fn is_steady(&self, now: u64) -> bool {

@@ -545,6 +545,42 @@ fn intermittent_failures_are_one_lasting_fault_and_count_by_their_share() {
     }
 }
 
+/// Every second connection to the public address is closed, for three seconds at a time.
+fn half(world: &mut World, seconds: u64) {
+    for _ in 0..seconds / 6 {
+        world.run(3, closed_to_users);
+        world.run(3, healthy);
+    }
+}
+
+fn closed_to_users(_: Subject, via: usize, _: Component) -> Fault {
+    (via == 2).then(|| (Outcome::Unreachable("closed".into()), 0))
+}
+
+#[test]
+fn an_episode_does_not_reach_back_to_an_earlier_outage() {
+    let mut world = World::new(2, true, 0);
+    world.run(60, closed_to_users);
+    world.run(45, healthy);
+    let start = WALL + world.now / 1_000;
+    half(&mut world, 60);
+    let state = world.report.databases[0].states[Component::Reading];
+    assert!(matches!(state, State::Failing { since } if since >= start), "{state:?}, {start}");
+    world.run(90, healthy);
+    let time = world.record.availability(["DB1"], Component::Reading, start..start + 150);
+    assert!(time.failing.abs_diff(30) <= 3, "{time:?}");
+}
+
+#[test]
+fn a_long_run_of_failures_is_no_longer_called_intermittent() {
+    let mut world = World::new(2, true, 0);
+    half(&mut world, 120);
+    assert_eq!(world.places(), [Place::Intermittent("public".into())]);
+    world.run(25, closed_to_users);
+    assert_eq!(world.places(), [Place::Entrance("public".into())]);
+    assert_eq!(world.report.databases[0].intermittent[Component::Reading], None);
+}
+
 #[test]
 fn slow_flapping_stays_one_failure_and_one_good_gateway_hides_it() {
     for (has_public, expected) in [(true, 160), (false, 0)] {

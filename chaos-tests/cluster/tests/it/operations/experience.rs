@@ -237,8 +237,11 @@ impl Provider {
         self.await_calm()?;
         sleep(self.patience);
 
-        let share = if fault == Fault::BalancerIntermittent { 0.25 } else { 0.15 };
-        let (suffered, slack) = (self.customer.downtime(start), 2.0 * self.patience.as_secs_f64());
+        // A fault that makes attempts hang can blur both of its ends by a timeout. Closed connections show immediately.
+        let (share, timeouts) =
+            if fault == Fault::BalancerIntermittent { (0.25, 1.0) } else { (0.15, 2.0) };
+        let slack = timeouts * self.patience.as_secs_f64();
+        let suffered = self.customer.downtime(start);
         let reported = wait::for_success(CALM, || {
             let reported = self.reported(since)?;
             let is_close =

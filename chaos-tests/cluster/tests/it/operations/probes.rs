@@ -158,6 +158,21 @@ async fn a_total_outage_and_a_dead_mail_server_are_interruptions() -> anyhow::Re
             ["receiving", "reading", "sending"].map(|part| it["databases"]["DB1"][part].clone());
         states == ["failing", "good", "failing"]
     })?;
+
+    // Of the two ports for submission, only the one with implicit TLS is closed.
+    probed.console.stop()?;
+    let open = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let _server = cluster::console::Port::mail_server(open, Vec::new(), Arc::new(true.into()));
+    probed.console.set("probes.insecure = true")?;
+    for (second, expected) in
+        [("".into(), "good"), (format!(", submissions = '{closed}'"), "failing")]
+    {
+        let public = format!("{{name = 'mx', smtp = '{open}', submission = '{open}'{second}}}");
+        probed.console.set(&format!("probes.public = [{public}]"))?;
+        probed.console.start()?;
+        probed.wait_for(expected, |it| it["databases"]["DB1"]["sending"] == expected)?;
+        probed.console.stop()?;
+    }
     Ok(())
 }
 
