@@ -17,6 +17,7 @@ use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
 use crate::{pem, provider};
 
 const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2");
+const SERVER_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.1");
 /// The first byte of a serial number that has the fields of [`serial`].
 const MARK: u8 = b'H';
 
@@ -29,6 +30,8 @@ pub struct Details {
     pub hosts: Vec<String>,
     /// It can identify a caller.
     pub is_client: bool,
+    /// It can identify a server.
+    pub is_server: bool,
     /// When it expires, as the time since 1970.
     pub expiry: Duration,
     /// How long it was issued for.
@@ -61,7 +64,8 @@ impl Details {
         Some(Self {
             name: common.or_else(|| hosts.first().cloned()).unwrap_or_default(),
             hosts,
-            is_client: usage.is_none_or(|it| it.1.0.contains(&CLIENT_AUTH)),
+            is_client: usage.as_ref().is_none_or(|it| it.1.0.contains(&CLIENT_AUTH)),
+            is_server: usage.is_none_or(|it| it.1.0.contains(&SERVER_AUTH)),
             expiry,
             lifetime,
             issue,

@@ -198,6 +198,10 @@ pub async fn follow_all(
     let late = loop {
         let (mut known, why) = match list(admin).await {
             Ok(known) => (known, Vec::new()),
+            Err(failure) if failure.is(dag_api::Reason::RoleMissing) => {
+                let what = "The operation continues, but this caller may no longer follow it.";
+                break Some(Failure { exit: Exit::Unknown, what: what.into(), ..failure });
+            }
             Err(failure) => (Vec::new(), failure.why),
         };
         if why.is_empty() && asked_others.elapsed() >= ASK_OTHERS_EVERY {

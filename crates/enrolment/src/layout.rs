@@ -11,7 +11,8 @@ pub const NAME_MAX: usize = 48;
 pub const PORT_OFFSET_MAX: u16 = 50_000;
 
 const GATEWAY_PREFIX: &str = "gateway-";
-const ROOT_PREFIX: &str = "root-";
+/// Precedes the name of a server in the name of its operator.
+pub const ROOT_PREFIX: &str = "root-";
 
 /// What a machine is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]

@@ -46,14 +46,14 @@ pub struct TokenArgs {
 
 /// Less than a day is for tests of the renewal.
 fn validity(text: &str) -> Result<Duration, String> {
-    let short = text
-        .parse()
-        .ok()
-        .map(|units::Span(span)| span)
-        .filter(|it| (120..86_400).contains(&it.as_secs()));
-    validity_days(text)
-        .map(|days| Duration::from_secs(days * 86_400))
-        .or_else(|error| short.ok_or(error))
+    match (validity_days(text), text.parse()) {
+        (Ok(days), _) => Ok(Duration::from_secs(days * 86_400)),
+        (_, Ok(units::Span(span))) if (120..86_400).contains(&span.as_secs()) => Ok(span),
+        (_, Ok(units::Span(span))) if span.as_secs() < 120 => {
+            Err("that is too short, and m means minutes. For a month, write 30".into())
+        }
+        (Err(error), _) => Err(error),
+    }
 }
 
 fn token_validity(text: &str) -> Result<u64, String> {

@@ -74,6 +74,9 @@ fn check_chain(text: &str) -> Result<(), String> {
     if !others.is_empty() && !chain.iter().any(|it| details::is_signed_by(leaf, it)) {
         return Err("none of the other certificates in the chain has signed the first".into());
     }
+    if details::Details::of(leaf).is_some_and(|it| !it.is_server) {
+        return Err("the certificate is not for a server".into());
+    }
     let name = ServerName::try_from("name.invalid").expect("it is a valid name");
     match client::verify(client::system_roots(), leaf, others, &name, UnixTime::now()) {
         Err(Error::InvalidCertificate(Why::InvalidPurpose | Why::InvalidPurposeContext { .. })) => {
@@ -184,5 +187,35 @@ impl Signer {
             welcome.clients_authority_key = clients_authority.key().into();
         }
         Ok(Welcome { terms, ..welcome })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+
+    use super::*;
+
+    #[test]
+    fn a_self_signed_certificate_must_be_for_a_server() {
+        for (purpose, is_accepted) in [(ServerAuth, true), (ClientAuth, false)] {
+            let mut request = rcgen::CertificateParams::new(["mail.example.org".into()]).unwrap();
+            request.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+            request.extended_key_usages = vec![purpose];
+            let certificate = request.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+            assert_eq!(check_chain(&certificate.pem()).is_ok(), is_accepted);
+        }
+    }
+
+    #[test]
+    fn a_chain_with_an_expired_issuer_is_rejected() {
+        let (now, day) = (SystemTime::now(), Duration::from_secs(86_400));
+        let check = |end| {
+            let issuer = Authority::until("CA", end).unwrap();
+            let leaf = issuer.issue_for_server("mail", vec!["example.org".into()], now + day);
+            check_chain(&(leaf.unwrap().certificate + issuer.pem()))
+        };
+        assert_eq!(check(now + day), Ok(()));
+        assert_eq!(check(now - day), Err("an issuer in the chain has expired".into()));
     }
 }

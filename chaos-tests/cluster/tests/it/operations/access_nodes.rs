@@ -106,7 +106,10 @@ async fn a_node_joins_and_once_removed_is_refused() -> anyhow::Result<()> {
     ask::wait_for(&cluster, "its lease is over", CALM, |_| {
         ask::plan(&cluster, "node remove n4").is_ok()
     })?;
-    ask::json(&cluster, "node remove n4 --timeout 90")?;
+    // The server's own operator loses its role while it follows the removal.
+    cluster.certify("operator", &["root-n4"])?;
+    cluster.dagctl(["access", "grant", "root-n4=operator"])?;
+    ensure!(cluster.json_as("root-n4", "node remove 4 --timeout 90")?["node"] == "n4");
 
     cluster.restart(&["n4".into()]).await?;
     let mut admin =

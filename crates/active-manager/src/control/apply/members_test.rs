@@ -2,7 +2,10 @@
 
 use alloc::vec;
 
+use dag_types::{Role, Roles};
+
 use super::*;
+use crate::control::access::{AccessChange, AccessEntry, ChangeAccess};
 use crate::control::command::{CopySuspension, NodeOrder, RemoveCopy};
 use crate::control::{CreateDatabase, Order, Outcome};
 use crate::scene::{Scene, TERM};
@@ -51,6 +54,33 @@ fn a_node_leaves_step_by_step_and_nothing_of_it_stays() {
     assert!(state.copy_policies.iter().all(|policy| policy.node != 3));
     assert!(state.databases.iter().all(|database| database.replica_on(NodeId(3)).is_none()));
     assert_eq!(scene.refused(gone(3)), "UnknownNode(UnknownNode { node: 3 })");
+}
+
+#[test]
+fn a_server_loses_its_roles_unless_it_has_the_last_operator_or_was_set_up_by_hand() {
+    let (root, gateway) = ("root-n3", "clients/gateway-n3");
+    let left = |granted: &[&str], revoked: &[&str]| {
+        let mut scene = Scene::of_version(4, "A1 A2 A3", &[]);
+        for (change, names) in [(AccessChange::Grant, granted), (AccessChange::Revoke, revoked)] {
+            let entries = names.iter().map(|name| {
+                let role = if *name == gateway { Role::Login } else { Role::Operator };
+                AccessEntry { name: name.to_string(), roles: Roles::from(role).0 }
+            });
+            let order = ChangeAccess {
+                change: change.into(),
+                entries: entries.collect(),
+                by_settings: true,
+            };
+            scene.run(Order::ChangeAccess(order));
+        }
+        for order in [retire(3), place(&[1]), no_directory(3), gone(3)] {
+            scene.done(order);
+        }
+        Vec::from_iter(access::grants(&scene.state).unwrap().into_iter().map(|it| it.name))
+    };
+    assert_eq!(left(&["ann", root, gateway], &[]), ["ann"]);
+    assert_eq!(left(&["ann", root, gateway], &["ann"]), [root]);
+    assert_eq!(left(&["ann", gateway], &[]), ["ann", gateway]);
 }
 
 #[test]

@@ -4,7 +4,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use dag_admin::dag_file::DagFile;
+use dag_admin::identity::who_am_i;
+use dag_api::Reason;
 use dag_api::admin::v1::{JoinKind, JoinNodeRequest, RemoveNodeRequest};
+use enrolment::layout::ROOT_PREFIX;
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
@@ -244,8 +247,11 @@ async fn leave(
     form: Form,
 ) -> Result {
     let names = Names::of(&admin.get_status().await?);
+    let node_id = names.number(&node)?;
+    let node = names.name(node_id);
+    let is_own = own_server(admin).await.is_some_and(|it| it == node);
     let request = RemoveNodeRequest {
-        node_id: names.number(&node)?,
+        node_id,
         with_site,
         plan_only: how.plan,
         request_id: uuid::Uuid::new_v4().to_string(),
@@ -253,8 +259,20 @@ async fn leave(
     };
     let doing = format!("Cannot remove {node}.");
     let answer = admin.change(&doing, ATTEMPT, &request, Client::remove_node).await?;
-    let change = Change::new(Leaving { node, removed: false }, answer.steps, &answer.checks);
-    change.end(answer.operation, "be removed", admin, form).await
+    let change = || {
+        let leaving = Leaving { node: node.clone(), removed: false };
+        Change::new(leaving, answer.steps.clone(), &answer.checks)
+    };
+    match change().end(answer.operation, "be removed", admin, form).await {
+        // The log entry that removes a server also revokes its roles.
+        Err(failure) if is_own && failure.is(Reason::RoleMissing) => change().done(form),
+        ended => ended,
+    }
+}
+
+/// The server whose operator certificate the caller presents.
+pub async fn own_server(admin: &Admin) -> Option<String> {
+    Some(who_am_i(admin).await.ok()?.name.strip_prefix(ROOT_PREFIX)?.to_owned())
 }
 
 /// The node's entry of a definition.

@@ -146,7 +146,10 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
             .await
             .map_err(resumable)?;
     }
-    for node in &outcome.servers {
+    // A server loses its roles when it is removed, so the caller's goes last.
+    let (own, mut servers) = (members::own_server(admin).await, outcome.servers.clone());
+    servers.sort_by_key(|it| Some(it) == own.as_ref());
+    for node in &servers {
         patiently(async || {
             members::remove_with_site(node, &args.how.reason, admin, inner(form)).await
         })
