@@ -241,16 +241,16 @@ impl Provider {
         let (share, timeouts) =
             if fault == Fault::BalancerIntermittent { (0.25, 1.0) } else { (0.15, 2.0) };
         let slack = timeouts * self.patience.as_secs_f64();
-        let suffered = self.customer.downtime(start);
-        let reported = wait::for_success(CALM, || {
-            let reported = self.reported(since)?;
+        // Both records go on, and a busy machine can add an outage of its own.
+        let (suffered, reported) = wait::for_success(CALM, || {
+            let (suffered, reported) = (self.customer.downtime(start), self.reported(since)?);
             let is_close =
                 |at: usize| (reported[at] - suffered[at]).abs() <= slack.max(share * suffered[at]);
             ensure!(
                 (0..3).all(is_close),
                 "the client lost {suffered:?} s, the report has {reported:?}"
             );
-            Ok(reported)
+            Ok((suffered, reported))
         })?;
         eprintln!(
             "{fault:?}: client {suffered:?} s, report {reported:.1?} s, incident {public_after:.0?}"
