@@ -85,7 +85,7 @@ fn main() -> ExitCode {
         }
         Err(error) => Err(error.into()),
     };
-    match done {
+    match done.map_err(target::blame_expiry) {
         Ok(()) => ExitCode::from(exit::Exit::Done as u8),
         Err(failure) => {
             form.fail(&failure);

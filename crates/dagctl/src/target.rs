@@ -5,6 +5,7 @@
 //! only shows.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use certificates::pem;
@@ -176,11 +177,26 @@ pub fn of(cluster: &LocalCluster) -> Result<Target> {
     Ok(Target { nodes: known.collect(), folder, way: cluster.way()? })
 }
 
+/// Whether the saved profile's certificate was found to have expired.
+static HAS_EXPIRED: AtomicBool = AtomicBool::new(false);
+
+/// Replaces the advice to look at the network, if the nodes did not respond because the profile has expired.
+pub fn blame_expiry(failure: Failure) -> Failure {
+    match failure.exit == Exit::Unreachable && HAS_EXPIRED.load(Ordering::Relaxed) {
+        true => failure.next(
+            "on a server: dagctl invite NAME --operator    \
+             (with the CA keys on this machine: dagctl invite NAME --renew)",
+        ),
+        false => failure,
+    }
+}
+
 /// A node may just close the connection, which looks like a fault of the network.
 fn warn_of_expiry(files: &TlsArgs) {
     let Some(file) = &files.tls_certificate else { return };
     let expiry = pem::load("profile", file, |text| pem::expiry(&pem::chain(text)?[0]));
     if expiry.is_ok_and(|(_, end)| SystemTime::UNIX_EPOCH + end < SystemTime::now()) {
+        HAS_EXPIRED.store(true, Ordering::Relaxed);
         let file = file.display();
         crate::output::warn(&format!(
             "warning: {file} has expired, so the nodes reject it. See docs/upkeep.md."

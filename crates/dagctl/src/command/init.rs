@@ -323,12 +323,23 @@ async fn create(
     let admin = admin.because("dagctl init".into()).at_least(Duration::from_secs(60));
     let workstation = Some(own).filter(|own| !own.is_node());
     if let Some(point) = args.point() {
-        // No role is enforced before the first grant, so the gateways work during the restore.
         let quiet = if form == Form::Json { Form::Quiet } else { form };
-        let restored = dag::restore::apply(point, &file, admin.way(), quiet).await;
-        let granted = cluster::grant(layout.nodes.iter().chain(workstation), &admin);
+        let grant = || cluster::grant(layout.nodes.iter().chain(workstation), &admin);
+        // No role is enforced before the first grant, so it does not wait for a restore that may be interrupted.
+        let early_grant = async {
+            while !admin.get_status().await.is_ok_and(|it| !it.databases.is_empty())
+                || grant().await.is_err()
+            {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+            std::future::pending().await
+        };
+        let restored = tokio::select! {
+            restored = dag::restore::apply(point, &file, admin.way(), quiet) => restored,
+            never = early_grant => never,
+        };
         if restored.is_ok() || admin.get_status().await.is_ok() {
-            granted.await?;
+            grant().await?;
         }
         restored?;
         return cluster::limit_servers(&admin).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use dag_api::admin::v1::PostfixState;
 use files::Access;
@@ -33,8 +33,13 @@ const COMPARED: [&str; 14] = [
 ];
 /// Filters, whose addresses may differ. Only their number is compared.
 const COUNTED: [&str; 3] = ["content_filter", "non_smtpd_milters", "smtpd_milters"];
-const OTHERS: [&str; 4] =
-    ["config_directory", "daemon_directory", "tls_server_sni_maps", "virtual_mailbox_maps"];
+const OTHERS: [&str; 5] = [
+    "config_directory",
+    "daemon_directory",
+    "queue_directory",
+    "tls_server_sni_maps",
+    "virtual_mailbox_maps",
+];
 const SNI_MAP: &str = "holdfast-sni";
 const QUEUE_INTERVAL: Duration = Duration::from_secs(30);
 /// How many deferred messages are retried after each reading of the queue.
@@ -49,6 +54,8 @@ pub struct Watch {
     queue: Option<(Instant, (u64, u64))>,
     /// The messages that were retried then.
     retried: Vec<String>,
+    /// When the gateway created its socket for lookups, as of the previous look.
+    socket: Option<Option<SystemTime>>,
 }
 
 impl Watch {
@@ -58,6 +65,12 @@ impl Watch {
         let is_stopped = !is_running(&settings).await?;
         // A restart is no finding.
         let running = !(std::mem::replace(&mut self.was_stopped, is_stopped) && is_stopped);
+        // An smtpd process remembers a failed lookup until it ends, and would go on deferring that recipient.
+        let socket = lookup_socket_time(&settings);
+        let is_new = self.socket.replace(socket).is_some_and(|it| it != socket);
+        if is_new && socket.is_some() && !is_stopped {
+            run(&["postfix", "reload"]).await?;
+        }
         if self.queue.is_none_or(|(read, _)| read.elapsed() >= QUEUE_INTERVAL) {
             let now = jiff::Timestamp::now().as_second().unsigned_abs();
             let queue = Queue::parse(&run(&["postqueue", "-j"]).await?);
@@ -151,6 +164,14 @@ async fn settings(place: &Place) -> Result<Option<BTreeMap<&'static str, String>
         .map(|name| (name, value(name).unwrap_or_default().trim().to_owned()))
         .collect();
     Ok(settings["virtual_mailbox_maps"].contains("/lookup:recipient").then_some(settings))
+}
+
+/// The gateway creates the socket anew at each start.
+fn lookup_socket_time(settings: &BTreeMap<&str, String>) -> Option<SystemTime> {
+    let mut tables = settings["virtual_mailbox_maps"].split([',', ' ', '\t']);
+    let socket =
+        tables.find_map(|it| it.strip_prefix("socketmap:unix:")?.strip_suffix(":recipient"))?;
+    Path::new(&settings["queue_directory"]).join(socket).metadata().ok()?.modified().ok()
 }
 
 /// `postfix status` would write to the mail log each time. `master -t` succeeds if no master is running.

@@ -157,7 +157,7 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
         .map_err(resumable)?;
     }
     form.print(&outcome, |_| {
-        format!("Site {site} is removed. Stop its servers, and erase their disks.")
+        format!("Site {site} is removed. Stop its servers, and erase their disks once no mail is missing.")
     })
 }
 

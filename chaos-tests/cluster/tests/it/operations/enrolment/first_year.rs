@@ -120,7 +120,7 @@ async fn certificates_renew_unless_blocked_and_the_backup_restores_through_init(
     ensure!([fs::read(&blocked)?, fs::read(&key)?] == unchanged);
     fleet.serves("n2", &authority)?;
     // Nothing renews a person's certificate unasked, but the CA keys still help after its expiry.
-    eventually(|| fleet.refuses("laptop", "cert list", "docs/upkeep.md"))?;
+    eventually(|| fleet.refuses("laptop", "cert list", "dagctl invite NAME --operator"))?;
     fleet.run("laptop", "invite desk --renew")?;
     fleet.run("laptop", "cert list")?;
     eventually(|| fleet.run("n3", "backup status"))?;
