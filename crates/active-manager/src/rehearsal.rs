@@ -34,6 +34,8 @@ pub const CANARY: &str = "rehearsal-canary";
 const RETRY_MS: u64 = 3_600_000;
 /// The longest text in a report.
 const TEXT_CHARS_MAX: usize = 600;
+/// The longest list of a check's problems.
+const PROBLEMS_CHARS_MAX: usize = 4_000;
 /// How many items a text lists.
 const LISTED: usize = 3;
 
@@ -54,7 +56,7 @@ impl CheckRecord {
         Self {
             name: name.into(),
             state: state.into(),
-            found: bounded(found),
+            found: cut(found, PROBLEMS_CHARS_MAX),
             advice: bounded(advice),
         }
     }
@@ -214,7 +216,11 @@ pub fn listed(items: &[String]) -> String {
 }
 
 fn bounded(text: &str) -> String {
-    match text.char_indices().nth(TEXT_CHARS_MAX) {
+    cut(text, TEXT_CHARS_MAX)
+}
+
+fn cut(text: &str, characters: usize) -> String {
+    match text.char_indices().nth(characters) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text.into(),
     }

@@ -34,10 +34,36 @@ fn probes(scene: &Scene, condition: Condition) -> Probes {
 }
 
 fn planned(scene: &Scene, level: Level, probes: &Probes, skip: &[&str]) -> RehearsalPlan {
-    let evidence = Evidence { reports: &scene.reports, asked: Millis(0), drift: Ok(&[]), probes };
+    let (reports, asked) = (&scene.reports, Millis(0));
+    let evidence = Evidence { reports, asked, drift: Ok(&[]), machines: &[], probes };
     let skip = skip.iter().map(ToString::to_string).collect();
     let hold_ms = if level == Level::Full { 60_000 } else { 0 };
     plan(&scene.control, evidence, &Wish { site: "B".into(), level, hold_ms, skip })
+}
+
+#[test]
+fn the_check_of_drift_names_every_difference() {
+    let scene = scene();
+    let finding = |number| crate::lint::Finding {
+        code: crate::lint::Code::SettingsDiffer,
+        subject: "gateways".into(),
+        node: None,
+        database: None,
+        found: format!("setting {number} {}", "differs ".repeat(20)),
+        advice: String::new(),
+    };
+    let evidence = Evidence {
+        reports: &scene.reports,
+        asked: Millis(0),
+        drift: Ok(&[1, 2, 3, 4, 5].map(finding)),
+        machines: &["Postfix is not running on n4".into()],
+        probes: &probes(&scene, Condition::Good(0)),
+    };
+    let wish = Wish { site: "B".into(), level: Level::Check, hold_ms: 0, skip: Vec::new() };
+    let record = plan(&scene.control, evidence, &wish).record;
+    assert_eq!(forbidding(&record), ["drift"]);
+    let found = &record.checks.iter().find(|it| it.name == "drift").unwrap().found;
+    assert!(["setting 1", "setting 5", "Postfix"].iter().all(|it| found.contains(it)), "{found}");
 }
 
 fn full(scene: &Scene) -> RehearsalPlan {

@@ -77,6 +77,7 @@ impl Loss {
         let now_ms = jiff::Timestamp::now().as_millisecond().unsigned_abs();
         let mut all = Self::all(status, |it| database(&it.database_name));
         all.retain(|it| it.merge == Merge::Pending || it.until_ms + TRACE_MS > now_ms);
+        all.sort_by_key(|it| it.merge == Merge::Finished);
         all
     }
 

@@ -49,6 +49,8 @@ pub struct Evidence<'a> {
     pub asked: Millis,
     /// The differences between the sites, or why they are unknown.
     pub drift: Result<&'a [Finding], &'a str>,
+    /// How the servers' Postfix and gateways differ: in their settings, or because they are stopped.
+    pub machines: &'a [String],
     /// The consoles' results.
     pub probes: &'a Probes,
 }
@@ -83,7 +85,7 @@ pub fn plan(state: &ControlState, evidence: Evidence<'_>, wish: &Wish) -> Rehear
     if wish.level == Level::Full {
         checks.extend([way_back(state, &homes), nothing_runs(state)]);
     }
-    checks.extend([drift(evidence.drift), evidence.probes.check(state, site)]);
+    checks.extend([drift(evidence.drift, evidence.machines), evidence.probes.check(state, site)]);
     for check in checks.iter_mut().filter(|it| it.forbids() && wish.skip.contains(&it.name)) {
         check.set_state(CheckState::Skipped);
     }
@@ -210,20 +212,26 @@ fn nothing_runs(state: &ControlState) -> CheckRecord {
     CheckRecord::of("operation-running", &problems, "no other operation is running", advice)
 }
 
-fn drift(findings: Result<&[Finding], &str>) -> CheckRecord {
-    let advice = "`dagctl lint` shows the differences and how to remove or accept them";
+/// Names every difference, so that one rehearsal finds all of them.
+fn drift(findings: Result<&[Finding], &str>, machines: &[String]) -> CheckRecord {
+    let advice =
+        "`dagctl lint drift` and `dagctl status` show how to remove or accept the differences";
     let findings = match findings {
         Ok(findings) => findings,
         Err(why) => return CheckRecord::new(DRIFT, CheckState::Unknown, why, advice),
     };
     let words = |it: &Finding| format!("{} {}", it.code.name(), it.subject);
     let known = findings.iter().filter(|it| it.code.name() != "DRIFT_UNKNOWN");
-    let differences: Vec<String> = known.map(words).collect();
+    let known = known.map(|it| format!("{}: {}", words(it), it.found));
+    let differences: Vec<String> = known.chain(machines.iter().cloned()).collect();
     if differences.is_empty() && !findings.is_empty() {
         let unknown: Vec<String> = findings.iter().map(words).collect();
         return CheckRecord::new(DRIFT, CheckState::Unknown, &listed(&unknown), advice);
     }
-    CheckRecord::of(DRIFT, &differences, "the sites do not differ", advice)
+    match differences.is_empty() {
+        true => CheckRecord::new(DRIFT, CheckState::Passed, "the sites do not differ", advice),
+        false => CheckRecord::new(DRIFT, CheckState::Failed, &differences.join("; "), advice),
+    }
 }
 
 fn token(state: &ControlState, wish: &Wish, homes: &[Destination]) -> String {

@@ -9,7 +9,8 @@ use dag_types::DatabaseId;
 use super::Period;
 use crate::admin::{Admin, Client, members};
 use crate::customer::Customer;
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
+use crate::served::Entry;
 use crate::target::Target;
 use crate::trace::Search;
 
@@ -38,7 +39,10 @@ impl Homes {
         let mut filter = SearchMessageTraceRequest::default();
         match customer {
             Customer::Mailbox(address) => {
-                filter.mailbox_id = search.locate(address).await?.value.mailbox_id;
+                filter.mailbox_id = match search.locate(address).await {
+                    Ok(found) => found.value.mailbox_id,
+                    Err(failure) => return Err(explain_forward(failure, address, viewer).await),
+                };
             }
             Customer::Domain(domain) => filter.recipient_domains = domain.spellings(),
         }
@@ -153,6 +157,17 @@ pub(super) fn matches(
 
 pub(super) fn name(status: &GetStatusResponse, id: DatabaseId) -> Option<String> {
     status.databases.iter().find(|it| it.database_id == id.0).map(|it| it.name.clone())
+}
+
+/// A forward has no trace of its own. Its mail and its periods of loss are those of its targets.
+async fn explain_forward(failure: Failure, address: &str, viewer: &Admin) -> Failure {
+    let targets = Entry::read(address, viewer).await.map(|it| it.resolution.targets);
+    match &*targets.unwrap_or_default() {
+        [] => failure,
+        all @ [first, ..] => Failure { why: Vec::new(), ..failure }
+            .why(format!("it is a forward to {}, and has no mailbox", all.join(", ")))
+            .next(format!("dagctl report {first}")),
+    }
 }
 
 #[cfg(test)]

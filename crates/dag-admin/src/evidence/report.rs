@@ -236,6 +236,6 @@ impl Remark {
     pub(super) const EARLIER_LOSSES: Self = Self {
         code: "earlier-losses",
         text: "A period of possible loss is listed for 13 months, unless a later one followed it before \
-               the upgrade to release 0.4. Restores from a backup or snapshot are not listed.",
+               the cluster had DAG version 4. Restores from a backup or snapshot are not listed.",
     };
 }

@@ -61,9 +61,10 @@ impl Person {
             let wanted = either(method.delegate_roles.or(method.roles));
             return Err(forbidden("console-role-missing", "This console may not do that for you.")
                 .why(format!("It needs the role {wanted}, which {console} does not have."))
-                .next(
-                    "An operator can add it with `dagctl access grant`. Until then, use `dagctl`.",
-                ));
+                .next(format!(
+                    "An operator can add it to the roles of {console} with `dagctl access grant`. \
+                     Until then, use `dagctl`.",
+                )));
         }
         Ok(())
     }

@@ -8,11 +8,12 @@ use std::time::Duration;
 use active_manager::control::command::{BeginOperation, RemoveDatabase};
 use active_manager::control::rehearsal::{BeginRehearsal, Level, RehearsalRecord};
 use active_manager::control::{ControlState, OperationKind, Order, Outcome};
+use active_manager::health::Code;
 use active_manager::rehearsal::plan::{self, Evidence, HOLD_MS, RehearsalPlan, SKIPPABLE, Wish};
 use active_manager::rehearsal::{self, OBJECT, course};
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_types::{DagVersion, Millis};
+use dag_types::{DagVersion, Millis, NodeId};
 use tokio::time::Instant;
 
 pub use self::steps::Rehearse;
@@ -81,7 +82,17 @@ impl Leader {
         let drift = self.node.drift_findings().await;
         let began = Instant::now();
         let reports = self.node.ask_all(STALE).await;
+        let is_in_site = |node| state.site_of(NodeId(node)) == wish.site;
+        let differs = |it: &api::Warning| {
+            let is = |code: Code| it.code == code.name();
+            is(Code::PostfixDiffers)
+                || ((is(Code::PostfixStopped) || is(Code::GatewayStopped))
+                    && is_in_site(it.node_id))
+        };
+        let machines = self.node.machine_warnings().into_iter().filter(differs);
+        let machines = Vec::from_iter(machines.map(|it| format!("{}: {}", it.code, it.message)));
         let evidence = Evidence {
+            machines: &machines,
             reports: &reports,
             asked: Millis(began.elapsed().as_millis() as u64),
             drift: drift.as_deref().map_err(|problem| problem.message.as_str()),

@@ -98,7 +98,7 @@ impl Report {
         };
         let remarks = remarks(term, found);
         Self {
-            doubts: doubts(found, listing.as_ref().err(), status),
+            doubts: doubts(found, listing.as_ref(), status),
             service: service(found, listing.as_ref().ok(), status),
             tables: listing.as_ref().map(|it| it.tables(status)).unwrap_or_default(),
             mailbox,
@@ -125,7 +125,13 @@ fn service(
     Some((service_mark(&service), words::prose(&service.reasons.join(" "))))
 }
 
-fn doubts(found: &Findings, unlisted: Option<&Failure>, status: &GetStatusResponse) -> Vec<Doubt> {
+fn doubts(
+    found: &Findings,
+    listing: Result<&Listing, &Failure>,
+    status: &GetStatusResponse,
+) -> Vec<Doubt> {
+    let entry = listing.ok().and_then(|it| it.entry.as_ref());
+    let is_forward = entry.is_some_and(|it| it.resolution.forwarded);
     let names = Names::of(status);
     let why = |failure: &Failure| match failure.is(Reason::NotActiveCopy) {
         true => "No active copy responds.".to_owned(),
@@ -134,6 +140,7 @@ fn doubts(found: &Findings, unlisted: Option<&Failure>, status: &GetStatusRespon
     let mut doubts = Vec::new();
     let mut add = |title, text: String| doubts.push(Doubt { title, text: UserText::new(text) });
     match &found.account {
+        Account::Unknown(_) if is_forward => {}
         Account::Unknown(failure) if found.field.is_none() || found.is_about_address() => add(
             "This mailbox may exist.",
             format!("A current copy of the directory could not be read. {}", why(failure)),
@@ -145,7 +152,7 @@ fn doubts(found: &Findings, unlisted: Option<&Failure>, status: &GetStatusRespon
         }
         _ => {}
     }
-    if let Some(failure) = unlisted {
+    if let Err(failure) = listing {
         add("Accounts and forwards could not be read.", why(failure));
     }
     let is_concerned = |database: &str| match &found.account {

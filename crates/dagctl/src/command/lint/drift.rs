@@ -128,7 +128,7 @@ impl Drift {
             text += "\nNo gateway has reported. Gateways of earlier releases do not report.";
         }
         if self.differences.is_empty() {
-            text += "\n\nThese machines do not differ.";
+            text += "\n\nThese machines do not differ. `dagctl status` compares their Postfix.";
         }
         for DifferenceLine { id, code, subject, found, state, age_ms, due_in_ms } in
             &self.differences
