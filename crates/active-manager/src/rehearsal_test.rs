@@ -30,7 +30,16 @@ fn probes(scene: &Scene, condition: Condition) -> Probes {
     Probes {
         gateways: BTreeMap::from([(("B".into(), "mx".into()), Condition::Good(0))]),
         databases: BTreeMap::from([(scene.database("DB1").id(), condition)]),
+        ..Probes::default()
     }
+}
+
+#[test]
+fn a_mail_server_that_fails_its_probe_fails_the_check() {
+    let scene = scene();
+    let faults = ["the mail server at mx".into()].into();
+    let probes = Probes { faults, ..probes(&scene, Condition::Good(0)) };
+    assert_eq!(forbidding(&planned(&scene, Level::Check, &probes, &[]).record), ["probes"]);
 }
 
 fn planned(scene: &Scene, level: Level, probes: &Probes, skip: &[&str]) -> RehearsalPlan {

@@ -184,7 +184,7 @@ static HAS_EXPIRED: AtomicBool = AtomicBool::new(false);
 pub fn blame_expiry(failure: Failure) -> Failure {
     match failure.exit == Exit::Unreachable && HAS_EXPIRED.load(Ordering::Relaxed) {
         true => failure.next(
-            "on a server: dagctl invite NAME --operator    \
+            "on a server: dagctl invite NAME --operator --address IP    \
              (with the CA keys on this machine: dagctl invite NAME --renew)",
         ),
         false => failure,

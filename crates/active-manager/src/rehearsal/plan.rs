@@ -49,7 +49,7 @@ pub struct Evidence<'a> {
     pub asked: Millis,
     /// The differences between the sites, or why they are unknown.
     pub drift: Result<&'a [Finding], &'a str>,
-    /// How the servers' Postfix and gateways differ: in their settings, or because they are stopped.
+    /// How the servers' Postfix and gateways differ: in their settings, or because they are stopped or unwatched.
     pub machines: &'a [String],
     /// The consoles' results.
     pub probes: &'a Probes,

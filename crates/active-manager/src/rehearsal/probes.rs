@@ -1,6 +1,6 @@
 //! What the consoles' probes say about a site. Unmeasured never counts as good.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -33,6 +33,8 @@ pub struct Probes {
     pub gateways: BTreeMap<(String, String), Condition>,
     /// As their users see them.
     pub databases: BTreeMap<DatabaseId, Condition>,
+    /// The mail servers that fail, and the addresses whose certificates clients reject.
+    pub faults: BTreeSet<String>,
 }
 
 impl Probes {
@@ -61,7 +63,8 @@ impl Probes {
         let named = |is_meant: fn(&Condition) -> bool| -> Vec<String> {
             all.iter().filter(|(_, it)| is_meant(it)).map(|(name, _)| name.clone()).collect()
         };
-        let failing = named(|it| matches!(it, Condition::Failing(_)));
+        let mut failing = named(|it| matches!(it, Condition::Failing(_)));
+        failing.extend(self.faults.iter().cloned());
         let unmeasured = named(|it| *it == Condition::Unmeasured);
         let unknown = |found: &str| {
             let advice = format!(

@@ -164,9 +164,11 @@ async fn explain_forward(failure: Failure, address: &str, viewer: &Admin) -> Fai
     let targets = Entry::read(address, viewer).await.map(|it| it.resolution.targets);
     match &*targets.unwrap_or_default() {
         [] => failure,
-        all @ [first, ..] => Failure { why: Vec::new(), ..failure }
+        all => Failure { why: Vec::new(), ..failure }
             .why(format!("it is a forward to {}, and has no mailbox", all.join(", ")))
-            .next(format!("dagctl report {first}")),
+            .next(
+                "ask for the report of a target that has a mailbox here, or for that of the domain",
+            ),
     }
 }
 

@@ -86,7 +86,9 @@ impl Leader {
         let differs = |it: &api::Warning| {
             let is = |code: Code| it.code == code.name();
             is(Code::PostfixDiffers)
-                || ((is(Code::PostfixStopped) || is(Code::GatewayStopped))
+                || ([Code::PostfixStopped, Code::GatewayStopped, Code::UpkeepFailing]
+                    .into_iter()
+                    .any(is)
                     && is_in_site(it.node_id))
         };
         let machines = self.node.machine_warnings().into_iter().filter(differs);

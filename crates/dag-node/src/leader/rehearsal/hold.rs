@@ -124,7 +124,11 @@ pub(super) fn probes(node: &Node) -> Probes {
     let mut probes = Probes::default();
     let now_ms = node.wall().0;
     for console in node.probe_results() {
-        for result in console.report.into_iter().flat_map(|report| report.probes) {
+        let report = console.report.unwrap_or_default();
+        let places = [api::FaultPlace::MailServer, api::FaultPlace::Certificate];
+        let faults = report.findings.into_iter().filter(|it| places.contains(&it.place()));
+        probes.faults.extend(faults.map(|it| it.subject));
+        for result in report.probes {
             let states = [result.receiving(), result.reading()];
             let condition = if states.contains(&api::ProbeState::Failing) {
                 Condition::Failing(result.failing_ms.saturating_add(console.age_ms))
