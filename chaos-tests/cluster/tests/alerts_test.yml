@@ -175,6 +175,30 @@ tests:
         expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
         exp_samples: []
 
+  - name: an old outbox warns across a failover, and lessons may wait longer than mail
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x60'
+      - series: 'holdfast_outbox_oldest_seconds{instance="n1", database="DB1", kind="mail"}'
+        values: '0+60x37 stale'
+      - series: 'holdfast_outbox_oldest_seconds{instance="n2", database="DB1", kind="mail"}'
+        values: '_x38 2280+60x6 0x15'
+      - series: 'holdfast_outbox_oldest_seconds{instance="n1", database="DB2", kind="lesson"}'
+        values: '19200+60x60'
+    promql_expr_test:
+      - eval_time: 33m
+        expr: count by (alertname, severity, database, kind) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 39m
+        expr: count by (alertname, severity, database, kind) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastGatewayOutboxStalled", severity="warning", database="DB1", kind="mail"}', value: 1}
+      - eval_time: 50m
+        expr: count by (alertname, severity, database, kind) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastGatewayOutboxStalled", severity="warning", database="DB2", kind="lesson"}', value: 1}
+
   - name: certificates warn 14 days ahead and after expiry, unless there are none
     interval: 1m
     input_series:

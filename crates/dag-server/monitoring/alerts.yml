@@ -327,6 +327,18 @@ groups:
           description: "Messages are waiting in the mail servers' queues. Run `journalctl -u holdfast-front` on the gateway to see why."
           runbook: docs/runbooks/gateway-down.md
 
+      # The active copy reports the age, so this also fires if no gateway is configured to send. The longest pause
+      # between two attempts is 16 minutes. Lessons are not urgent, and wait whenever any site's Rspamd is down.
+      - alert: HoldfastGatewayOutboxStalled
+        expr: max by (database, kind) (holdfast_outbox_oldest_seconds{kind="mail"} > 1800 or holdfast_outbox_oldest_seconds{kind="lesson"} > 6 * 3600)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "No gateway sends the oldest {{ $labels.kind }} in the outbox of {{ $labels.database }}"
+          description: "Redirects and vacation replies, or lessons for Rspamd, are waiting. Run `journalctl -u holdfast-front -p warning` on the gateways to see why."
+          runbook: docs/runbooks/outbox.md
+
       # The metric is 0 if the gateway has no such certificate.
       - alert: HoldfastGatewayCertificateEnds
         expr: (holdfast_front_certificate_end_seconds > 0) - time() < 14 * 86400
