@@ -1,5 +1,6 @@
 //! The gateway before three copies, in turn with other servers.
 
+mod dovecot;
 mod logins;
 
 use std::fs;
@@ -55,8 +56,10 @@ enum Part {
     Idle,
     Large,
     Failover,
-    /// Starts its own Dovecot, and ignores `--peer`
+    /// This and the next two start their own Dovecot, and ignore `--peer`
     Logins,
+    Filters,
+    Pop3,
 }
 
 #[derive(Debug, Clone)]
@@ -125,7 +128,7 @@ impl Gateway {
             format!(
                 "nodes = {nodes:?}\ninsecure = true\nlog_level = 'warn'\n{source}\nimap.create_mailboxes = true\n\
          lmtp.create_mailboxes_in = ['example.org']\ntls = {{ certificate = 'front.pem', key = 'front.key' }}\n\
-         listen = {{ lmtp = '{lmtp}', imap = '{imap}', imaps = '{imaps}' }}"
+         listen.lmtp = '{lmtp}'\nlisten.imap = '{imap}'\nlisten.imaps = '{imaps}'"
             ),
         )?;
         let mut command =
@@ -170,6 +173,10 @@ pub async fn run(
             Part::Idle => bench.idle(&authority, &gateway).await?,
             Part::Large => bench.large().await?,
             Part::Failover => bench.failover().await?,
+            Part::Filters => {
+                bench.results = dovecot::filters(&bench.arena, &gateway, folder, seconds).await?;
+            }
+            Part::Pop3 => bench.results = dovecot::pop3(&bench.arena, &authority, folder).await?,
             Part::Logins => {
                 bench.results = logins::measure(&bench.arena, &authority, folder, seconds).await?;
             }
@@ -191,23 +198,8 @@ impl Bench {
     async fn lmtp(&mut self) -> anyhow::Result<()> {
         for (run, sessions) in (1..=2 * ROUNDS).zip([64, 1].into_iter().cycle()) {
             for (at, server) in self.servers.clone().into_iter().enumerate() {
-                let open = async |_| Wire::lmtp(dial(server.lmtp).await?).await.map(Mutex::new);
-                let wires = try_join_all((0..sessions).map(open)).await?;
-                let deliver = async |client: usize, mail: bytes::Bytes| {
-                    wires[client].lock().await.deliver(client, &mail).await
-                };
-                let tally = load::closed_by(
-                    &Supply::new(4_096, run),
-                    sessions,
-                    Window::after_warm_up(self.seconds),
-                    deliver,
-                )
-                .await?;
-                self.note(
-                    at,
-                    &format!("4 KB mails a second by {sessions} LMTP sessions"),
-                    tally.acknowledged as f64 / self.seconds.as_secs_f64(),
-                );
+                let rate = lmtp_rate(server.lmtp, sessions, run, self.seconds).await?;
+                self.note(at, &format!("4 KB mails a second by {sessions} LMTP sessions"), rate);
             }
         }
         Ok(())
@@ -346,6 +338,22 @@ impl Bench {
         }
         Ok(())
     }
+}
+
+async fn lmtp_rate(
+    server: SocketAddr,
+    sessions: usize,
+    run: u64,
+    seconds: Duration,
+) -> anyhow::Result<f64> {
+    let open = async |_| Wire::lmtp(dial(server).await?).await.map(Mutex::new);
+    let wires = try_join_all((0..sessions).map(open)).await?;
+    let deliver = async |client: usize, mail: bytes::Bytes| {
+        wires[client].lock().await.deliver(client, &mail).await
+    };
+    let (supply, window) = (Supply::new(4_096, run), Window::after_warm_up(seconds));
+    let tally = load::closed_by(&supply, sessions, window, deliver).await?;
+    Ok(tally.acknowledged as f64 / seconds.as_secs_f64())
 }
 
 async fn fill(

@@ -1,4 +1,4 @@
-//! Clients of LMTP and IMAP that do little themselves.
+//! Clients of LMTP, IMAP and POP3 that do little themselves.
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
@@ -45,10 +45,15 @@ pub async fn wait_listening(address: SocketAddr) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A connection of either protocol.
+/// A connection of any of these protocols.
 pub struct Wire<S = TcpStream>(BufReader<S>);
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
+    /// Before the greeting.
+    pub fn new(stream: S) -> Self {
+        Self(BufReader::with_capacity(64 << 10, stream))
+    }
+
     /// Behind LHLO.
     pub async fn lmtp(stream: S) -> anyhow::Result<Self> {
         let mut wire = Self(BufReader::new(stream));
@@ -64,7 +69,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
 
     /// With a user's INBOX selected.
     pub async fn imap(stream: S, number: usize) -> anyhow::Result<Self> {
-        let mut wire = Self(BufReader::with_capacity(64 << 10, stream));
+        let mut wire = Self::new(stream);
         wire.command(&format!("LOGIN {} {PASSWORD}", user(number))).await?;
         wire.command("SELECT INBOX").await.map(|_| wire)
     }
@@ -114,7 +119,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         self.0.write_all(bytes).await?;
         let (mut line, mut literals) = (String::new(), 0);
         while !line.starts_with(last) {
-            ensure!(!line.starts_with(['t', '4', '5']), "{line}");
+            // The lines of a POP3 listing or message can start with anything.
+            let is_error = line.starts_with(['t', '4', '5']) && !last.starts_with('.');
+            ensure!(!is_error && !line.starts_with("-ERR"), "{line}");
             line.clear();
             ensure!(self.0.read_line(&mut line).await? > 0, "the connection is closed");
             if let Some((_, size)) = line.strip_suffix("}\r\n").and_then(|it| it.rsplit_once('{')) {

@@ -57,7 +57,7 @@ pub struct Front {
 }
 
 impl Front {
-    /// With further settings, as dotted keys.
+    /// With further settings, as dotted keys. In those of `listen`, `HOST` is the gateway's address.
     pub async fn up(settings: &str) -> anyhow::Result<Self> {
         Self::before(setup::with_database(Scratch::shape("two-servers")).await?, settings)
     }
@@ -68,11 +68,16 @@ impl Front {
         let (folder, host) = (cluster.folder(), last.peers.ip());
         let servers = cluster.nodes().iter().filter(|node| node.name != "w");
         let nodes: Vec<String> = servers.map(|node| node.clients.to_string()).collect();
+        let is_listener = |line: &&str| line.starts_with("listen.");
+        let (listeners, settings): (Vec<_>, Vec<_>) = settings.lines().partition(is_listener);
+        let listeners =
+            listeners.join("\n").replace("listen.", "").replace("HOST", &host.to_string());
+        let settings = settings.join("\n");
         let settings = format!(
             "nodes = {nodes:?}\ninsecure = true\nimap.create_mailboxes = true\n{settings}\n\
              [auth]\npasswd_file = 'users'\nmaster_file = 'masters'\ndomain = 'example.org'\n\
              probe_password_file = 'probe-password'\n\
-             [listen]\nlmtp = '{host}:{LMTP}'\nimap = '{host}:{IMAP}'\nreading_room = '{host}:{READING_ROOM}'\nweb = '{host}:{WEB}'"
+             [listen]\n{listeners}\nlmtp = '{host}:{LMTP}'\nimap = '{host}:{IMAP}'\nreading_room = '{host}:{READING_ROOM}'\nweb = '{host}:{WEB}'"
         );
         let process = GatewayProcess::prepare(cluster.bins(), folder, host, &settings)?;
         fs::write(folder.join("masters"), "lda:{PLAIN}secret::::::delivers\n")?;

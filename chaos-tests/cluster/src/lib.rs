@@ -52,6 +52,7 @@ pub mod ops;
 pub mod power;
 pub mod prometheus;
 pub mod public;
+pub mod relay;
 pub mod s3_proxy;
 pub mod s3_server;
 pub mod scripted_imap;

@@ -22,6 +22,7 @@
 //! | [`promise`] | what a copy told, and must still know after a loss of power |
 //! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`mixed`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, two versions, an older disk, a leader with a new disk, a site that is activated over |
 //! | [`parted_sites`] | accounts, addresses, holds, rights and mail that change at two parted sites, and their merge |
+//! | [`filters`] | redirects and replies under power cuts, moves and the loss of a site |
 //! | [`clock_jumps`] | wall clocks that jump on some or all nodes, with restarts and failovers |
 //! | [`indexing`], [`index_check`] | a mailbox whose index meets power cuts, corruption and moves; searches compared with the scan |
 //! | [`bad_bodies`] | bodies that go bad on all copies at once, beside a reseed and a power cut |
@@ -37,6 +38,7 @@ pub mod clock_jumps;
 pub mod damage;
 pub mod dice;
 pub mod faults;
+pub mod filters;
 pub mod flip;
 pub mod gates;
 pub mod growth;

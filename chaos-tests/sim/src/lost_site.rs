@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
+use dag_api::{Problem, Reason};
 use dag_node::store::machine::View;
 use dag_types::{DatabaseId, MailboxId};
 use directory::accounts::{self, AccountChange, Effect, SetAccounts};
@@ -23,6 +24,8 @@ use directory::{Order, Outcome as DirectoryOutcome};
 use history::op::Seen;
 use mailbox::command::{Content, CreateMailbox, Deliver, Parsed, Recipient};
 use mailbox::{Operation, Outcome};
+use mailbox_service::MailboxServer;
+use mailbox_service::pools::Pools;
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -97,6 +100,10 @@ pub(crate) struct Side {
 }
 
 impl Side {
+    /// Efforts for [`Side::call`].
+    pub const ONCE: (u64, u64) = (1, 10_000);
+    pub const UNTIL_KNOWN: (u64, u64) = (60, 10_000);
+
     pub fn of(place: u64, witness: bool) -> Self {
         let nodes = (1..=DATA_NODES).filter(|node| site(*node) == place);
         Self {
@@ -111,6 +118,41 @@ impl Side {
             node.paused_ms.is_none() && node.group(database).is_some_and(|it| it.serving().is_ok())
         };
         self.nodes.iter().copied().find(serves)
+    }
+
+    /// Calls a handler on the node that serves a database, in at most so many attempts of so many milliseconds.
+    pub fn call<R: Clone, T: Send + 'static, F>(
+        &self,
+        world: &mut World,
+        (attempts, limit_ms): (u64, u64),
+        database: DatabaseId,
+        message: R,
+        method: impl Fn(MailboxServer, tonic::Request<R>) -> F,
+    ) -> Result<T, Problem>
+    where
+        F: Future<Output = Result<tonic::Response<T>, tonic::Status>> + Send + 'static,
+    {
+        let mut failure = Problem::new(Reason::CheckFailed, "the side does not serve the database");
+        for attempt in 0..attempts {
+            world.advance(attempt.min(1) * 500);
+            let Some(node) = self.serving(world, database) else { continue };
+            let mut request = tonic::Request::new(message.clone());
+            request.set_timeout(Duration::from_secs(2));
+            let answer = world.ask(node, limit_ms, |node| {
+                let pools = Pools::new(&node).into();
+                method(MailboxServer::new(node, pools), request)
+            });
+            match answer.map(|it| it.map_err(|status| Problem::from_status(&status))) {
+                Some(Ok(response)) => return Ok(response.into_inner()),
+                Some(Err(Some(problem))) if problem.reason == Reason::InvalidRequest => {
+                    world.find(format!("S9: a request is malformed: {}", problem.message));
+                    return Err(problem);
+                }
+                Some(Err(Some(problem))) if !problem.is_retryable() => return Err(problem),
+                _ => failure = Problem::new(Reason::OutcomeUnknown, "the call has no final answer"),
+            }
+        }
+        Err(failure)
     }
 
     /// It is the primary site, no activation is under way, and all databases are here.

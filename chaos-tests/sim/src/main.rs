@@ -83,6 +83,9 @@ enum Command {
         /// Changes accounts, addresses, holds, rights and mail in both sites, and checks whose they are afterwards.
         #[arg(long, conflicts_with = "accounts")]
         owners: bool,
+        /// Lets a script file, redirect and answer mail in both sites.
+        #[arg(long, conflicts_with_all = ["accounts", "owners"])]
+        filters: bool,
         /// The first seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
@@ -210,10 +213,11 @@ fn carry_out(command: Command) -> anyhow::Result<bool> {
             planted(plant.as_deref())?;
             replay(&file, trace, history)
         }
-        Command::Sites { seed, count, accounts, owners } => {
+        Command::Sites { seed, count, accounts, owners, filters } => {
             let play = match (accounts, owners) {
                 (true, _) => sim::lost_site::with_accounts,
                 (_, true) => sim::parted_sites::run,
+                _ if filters => sim::filters::run,
                 _ => sim::lost_site::run,
             };
             Ok(sites(play, seed, count))

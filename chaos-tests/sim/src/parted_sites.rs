@@ -127,13 +127,13 @@ fn bring_back(scene: &mut Scene<'_>, lost: Side, left: Side) -> Result<Side, Mis
     Ok(lost)
 }
 
-fn cut(world: &mut World, side: &Side) {
+pub(crate) fn cut(world: &mut World, side: &Side) {
     for (from, to) in sides(&side.nodes.iter().copied().collect(), 1..=NODES) {
         world.network.cut(from, to);
     }
 }
 
-fn reconnect(world: &mut World) {
+pub(crate) fn reconnect(world: &mut World) {
     world.network.heal();
     (1..=NODES).for_each(|node| world.start(node));
 }

@@ -267,7 +267,11 @@ impl Server {
 
 /// A mailbox as the API names it.
 pub fn reference(database: DatabaseId, mailbox: MailboxId) -> api::MailboxRef {
-    api::MailboxRef { mailbox_id: mailbox.to_string(), database_id: database.0, actor: Vec::new() }
+    api::MailboxRef {
+        mailbox_id: mailbox.to_string(),
+        database_id: database.0,
+        ..Default::default()
+    }
 }
 
 /// A body as a history names it.

@@ -17,9 +17,12 @@ use crate::source::{self, Opened, Overview, Preference, Source};
 /// Whether a restore of the DAG fills a table gradually.
 fn is_restored(table: Table) -> bool {
     match table {
-        Table::Mailboxes | Table::Accounts | Table::Domains | Table::Forwards | Table::Releases => {
-            true
-        }
+        Table::Mailboxes
+        | Table::Accounts
+        | Table::Domains
+        | Table::Forwards
+        | Table::Releases
+        | Table::Scripts => true,
         Table::Moves => false,
         // These are not saved.
         Table::Addresses

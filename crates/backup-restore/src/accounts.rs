@@ -14,10 +14,11 @@ use dag_api::admin::v1::{FormerOwner, RestoreFormerOwnersRequest};
 use dag_client::ITEMS_MAX;
 use dag_client::v1::{
     AccountChange, AppPassword, DomainChange, Effect, Expectation, Forward, ForwardChange,
-    ItemResult, TextList,
+    ItemResult, SetOperatorScriptRequest, TextList,
 };
 use dag_types::DatabaseId;
 use directory::accounts::release::ReleaseRecord;
+use directory::accounts::scripts::ScriptRecord;
 use directory::accounts::{AccountRecord, DomainRecord, ForwardRecord};
 use directory::table::Table;
 use prost::Message;
@@ -36,6 +37,7 @@ pub struct SavedAccounts {
     domains: BTreeMap<Bytes, DomainRecord>,
     forwards: BTreeMap<Bytes, ForwardRecord>,
     releases: BTreeMap<Bytes, ReleaseRecord>,
+    scripts: BTreeMap<Bytes, ScriptRecord>,
 }
 
 impl SavedAccounts {
@@ -48,6 +50,7 @@ impl SavedAccounts {
                 Table::Domains => saved.domains = table(point, kind)?,
                 Table::Forwards => saved.forwards = table(point, kind)?,
                 Table::Releases => saved.releases = table(point, kind)?,
+                Table::Scripts => saved.scripts = table(point, kind)?,
                 // These are restored with the mailboxes.
                 Table::Mailboxes | Table::Moves => {}
                 // These are not saved.
@@ -74,6 +77,7 @@ impl SavedAccounts {
         complete(&mut self.domains, &origin.domains);
         complete(&mut self.forwards, &origin.forwards);
         complete(&mut self.releases, &origin.releases);
+        complete(&mut self.scripts, &origin.scripts);
     }
 
     /// Tells a new DAG which addresses have had other owners.
@@ -150,6 +154,12 @@ impl SavedAccounts {
             for (domain, result) in batch.iter().zip(&results) {
                 warnings.extend(warning(&format!("the domain {}", domain.name), result)?);
             }
+        }
+        for ScriptRecord { name, text, .. } in self.scripts.values().filter(|it| it.text.is_some())
+        {
+            let request =
+                SetOperatorScriptRequest { name: name.clone(), text: text.clone(), only_new: true };
+            client.set_operator_script(request).await?;
         }
         warnings.extend(self.restore(mailboxes, admin).await?);
         warnings.extend(Self::restore_forwards(forwards, &client).await?);

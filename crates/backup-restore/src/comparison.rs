@@ -148,7 +148,12 @@ fn manifest_difference(
         folders,
         subscribed_names,
         recoverable,
+        scripts,
+        active_script,
     } = saved;
+    if (scripts, active_script) != (&restored.scripts, &restored.active_script) {
+        return Some("it has other scripts, or another active one".to_owned());
+    }
     let litigation_hold = settings.litigation_hold || restored.settings.litigation_hold;
     if restored.settings != (Settings { litigation_hold, ..settings.clone() }) {
         return Some("it has other settings, or has lost its hold".to_owned());

@@ -59,6 +59,7 @@ impl Outgoing {
                 // Copies, so that they do not keep their chunks in memory.
                 outline.push((Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value)));
             } else if key[0] != table::REQUEST {
+                let (key, value) = mailbox::backup::restored((key, value));
                 sum.add(&key, &value);
             }
         }
@@ -93,7 +94,7 @@ impl Outgoing {
         {
             if !OUTLINE.contains(&row.0[0]) {
                 bytes += weight(&row);
-                rows.push(row);
+                rows.push(mailbox::backup::restored(row));
             }
         }
         Ok(rows)
@@ -114,15 +115,18 @@ fn prepare_outline(id: MailboxId, saved: &[Row], how: &Preparation) -> Result<Pr
     Ok(prepared)
 }
 
-/// A row with the totals of messages and recoverable items that `source` has. An empty source has none.
+/// A row with the totals of messages, recoverable items and the outbox that `source` has. An empty source has none.
 fn with_totals(key: &[u8], value: &Bytes, source: &[u8]) -> Bytes {
     const CHECKED: &str = "the rows have been checked";
     match key[0] {
         table::MAILBOX => {
-            let MailboxRecord { messages, size_bytes, items, items_bytes, .. } =
-                MailboxRecord::decode(source).expect(CHECKED);
+            let MailboxRecord {
+                messages, size_bytes, items, items_bytes, outgoing, lessons, ..
+            } = MailboxRecord::decode(source).expect(CHECKED);
             let own = MailboxRecord::decode(value.clone()).expect(CHECKED);
-            MailboxRecord { messages, size_bytes, items, items_bytes, ..own }.encode_to_vec().into()
+            MailboxRecord { messages, size_bytes, items, items_bytes, outgoing, lessons, ..own }
+                .encode_to_vec()
+                .into()
         }
         table::FOLDER => {
             let FolderRecord { exists, unseen, deleted, size_bytes, .. } =

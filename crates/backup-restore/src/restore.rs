@@ -15,7 +15,7 @@
 //!   by it. Where that request was carried out long ago and the message is gone since, the next
 //!   number of the same id is used.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use dag_admin::connect::failure;
@@ -262,10 +262,36 @@ pub struct Plan {
     pub folders: Vec<FolderPlan>,
     /// Messages that are left out because they are in another folder now.
     pub moved: usize,
+    /// The scripts that the mailbox lacks, by their names. They come back inactive.
+    pub scripts: BTreeMap<String, String>,
     again: bool,
 }
 
 impl Plan {
+    /// Adds the scripts that are missing, if a whole mailbox is restored into itself.
+    pub async fn add_scripts(
+        &mut self,
+        source: Source<'_>,
+        client: &Client,
+        wish: &Wish,
+    ) -> Result {
+        if wish.folder.is_some()
+            || wish.message.is_some()
+            || wish.to.is_some()
+            || wish.into != wish.address
+        {
+            return Ok(());
+        }
+        self.scripts = source.manifest().await?.scripts;
+        if !self.scripts.is_empty() {
+            let present = client.list_scripts(wish.into.as_str(), Default::default()).await;
+            for script in present.map_err(|error| cannot_restore(&wish.into, &error))?.scripts {
+                self.scripts.remove(&script.name);
+            }
+        }
+        Ok(())
+    }
+
     /// The bytes of the messages that come back.
     pub fn bytes(&self) -> u64 {
         self.folders.iter().map(|folder| folder.bytes).sum()
@@ -273,7 +299,8 @@ impl Plan {
 
     /// Whether carrying it out changes anything.
     pub fn changes(&self) -> bool {
-        self.folders.iter().any(|folder| folder.made || folder.messages > 0)
+        !self.scripts.is_empty()
+            || self.folders.iter().any(|folder| folder.made || folder.messages > 0)
     }
 }
 
@@ -355,7 +382,8 @@ pub async fn plan(
             present.insert(folder.folder_id.as_str(), Present::new(&listed));
         }
     }
-    let mut plan = Plan { folders: Vec::new(), moved: 0, again: wish.again };
+    let mut plan =
+        Plan { folders: Vec::new(), moved: 0, scripts: BTreeMap::new(), again: wish.again };
     for (original, route) in originals.into_iter().zip(routes) {
         let Original { folder, path, rights, messages: mut wanted, is_parent } = original;
         let in_snapshot = wanted.len();
@@ -593,6 +621,13 @@ impl Restore<'_> {
                     (self.told)(bytes);
                 }
             }
+        }
+        for (name, text) in &plan.scripts {
+            let added = self
+                .client
+                .change_script(self.address, dag_admin::manifest::add_script(name, text))
+                .await;
+            restored.problems.extend(added.err().map(|error| format!("script {name}: {error}")));
         }
         Ok(restored)
     }

@@ -26,10 +26,12 @@ pub struct Misconfigured;
 pub struct AlreadyRunning(pub String);
 
 /// What a panic does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub enum PanicPolicy {
     /// It ends the process. This suits a node, which must not continue after a failed safety check.
     Abort,
+    /// The same, unless this function says that the panicking thread is in code whose panics are caught.
+    AbortUnless(fn() -> bool),
     /// It ends only its task, so that one session or page does not take the others with it.
     Unwind,
 }
@@ -37,11 +39,13 @@ pub enum PanicPolicy {
 impl PanicPolicy {
     /// Applies the policy to the whole process.
     pub fn install(self) {
-        if self == Self::Abort {
+        if !matches!(self, Self::Unwind) {
             let report = std::panic::take_hook();
             std::panic::set_hook(Box::new(move |panic| {
                 report(panic);
-                std::process::abort();
+                if !matches!(self, Self::AbortUnless(is_caught) if is_caught()) {
+                    std::process::abort();
+                }
             }));
         }
     }

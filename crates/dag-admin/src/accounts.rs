@@ -208,6 +208,15 @@ impl Accounts {
         }
     }
 
+    /// Saves or removes one of the operator's scripts. Returns false if it was in that state already.
+    pub async fn set_operator_script(
+        &self,
+        request: dag_client::v1::SetOperatorScriptRequest,
+    ) -> Result<bool> {
+        let response = self.client.set_operator_script(request).await;
+        Ok(response.map_err(cannot("change the operator's script"))?.changed)
+    }
+
     /// Where the mail for an address goes.
     pub async fn resolve(&self, address: &str) -> Result<ResolveAddressResponse> {
         let request = ResolveAddressRequest { address: address.to_owned(), delimiters: "+".into() };

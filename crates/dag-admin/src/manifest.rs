@@ -7,8 +7,12 @@
 mod file;
 mod rows;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use dag_client::v1::{FetchMessageRequest, ManifestPage, ReadManifestRequest};
+use dag_client::v1::{
+    ChangeScriptRequest, FetchMessageRequest, ManifestPage, ReadManifestRequest, ScriptChange,
+};
 use dag_client::{Client, MailboxName, Reason};
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +46,18 @@ pub struct Manifest {
     pub subscribed_names: Vec<String>,
     /// The expunged messages that it still keeps, oldest first.
     pub recoverable: Vec<ItemEntry>,
+    /// The texts of its Sieve scripts, by their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub scripts: BTreeMap<String, String>,
+    /// The name of the one that filters its mail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub active_script: Option<String>,
+}
+
+/// The request that adds a saved script, inactive and whether or not it is valid, unless its name is taken.
+pub fn add_script(name: &str, text: &str) -> ChangeScriptRequest {
+    let (change, name, text) = (ScriptChange::Add.into(), name.into(), text.into());
+    ChangeScriptRequest { change, name, text, unchecked: true, ..Default::default() }
 }
 
 /// The settings of a mailbox, under the names that the API has for them. A quota or limit of 0 is none.

@@ -7,6 +7,7 @@ mod copies;
 
 use std::time::Duration;
 
+use dag_api::mailbox::v1::{FilterAction, FilterNote};
 use dag_api::mailbox::v1::{
     Folder, GetMailboxRequest, ListFoldersRequest, LocateMailboxRequest, Mailbox, MailboxRef,
     SearchMessageTraceRequest, SearchMessageTraceResponse, TraceEvent, TraceEventKind, UidSet,
@@ -177,6 +178,35 @@ pub fn name(kind: TraceEventKind) -> &'static str {
         TraceEventKind::Expunge => "EXPUNGE",
         TraceEventKind::Move => "MOVE",
         TraceEventKind::Restore => "RESTORE",
+        TraceEventKind::Discard => "DISCARD",
+        TraceEventKind::Redirect => "REDIRECT",
+        TraceEventKind::Send => "SEND",
+        TraceEventKind::Script => "SCRIPT",
+    }
+}
+
+/// What a script has done, and by which rule.
+pub fn describe(note: &FilterNote) -> String {
+    let FilterNote { script, line, text, .. } = note;
+    let done = match note.action() {
+        FilterAction::Store if text.is_empty() => "kept".to_owned(),
+        FilterAction::Store => format!("filed into \"{text}\""),
+        FilterAction::Redirect => format!("redirected to {text}"),
+        FilterAction::Reply => format!("vacation reply to {text}"),
+        FilterAction::Notify => format!("notification to {text}"),
+        FilterAction::Reject => format!("rejected with \"{text}\""),
+        FilterAction::Discard => "discarded".to_owned(),
+        FilterAction::Failed => format!("the script failed, so the message was kept: {text}"),
+        FilterAction::Sent => format!("the mail server accepted the mail to {text}"),
+        FilterAction::Unsent => format!("not sent to {text}"),
+        FilterAction::Edit => return format!("the script \"{script}\" was {text}"),
+        FilterAction::Withheld | FilterAction::Unspecified => text.clone(),
+    };
+    let whose = if note.of_operator { "the operator's script" } else { "script" };
+    match (script.is_empty(), line) {
+        (true, _) => done,
+        (false, 0) => format!("{done} ({whose} \"{script}\")"),
+        (false, _) => format!("{done} ({whose} \"{script}\", line {line})"),
     }
 }
 

@@ -13,6 +13,10 @@ pub const BEYOND_QUOTA_BYTES_MAX: usize = 32 << 10;
 pub const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// Recipients of one delivery to one database.
 pub const RECIPIENTS_MAX: usize = 1_000;
+/// Sieve scripts of one mailbox.
+pub const SCRIPTS_MAX: usize = 64;
+/// Their bytes together.
+pub const SCRIPTS_BYTES_MAX: u64 = 4 << 20;
 /// Messages that one call may change.
 pub const MESSAGES_PER_CALL_MAX: u64 = 1_000;
 /// Entries of one page; more is taken for this.

@@ -62,6 +62,28 @@ impl Problem {
     /// The check of [`Reason::TooLarge`] for a request that exceeds the size of one gRPC message.
     pub const OVERSIZED_REQUEST: &str = "request";
 
+    /// The check of [`Reason::CheckFailed`] for a Sieve script that does not exist.
+    pub const SCRIPT_NOT_FOUND: &str = "script-not-found";
+
+    /// The check of [`Reason::CheckFailed`] for a script's name that is taken.
+    pub const SCRIPT_EXISTS: &str = "script-exists";
+
+    /// The check of [`Reason::CheckFailed`] for the removal of the active script.
+    pub const SCRIPT_ACTIVE: &str = "script-active";
+
+    /// The check of [`Reason::InvalidRequest`] for a script that does not compile. `current` is the line.
+    pub const SCRIPT_INVALID: &str = "script-invalid";
+
+    /// The check of [`Reason::InvalidRequest`] for a name that no script can have.
+    pub const SCRIPT_NAME: &str = "script-name";
+
+    /// The check of [`Reason::CheckFailed`] for a message that a script has rejected. `current` is the reason for
+    /// the sender.
+    pub const FILTER_REJECTED: &str = "filter-rejected";
+
+    /// The check of [`Reason::CheckFailed`] for a message that a full outbox cannot redirect. Deliver it again later.
+    pub const OUTBOX_FULL: &str = "outbox-full";
+
     /// A problem without facts.
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into(), retry_after: None, facts: Box::default() }

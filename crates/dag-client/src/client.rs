@@ -78,6 +78,7 @@ pub struct NewMailbox {
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     actor: Arc<[String]>,
+    teaches: bool,
     reason: Option<Arc<str>>,
     awaits_restore: bool,
     scope: Option<Arc<Scope>>,
@@ -111,6 +112,7 @@ impl Client {
                 idle_connections: Default::default(),
             }),
             actor: Arc::default(),
+            teaches: false,
             reason: None,
             awaits_restore: true,
             scope: None,
@@ -122,6 +124,12 @@ impl Client {
     /// A clone whose calls are made for a user and its groups, with their rights (RFC 4314).
     pub fn acting_as(&self, actor: impl IntoIterator<Item = String>) -> Self {
         Self { actor: actor.into_iter().collect(), ..self.clone() }
+    }
+
+    /// The same client, whose appends, copies and moves teach the spam filter if this is true. See
+    /// [`MailboxRef::teaches`].
+    pub fn teaching(self, teaches: bool) -> Self {
+        Self { teaches, ..self }
     }
 
     /// A clone whose calls say why they are made; the audit keeps it with what operators, support and provisioners do.
@@ -190,8 +198,9 @@ impl Client {
 
     /// Where the mailbox is, for whom the request or this client names.
     pub(crate) fn reference(&self, given: Option<&MailboxRef>, place: Place) -> Option<MailboxRef> {
+        let teaches = self.teaches || given.is_some_and(|given| given.teaches);
         let given = given.map(|given| &given.actor[..]).filter(|actor| !actor.is_empty());
-        Some(MailboxRef { actor: given.unwrap_or(&self.actor).to_vec(), ..place.to_ref() })
+        Some(MailboxRef { actor: given.unwrap_or(&self.actor).to_vec(), teaches, ..place.to_ref() })
     }
 
     /// Makes a mailbox for an address, in a database of the directory's choice.

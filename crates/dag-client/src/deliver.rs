@@ -357,11 +357,13 @@ impl Work<'_> {
             return failed(Reason::Internal, "the node returned no result for this recipient");
         };
         match result.code() {
-            DeliverCode::Stored | DeliverCode::Duplicate => Some(Ok(Stored {
-                mailbox: place.mailbox,
-                result: result.clone(),
-                token: token.clone(),
-            })),
+            DeliverCode::Stored | DeliverCode::Duplicate | DeliverCode::Filtered => {
+                Some(Ok(Stored {
+                    mailbox: place.mailbox,
+                    result: result.clone(),
+                    token: token.clone(),
+                }))
+            }
             DeliverCode::OverQuota => failed(Reason::OverQuota, "the mailbox is full"),
             // Only the directory says that a mailbox does not exist.
             DeliverCode::MailboxMoved | DeliverCode::NoMailbox => None,

@@ -75,7 +75,7 @@ impl Place {
         MailboxRef {
             mailbox_id: self.mailbox.to_string(),
             database_id: self.database.0,
-            actor: Vec::new(),
+            ..Default::default()
         }
     }
 }

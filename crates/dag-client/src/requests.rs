@@ -4,13 +4,14 @@
 //! stays), and gives a change without a request id one of its own, so that all its attempts are one.
 
 use dag_api::mailbox::v1::{
-    AppendBatchRequest, AppendBatchResponse, CopyMessagesRequest, CopyMessagesResponse,
-    CreateFolderRequest, CreateFolderResponse, DeleteFolderRequest, DeleteFolderResponse,
-    FetchMessagesRequest, FetchMessagesResponse, GetChangesRequest, GetChangesResponse,
-    GetFolderChangesRequest, GetFolderChangesResponse, GetFolderRightsRequest,
-    GetFolderRightsResponse, GetMailboxRequest, GetMailboxResponse, GetQuotaRequest,
-    GetQuotaResponse, ListFoldersRequest, ListFoldersResponse, ListMessagesRequest,
-    ListMessagesResponse, ListRecoverableItemsRequest, ListRecoverableItemsResponse,
+    AppendBatchRequest, AppendBatchResponse, ChangeScriptRequest, ChangeScriptResponse,
+    CopyMessagesRequest, CopyMessagesResponse, CreateFolderRequest, CreateFolderResponse,
+    DeleteFolderRequest, DeleteFolderResponse, FetchMessagesRequest, FetchMessagesResponse,
+    GetChangesRequest, GetChangesResponse, GetFolderChangesRequest, GetFolderChangesResponse,
+    GetFolderRightsRequest, GetFolderRightsResponse, GetMailboxRequest, GetMailboxResponse,
+    GetQuotaRequest, GetQuotaResponse, ListFoldersRequest, ListFoldersResponse,
+    ListMessagesRequest, ListMessagesResponse, ListRecoverableItemsRequest,
+    ListRecoverableItemsResponse, ListScriptsRequest, ListScriptsResponse,
     ListSubscriptionsRequest, ListSubscriptionsResponse, LocateFolderRequest, LocateFolderResponse,
     MoveMessagesRequest, MoveMessagesResponse, PlanItemRestoreRequest, PlanItemRestoreResponse,
     PurgeRecoverableItemsRequest, PurgeRecoverableItemsResponse, QueryMessagesRequest,
@@ -19,8 +20,9 @@ use dag_api::mailbox::v1::{
     ScanMessagesRequest, ScanMessagesResponse, SearchMessageTraceRequest,
     SearchMessageTraceResponse, SearchMessagesRequest, SearchMessagesResponse,
     SetFolderRightsRequest, SetFolderRightsResponse, SetSubscriptionRequest,
-    SetSubscriptionResponse, SortMessagesRequest, SortMessagesResponse, StoreFlagsRequest,
-    StoreFlagsResponse, SyncFolderRequest, SyncFolderResponse, ThreadMessagesRequest,
+    SetSubscriptionResponse, SettleOutgoingRequest, SettleOutgoingResponse, SortMessagesRequest,
+    SortMessagesResponse, StoreFlagsRequest, StoreFlagsResponse, SyncFolderRequest,
+    SyncFolderResponse, TestScriptRequest, TestScriptResponse, ThreadMessagesRequest,
     ThreadMessagesResponse, UpdateFolderRequest, UpdateFolderResponse, UpdateMailboxRequest,
     UpdateMailboxResponse,
 };
@@ -112,6 +114,8 @@ macro_rules! changes {
 }
 
 reads! {
+    /// The Sieve scripts, or one of them with its text.
+    list_scripts => list_scripts(ListScriptsRequest) -> ListScriptsResponse;
     /// The mailbox as a whole, with the consistency that the request asks for.
     get_mailbox => get_mailbox(GetMailboxRequest) -> GetMailboxResponse;
     /// What is used and what may be.
@@ -162,6 +166,10 @@ changes! {
     rename_inbox => rename_inbox(RenameInboxRequest) -> RenameInboxResponse;
     /// Subscribes a name, or gives it up.
     set_subscription => set_subscription(SetSubscriptionRequest) -> SetSubscriptionResponse;
+    /// Saves, activates, renames or removes a Sieve script.
+    change_script => change_script(ChangeScriptRequest) -> ChangeScriptResponse;
+    /// Removes from the outbox what has been sent, or never can be.
+    settle_outgoing => settle_outgoing(SettleOutgoingRequest) -> SettleOutgoingResponse;
     /// Gives or takes rights on a folder.
     set_folder_rights => set_folder_rights(SetFolderRightsRequest) -> SetFolderRightsResponse;
     /// Changes flags; [`Client::store_flags`] with all its fields.
@@ -195,6 +203,15 @@ impl Client {
         request: PlanItemRestoreRequest,
     ) -> Result<PlanItemRestoreResponse, Error> {
         ask!(self, ask_mailbox, name, plan_item_restore, request)
+    }
+
+    /// Checks a Sieve script, or shows what a delivery would do with a message.
+    pub async fn test_script(
+        &self,
+        name: impl Into<MailboxName>,
+        request: TestScriptRequest,
+    ) -> Result<TestScriptResponse, Error> {
+        ask!(self, ask_mailbox, name, test_script, request)
     }
 
     /// Puts several messages into a folder, all or none.

@@ -28,6 +28,7 @@ pub(crate) mod holds;
 mod join;
 pub(crate) mod jump;
 pub mod merge;
+pub mod outgoing;
 pub(crate) mod reconcile;
 pub(crate) mod register;
 pub mod relocation;

@@ -143,6 +143,8 @@ pub struct Node {
     pub bad_bodies: BadBodies,
     /// When removed mail was erased from its copies, and what operators have asked for.
     pub erasures: Erasures,
+    /// What the mailboxes here have to send.
+    pub outboxes: crate::mailboxes::outgoing::Outboxes,
     /// Copies that differed when they were compared.
     pub differing: Differing,
     /// Up to when its copies surely have everything that was acknowledged.
@@ -265,6 +267,7 @@ impl Node {
             scrubs: Scrubs::default(),
             bad_bodies: BadBodies::default(),
             erasures: Erasures::default(),
+            outboxes: Default::default(),
             differing: Differing::default(),
             marks: Marks::of(&store),
             merges: Merges::default(),

@@ -93,6 +93,7 @@ fn deliver(pool: &Pool, number: u64) -> Bytes {
         folder: 0,
         system_flags: 0,
         ignores_quota: false,
+        versions: Vec::new(),
         delivery_id: format!("1-16-{to}-{number}"),
         sender: "sender@example.net".into(),
         recipients: vec![Recipient::new(format!("u{to}@example.org"), mailbox(to))],

@@ -99,7 +99,7 @@ fn main() -> ExitCode {
         name: "holdfastd",
         service_user: "holdfast",
         // Ending is normal: another copy takes over, and the log restores this one.
-        panic: PanicPolicy::Abort,
+        panic: PanicPolicy::AbortUnless(mailbox_service::is_contained),
         config: Some(file),
         check: arguments.check,
         user: arguments.user.as_deref(),

@@ -57,6 +57,7 @@ impl Collector for Look {
         of_seeds(&survey, &mut page)?;
         of_calls(node, &mut page)?;
         of_databases(node, &survey, &mut page)?;
+        of_filters(node, &survey, &mut page)?;
         of_health(&survey, &mut page)
     }
 }
@@ -241,6 +242,29 @@ fn of_calls(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     page.durations("holdfast_fsync_duration_seconds", help, [([], node.store.syncs())])?;
     let help = "Time taken to apply a batch of log entries, in seconds";
     page.durations("holdfast_apply_duration_seconds", help, [([], &node.calls.applied)])
+}
+
+fn of_filters(node: &Node, survey: &Survey, page: &mut Page<'_>) -> fmt::Result {
+    let failures = node.calls.filter_failures.load(std::sync::atomic::Ordering::Relaxed) as f64;
+    let help = "Deliveries whose Sieve script failed, so that the message was kept";
+    page.counters("holdfast_filter_failures", help, [([], failures)])?;
+    let mut rows = Vec::new();
+    for (database, backlogs) in node.outboxes.backlogs() {
+        let Some(copy) = survey.copies.iter().find(|it| it.database_id == database.0) else {
+            continue;
+        };
+        let labels =
+            ["mail", "lesson"].map(|kind| [("database", &*copy.database_name), ("kind", kind)]);
+        rows.extend(labels.into_iter().zip(backlogs));
+    }
+    let help = "Mail and lessons that wait in the outbox, on the active copy";
+    page.gauges(
+        "holdfast_outbox_rows",
+        help,
+        rows.iter().map(|(labels, it)| (*labels, it.rows as f64)),
+    )?;
+    let ages = rows.iter().map(|(labels, it)| (*labels, it.age_ms as f64 / 1_000.0));
+    page.gauges("holdfast_outbox_oldest_seconds", "Age of the oldest of them, in seconds", ages)
 }
 
 fn of_databases(node: &Node, survey: &Survey, page: &mut Page<'_>) -> fmt::Result {

@@ -187,7 +187,8 @@ fn bind(name: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
     bound.map_err(|source| Error::Listen { name, address, source })
 }
 
-const FOR_FRONT_ENDS: [&str; 6] = [
+const FOR_FRONT_ENDS: [&str; 7] = [
+    dag_api::mailbox::v1::outbox_service_server::SERVICE_NAME,
     machine_service_server::SERVICE_NAME,
     account_service_server::SERVICE_NAME,
     front_end_service_server::SERVICE_NAME,
@@ -238,6 +239,7 @@ async fn serve(
     let mailboxes = MailboxServer::new(node.clone(), pools.clone());
     let mail = Routes::new(mailboxes.clone().service())
         .add_service(IdentityServer::service(node.clone()))
+        .add_service(mailboxes.clone().outbox_service())
         .add_service(mailboxes.account_service())
         .add_service(FrontEndServer::service(node.clone()))
         .add_service(MachineServer::service(node.clone()))

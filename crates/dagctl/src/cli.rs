@@ -164,6 +164,9 @@ pub enum Command {
     /// Manage forwards and catch-alls
     #[command(subcommand)]
     Forward(crate::command::forward::ForwardCommand),
+    /// Manage and test Sieve filters
+    #[command(subcommand)]
+    Sieve(crate::command::sieve::SieveCommand),
     /// Create, move, delete and restore mailboxes, and manage their addresses and quotas
     Mailbox {
         #[command(subcommand)]
@@ -259,6 +262,7 @@ impl Command {
                 | Self::User(_)
                 | Self::Domain(_)
                 | Self::Forward(_)
+                | Self::Sieve(_)
                 | Self::Mailbox { .. }
                 | Self::Snapshot(_)
                 | Self::Mail { .. }
@@ -336,6 +340,7 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
             crate::command::domain::run(command, &cli.target, &admin()?, form).await
         }
         Command::Forward(command) => crate::command::forward::run(command, &admin()?, form).await,
+        Command::Sieve(command) => crate::command::sieve::run(command, &admin()?, form).await,
         Command::Snapshot(command) => snapshot::run(command, &admin()?, form).await,
         Command::Backup(command) => backup::run(command, known, &cli.target, form).await,
         Command::Baseline(command) => {

@@ -13,7 +13,7 @@ use crate::reference;
 /// The commands of the top level, by task.
 const GROUPS: [(&str, &str); 7] = [
     ("Inspect", "status console copies gate events ops lint"),
-    ("Users and mail", "user domain forward mailbox mail"),
+    ("Users and mail", "user domain forward mailbox mail sieve"),
     ("Maintain", "db copy node witness site dag baseline"),
     ("Back up and recover", "backup snapshot"),
     ("Customers", "notice link report"),

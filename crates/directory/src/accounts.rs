@@ -28,6 +28,7 @@ mod record;
 pub mod release;
 mod reservation;
 pub mod routing;
+pub mod scripts;
 
 pub use change::expired;
 pub(super) use change::{forget, retire, set_accounts};

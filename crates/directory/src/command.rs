@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dag_types::Stamp;
 
 use super::accounts::release::{Join, RestoreReleases};
+use super::accounts::scripts::SetScript;
 use super::accounts::{MergeAccounts, SetAccounts, SetDomains, SetForwards};
 use super::holds::{ConfirmHolds, SetHolds};
 use super::merge::MergeMailboxes;
@@ -25,7 +26,7 @@ pub struct Command {
     /// What.
     #[prost(
         oneof = "Order",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
     )]
     pub order: Option<Order>,
 }
@@ -96,6 +97,9 @@ pub enum Order {
     /// Addresses had other owners before a restore of the DAG.
     #[prost(message, tag = "30")]
     RestoreReleases(RestoreReleases),
+    /// One of the operator's Sieve scripts changes.
+    #[prost(message, tag = "31")]
+    SetScript(SetScript),
 }
 
 /// Enters mailboxes from a backup, or points their entries at another database. See [`super::placing`].

@@ -126,6 +126,10 @@ change_kinds! {
     PrimaryAddress = 35, "primary-address";
     /// The domain `text` was added, or removed if `number` is 0.
     Domain = 36, "domain";
+    /// The Sieve script `text` was saved, or removed if `number` is 0. Without a mailbox, it is the operator's.
+    Script = 37, "script";
+    /// The script `text` was made the active one, or none was.
+    ActiveScript = 38, "active-script";
 }
 
 /// One entry of the report. Its values are those of the lost site, or of a forward that the merge has displaced.

@@ -2,6 +2,7 @@
 
 use crate::accounts::history::History;
 use crate::accounts::release::ReleaseRecord;
+use crate::accounts::scripts::ScriptRecord;
 use crate::accounts::{AccountRecord, DomainRecord, ForwardRecord};
 use crate::record::{MailboxCount, MailboxKey, MailboxRecord, MoveRecord};
 use crate::report::UnmergedChange;
@@ -126,6 +127,15 @@ dag_types::kinds! {
             restore: Restore::Dropped("No old copy is merged into a restored DAG."),
             export: Export::Omitted("They belong to this DAG."),
             audit: Audit::Internal,
+        }
+        // hash of the name
+        Scripts as SCRIPTS = 0x1d, "The operator's Sieve scripts" {
+            key: Key::Shared, record: ScriptRecord, since: 4,
+            expiry: Expiry::Never,
+            merge: Merge::LaterWins,
+            restore: Restore::AsSaved,
+            export: Export::Own("`dagctl sieve get operator NAME`"),
+            audit: Audit::Staff,
         }
     }
 }

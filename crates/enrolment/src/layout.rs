@@ -61,6 +61,12 @@ pub enum Port {
     Imap = 143,
     /// IMAP with implicit TLS.
     Imaps = 993,
+    /// POP3 with STLS.
+    Pop3 = 110,
+    /// POP3 with implicit TLS.
+    Pop3s = 995,
+    /// ManageSieve.
+    Managesieve = 4190,
     /// The inviter.
     Enrolment = 7400,
     /// A node's `listen.peers`.
@@ -200,6 +206,12 @@ pub struct Layout {
     /// Whether the operator has supplied the certificate for mail clients.
     #[prost(bool, tag = "7")]
     pub has_mail_certificate: bool,
+    /// Whether the gateways offer ManageSieve. A cluster from before it existed opens no port by growing.
+    #[prost(bool, tag = "8")]
+    pub with_managesieve: bool,
+    /// Whether they offer POP3.
+    #[prost(bool, tag = "9")]
+    pub with_pop3: bool,
 }
 
 impl Layout {

@@ -23,7 +23,6 @@ mod users;
 #[cfg(test)]
 mod users_test;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -154,12 +153,17 @@ impl Authenticator {
     }
 
     /// Cancels `end` when the identity's login is no longer valid.
-    pub fn watch(&self, identity: &Identity, peer: IpAddr, end: &CancellationToken) {
+    pub fn watch(
+        &self,
+        identity: &Identity,
+        Attempt { peer, service, .. }: Attempt,
+        end: &CancellationToken,
+    ) {
         match &identity.credential {
             Some(Credential::Dovecot { .. }) if self.dovecot_recheck.is_none() => {}
-            Some(credential) => {
-                self.sessions.add(Login { credential: credential.clone(), peer }, end.clone())
-            }
+            Some(credential) => self
+                .sessions
+                .add(Login { credential: credential.clone(), peer, service }, end.clone()),
             None => {}
         }
         if let (Some(directory), Some(admission)) = (self.directory(), identity.admission) {
@@ -227,8 +231,10 @@ impl Authenticator {
         let typed = user;
         let (wanted, user) = (wanted.to_lowercase(), user.to_lowercase());
         let is_own = wanted.is_empty() || self.rules.key(&wanted) == self.rules.key(&user);
-        // Probes and master users read mail, and never send it.
-        if attempt.service != Service::Imap && (!is_own || crate::probe::is_address(&user)) {
+        // Master users never send mail, and probes use only IMAP.
+        if (attempt.service == Service::Smtp && !is_own)
+            || (attempt.service != Service::Imap && crate::probe::is_address(&user))
+        {
             return Err(Denied::Wrong(user));
         }
         // Before any other source, because Dovecot would count a failure against the client's address.

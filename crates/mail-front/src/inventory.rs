@@ -16,7 +16,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::auth::Census;
 use crate::gateway::Gateway;
-use crate::settings::{Auth, Drift, Imap, Listen, Lmtp, NodesTls, ProxyProtocol, Settings};
+use crate::settings::{
+    Auth, Drift, Imap, Listen, Lmtp, NodesTls, Outbox, Pop3, ProxyProtocol, Service, Settings,
+};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -89,7 +91,7 @@ fn default_group(listen: &Listen) -> String {
 }
 
 fn mail_address(listen: &Listen) -> Option<SocketAddr> {
-    listen.lmtp.or(listen.imaps).or(listen.imap).or(listen.reading_room)
+    listen.services().next().map(|(_, address)| address)
 }
 
 struct Surveyor {
@@ -142,7 +144,20 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
         patience_seconds,
         insecure,
         listen:
-            Listen { lmtp: lmtp_address, imap: imap_address, imaps, reading_room, password, api, web },
+            Listen {
+                lmtp: lmtp_address,
+                imap: imap_address,
+                imaps,
+                reading_room,
+                pop3,
+                pop3s,
+                managesieve,
+                password,
+                api,
+                web,
+            },
+        pop3: Pop3 { uidl_format },
+        outbox: Outbox { smtp: _, rspamd, rspamd_password_file },
         tls,
         nodes_tls,
         proxy_protocol: ProxyProtocol { from, listeners },
@@ -158,6 +173,11 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
         ("listen.imap", imap_address.is_some()),
         ("listen.imaps", imaps.is_some()),
         ("listen.reading_room", reading_room.is_some()),
+        ("listen.pop3", pop3.is_some()),
+        ("listen.pop3s", pop3s.is_some()),
+        ("listen.managesieve", managesieve.is_some()),
+        ("outbox.smtp", settings.outbox_smtp().is_some()),
+        ("outbox.rspamd_password_file", rspamd_password_file.is_some()),
         ("listen.password", password.is_some()),
         ("listen.api", api.is_some()),
         ("listen.web", web.is_some()),
@@ -173,7 +193,13 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
     inventory.setting("patience_seconds", patience_seconds.as_secs_f64());
     inventory.setting("insecure", insecure);
     inventory.setting("drift.interval", interval);
-    inventory.set("proxy_protocol.listeners", listeners.iter().map(|it| it.name()));
+    // A gateway of an earlier release does not have the later listeners in its default.
+    let is_later = |it| matches!(it, Service::Pop3 | Service::Pop3s | Service::Managesieve);
+    let matters =
+        |it: &&Service| !is_later(**it) || settings.listen.services().any(|(set, _)| set == **it);
+    inventory.set("proxy_protocol.listeners", listeners.iter().filter(matters).map(|it| it.name()));
+    inventory.setting("pop3.uidl_format", uidl_format);
+    inventory.setting("outbox.rspamd", format_args!("{} listed", rspamd.len()));
     inventory.setting("imap.create_mailboxes", create_mailboxes);
     inventory.setting("imap.connections_per_user", connections_per_user);
     inventory

@@ -1,10 +1,12 @@
-//! `holdfast-front`: LMTP and IMAP in front of a DAG. It keeps no mail, so several may run and any may die.
+//! `holdfast-front`: LMTP, IMAP, POP3 and ManageSieve in front of a DAG. It keeps no mail, so several may run and any may die.
 //!
 //! | module | job |
 //! | --- | --- |
 //! | [`settings`], [`run`], [`gateway`] | the file; listeners and signals; what sessions share |
 //! | [`connection`], [`proxy`] | lines and bytes of one client, with TLS or without; its address behind a load balancer |
-//! | [`lmtp`], [`imap`] | the protocols |
+//! | [`lmtp`], [`imap`], [`pop3`], [`managesieve`] | the protocols |
+//! | [`sign_in`], [`stuffing`] | what several of them share: SASL, and messages that end with a dot |
+//! | [`outbox`] | redirects, replies and lessons for the spam filter |
 //! | [`api`], [`socket`] | the gRPC API for front ends; Unix sockets |
 //! | [`postfix`] | Postfix's password checks, lookups and quota policy |
 //! | [`auth`], [`account`] | who logs in; their mailbox, for any protocol |
@@ -32,10 +34,13 @@ mod imap;
 mod inventory;
 mod lmtp;
 mod login_result;
+mod managesieve;
 mod members;
 mod metrics;
 mod outages;
+mod outbox;
 mod password;
+mod pop3;
 mod postfix;
 mod probe;
 mod proxy;
@@ -44,8 +49,10 @@ mod quota_warning;
 mod recent_mailboxes;
 mod run;
 mod settings;
+mod sign_in;
 mod slots;
 mod socket;
+mod stuffing;
 mod web;
 
 use std::path::PathBuf;
@@ -121,6 +128,7 @@ fn open(arguments: &Arguments) -> anyhow::Result<Gateway> {
     };
     if let Some(password) = &settings.auth.common_password {
         println!("IMAP at 127.0.0.1:1143, LMTP at 127.0.0.1:1024, without TLS.");
+        println!("POP3 at 127.0.0.1:1110, ManageSieve at 127.0.0.1:14190.");
         println!("Read-only IMAP at 127.0.0.1:2143. Run `dagctl console` to probe this gateway.");
         println!("Log in with a mailbox's address and the password {password}");
     }

@@ -21,6 +21,8 @@ pub struct Metrics {
     pub unavailable_databases: Gauge,
     pub logins: Results,
     pub commands: Results,
+    pub pop3_commands: Results,
+    pub outgoing: Results,
     pub read_barriers: Counter,
     pub read_ahead_hits: Counter,
     pub read_ahead_bytes: Gauge,
@@ -84,6 +86,16 @@ impl Metrics {
             "commands",
             "IMAP commands after login, by result",
             all.commands.0.clone(),
+        );
+        all.registry.register(
+            "pop3_commands",
+            "POP3 commands after login, by result",
+            all.pop3_commands.0.clone(),
+        );
+        all.registry.register(
+            "outgoing",
+            "Mail and lessons from the outbox, by result",
+            all.outgoing.0.clone(),
         );
         all.registry.register(
             "read_barriers",

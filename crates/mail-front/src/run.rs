@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::settings::Service;
-use crate::{imap, lmtp, proxy, socket, web};
+use crate::{imap, lmtp, managesieve, pop3, proxy, socket, web};
 
 const REFRESH: Duration = Duration::from_secs(30);
 /// For commands that are under way at a stop.
@@ -34,33 +34,29 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
         tokio::spawn(accept_postfix(gateway.clone(), listener, sessions.clone()));
     }
     crate::api::listen(&gateway, &sessions).await?;
-    for (name, address, service) in [
-        ("lmtp", listen.lmtp, Some(Service::Lmtp)),
-        ("imap", listen.imap, Some(Service::Imap)),
-        ("imaps", listen.imaps, Some(Service::Imaps)),
-        ("reading_room", listen.reading_room, Some(Service::ReadingRoom)),
-        ("web", listen.web, None),
-    ] {
-        let Some(address) = address else { continue };
-        let listener = TcpListener::bind(address)
-            .await
-            .with_context(|| format!("listen.{name}: {address}"))?;
-        match service {
-            Some(service) => {
-                tokio::spawn(accept(gateway.clone(), listener, name, service, sessions.clone()))
-            }
-            None => tokio::spawn(web::serve(gateway.clone(), listener)),
-        };
+    let bind = async |name, address| {
+        TcpListener::bind(address).await.with_context(|| format!("listen.{name}: {address}"))
+    };
+    for (service, address) in listen.services() {
+        tokio::spawn(accept(
+            gateway.clone(),
+            bind(service.name(), address).await?,
+            service,
+            sessions.clone(),
+        ));
+    }
+    if let Some(address) = listen.web {
+        tokio::spawn(web::serve(gateway.clone(), bind("web", address).await?));
     }
     if let Some(address) = listen.password {
-        let listener = TcpListener::bind(address).await;
-        let listener = listener.with_context(|| format!("listen.password: {address}"))?;
+        let listener = bind("password", address).await?;
         tokio::spawn(crate::password::serve(gateway.clone(), listener, sessions.clone()));
     }
     let reviewer = gateway.clone();
     tokio::spawn(async move { reviewer.authenticator.review_sessions().await });
     tokio::spawn(crate::inventory::report(gateway.clone()));
     tokio::spawn(crate::members::learn(gateway.clone()));
+    tokio::spawn(crate::outbox::pass_on(gateway.clone()));
     tracing::info!("listening");
     signals.serve(REFRESH, async |_| refresh(&gateway).await).await;
     gateway.stopping.cancel();
@@ -92,11 +88,10 @@ async fn refresh(gateway: &Gateway) {
 async fn accept(
     gateway: Arc<Gateway>,
     listener: TcpListener,
-    name: &'static str,
     service: Service,
     sessions: TaskTracker,
 ) {
-    let open = gateway.metrics.connections.get_or_create(&[("listener", name)]).clone();
+    let open = gateway.metrics.connections.get_or_create(&[("listener", service.name())]).clone();
     let next = || {
         daemon::http::accept(
             &listener,
@@ -147,7 +142,7 @@ async fn client(
         return Ok(named?.unwrap_or(peer));
     }
     // On the other listeners the gateway speaks first, so the connection checks its first input.
-    if service == Service::Imaps {
+    if service.has_implicit_tls() {
         let mut first = [0; 16];
         let count = timeout(HANDSHAKE_START, stream.peek(&mut first)).await??;
         if proxy::is_header(&first[..count]) {
@@ -180,11 +175,15 @@ async fn session(
     connection: &mut Connection,
     service: Service,
 ) -> io::Result<()> {
-    if let (Service::Imaps, Some(certificate)) = (service, &gateway.certificate) {
+    if let Some(certificate) = gateway.certificate.as_ref().filter(|_| service.has_implicit_tls()) {
         connection.start_tls(certificate).await?;
     }
     match service {
         Service::Lmtp => Box::pin(lmtp::serve(gateway, connection)).await,
-        _ => Box::pin(imap::serve(gateway, connection, service == Service::ReadingRoom)).await,
+        Service::Imap | Service::Imaps | Service::ReadingRoom => {
+            Box::pin(imap::serve(gateway, connection, service == Service::ReadingRoom)).await
+        }
+        Service::Pop3 | Service::Pop3s => Box::pin(pop3::serve(gateway, connection)).await,
+        Service::Managesieve => Box::pin(managesieve::serve(gateway, connection)).await,
     }
 }

@@ -1,6 +1,7 @@
 //! The settings; `packaging/front.toml` explains each.
 
 mod drift;
+mod outbox;
 mod postfix;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,6 +15,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
 pub use self::drift::Drift;
+pub use self::outbox::Outbox;
 pub use self::postfix::Postfix;
 
 /// The limit of Linux.
@@ -34,7 +36,9 @@ pub struct Settings {
     pub proxy_protocol: ProxyProtocol,
     pub auth: Auth,
     pub imap: Imap,
+    pub pop3: Pop3,
     pub lmtp: Lmtp,
+    pub outbox: Outbox,
     pub postfix: Postfix,
     pub quota_warnings: Option<crate::quota_warning::Settings>,
     pub drift: Drift,
@@ -47,9 +51,34 @@ pub struct Listen {
     pub imap: Option<SocketAddr>,
     pub imaps: Option<SocketAddr>,
     pub reading_room: Option<SocketAddr>,
+    pub pop3: Option<SocketAddr>,
+    pub pop3s: Option<SocketAddr>,
+    pub managesieve: Option<SocketAddr>,
     pub password: Option<SocketAddr>,
     pub api: Option<PathBuf>,
     pub web: Option<SocketAddr>,
+}
+
+impl Listen {
+    /// The listeners for mail that are set.
+    pub fn services(&self) -> impl Iterator<Item = (Service, SocketAddr)> {
+        let all = [
+            (Service::Lmtp, self.lmtp),
+            (Service::Imaps, self.imaps),
+            (Service::Imap, self.imap),
+            (Service::ReadingRoom, self.reading_room),
+            (Service::Pop3s, self.pop3s),
+            (Service::Pop3, self.pop3),
+            (Service::Managesieve, self.managesieve),
+        ];
+        all.into_iter().filter_map(|(service, address)| Some((service, address?)))
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Pop3 {
+    pub uidl_format: crate::pop3::UidlFormat,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -95,6 +124,9 @@ pub enum Service {
     Imap,
     Imaps,
     ReadingRoom,
+    Pop3,
+    Pop3s,
+    Managesieve,
 }
 
 impl Service {
@@ -105,7 +137,15 @@ impl Service {
             Self::Imap => "imap",
             Self::Imaps => "imaps",
             Self::ReadingRoom => "reading_room",
+            Self::Pop3 => "pop3",
+            Self::Pop3s => "pop3s",
+            Self::Managesieve => "managesieve",
         }
+    }
+
+    /// Whether its clients start with the TLS handshake.
+    pub fn has_implicit_tls(self) -> bool {
+        matches!(self, Self::Imaps | Self::Pop3s)
     }
 }
 
@@ -185,7 +225,9 @@ impl Default for Settings {
             proxy_protocol: ProxyProtocol::default(),
             auth: Auth::default(),
             imap: Imap::default(),
+            pop3: Pop3::default(),
             lmtp: Lmtp::default(),
+            outbox: Outbox::default(),
             postfix: Default::default(),
             quota_warnings: None,
             drift: Drift::default(),
@@ -195,7 +237,14 @@ impl Default for Settings {
 
 impl Default for ProxyProtocol {
     fn default() -> Self {
-        let listeners = vec![Service::Imap, Service::Imaps, Service::ReadingRoom];
+        let listeners = vec![
+            Service::Imap,
+            Service::Imaps,
+            Service::ReadingRoom,
+            Service::Pop3,
+            Service::Pop3s,
+            Service::Managesieve,
+        ];
         Self { from: Networks::default(), listeners }
     }
 }
@@ -244,7 +293,7 @@ impl Settings {
             tls.directory = Some(file.with_file_name("front-tls/sni"));
         }
         let Self { listen, auth, tls, .. } = &settings;
-        let has_logins = listen.imap.or(listen.imaps).or(listen.reading_room).is_some();
+        let has_logins = listen.services().any(|(service, _)| service != Service::Lmtp);
         ensure!(
             !settings.nodes.is_empty(),
             "`nodes` is missing; list the `listen.clients` address of each node"
@@ -263,9 +312,10 @@ impl Settings {
              with at most {SOCKET_PATH_BYTES_MAX} bytes and no colon"
         );
         ensure!(tls.is_some() || listen.imaps.is_none(), "listen.imaps requires a [tls] section");
+        ensure!(tls.is_some() || listen.pop3s.is_none(), "listen.pop3s requires a [tls] section");
         ensure!(
             tls.is_some() || settings.insecure || !has_logins,
-            "IMAP logins require TLS; add a [tls] section, or set insecure = true on a trusted \
+            "logins require TLS; add a [tls] section, or set insecure = true on a trusted \
              network"
         );
         ensure!(
@@ -290,7 +340,7 @@ impl Settings {
             .any(|it| it.is_some());
         ensure!(
             auth.directory || has_users || !has_logins,
-            "IMAP is enabled, but no user can log in; set directory, passwd_file or dovecot_socket in [auth]"
+            "a listener for users is set, but no user can log in; set directory, passwd_file or dovecot_socket in [auth]"
         );
         let is_domain = |it: &str| {
             !it.is_empty()
@@ -307,8 +357,18 @@ impl Settings {
         );
         settings.quota_warnings.iter().try_for_each(|it| it.check())?;
         settings.postfix.check()?;
+        settings.outbox.check()?;
         settings.drift.check()?;
         Ok(settings)
+    }
+
+    /// The mail server that takes what scripts send. A connected Postfix is on this machine.
+    pub fn outbox_smtp(&self) -> Option<SocketAddr> {
+        self.outbox.smtp.or(self
+            .postfix
+            .directory
+            .as_ref()
+            .map(|_| (Ipv4Addr::LOCALHOST, 25).into()))
     }
 
     /// The present content of the files in `[nodes_tls]`.
@@ -335,6 +395,8 @@ impl Settings {
                 imap: here(1143),
                 lmtp: here(1024),
                 reading_room: here(2143),
+                pop3: here(1110),
+                managesieve: here(14190),
                 ..Listen::default()
             },
             auth: Auth {

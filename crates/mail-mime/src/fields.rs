@@ -1,6 +1,6 @@
 //! Any field of a header, as it stands.
 
-use mail_parser::DateTime;
+pub use mail_parser::DateTime;
 
 use crate::address::{self, Address};
 use crate::{date, decode_text, lines};
@@ -79,6 +79,11 @@ impl<'m> RawField<'m> {
     /// The time that it names.
     pub fn date(self) -> Option<DateTime> {
         date::parse(self.value())
+    }
+
+    /// The time after its last semicolon, as in `Received`, or else that of the whole value.
+    pub fn last_date(self) -> Option<DateTime> {
+        date::parse(self.value().rsplit(|byte| *byte == b';').next()?)
     }
 
     fn value(self) -> &'m [u8] {

@@ -54,7 +54,8 @@ mod transfer;
 mod utf7;
 mod words;
 
-use dag_api::mailbox::v1::{BodyPart, Envelope};
+pub use dag_api::mailbox::v1::BodyPart;
+use dag_api::mailbox::v1::Envelope;
 use prost::Message as _;
 
 pub use charset::{header_in_utf8, term_decoder};
@@ -63,6 +64,7 @@ pub use lines::{bare_line_feeds, to_crlf};
 pub use section::{Section, find};
 pub use seek::{Conversion, may_have_binary};
 pub use structure::{confirms, structure};
+pub use text::content_of;
 pub use transfer::{UnknownEncoding, decode, is_identity};
 pub use utf7::{from_utf7, utf7};
 pub use words::{FIELDS, tokens_of};

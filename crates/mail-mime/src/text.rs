@@ -1,9 +1,11 @@
 //! The text of one part in pieces of bounded size, without its transfer encoding and charset.
 
+use std::borrow::Cow;
 use std::ops::ControlFlow;
 
 use dag_api::mailbox::v1::BodyPart;
 
+use crate::html::HtmlReader;
 use crate::{charset, preview, transfer};
 
 /// Encoded bytes that are decoded at a time.
@@ -11,6 +13,29 @@ pub(crate) const PIECE_BYTES: usize = 64 << 10;
 /// Pieces end with a line, where no charset is within a character. Only a line longer than this is cut.
 const LINE_BYTES: usize = 1 << 20;
 const BIG_ENDIAN_MARK: [u8; 2] = [0xfe, 0xff];
+
+/// All that a part without inner parts contains: a text in UTF-8, or else its decoded bytes.
+pub fn content_of<'m>(message: &'m [u8], part: &BodyPart, strips_html: bool) -> Cow<'m, [u8]> {
+    let encoded = &message[part.body_offset as usize..part.end_offset as usize];
+    let is_text = part.r#type == "text";
+    let is_plain = || !strips_html && encoded.is_ascii() && parameter(part, "delsp").is_empty();
+    let is_ascii_charset =
+        || ["", "us-ascii", "utf-8"].contains(&&*parameter(part, "charset").to_lowercase());
+    if transfer::is_identity(&part.encoding) && (!is_text || (is_ascii_charset() && is_plain())) {
+        return encoded.into();
+    } else if !is_text {
+        return transfer::decode(&part.encoding, encoded).unwrap_or_default().into();
+    }
+    let (mut text, mut html) = (String::new(), strips_html.then(HtmlReader::default));
+    let _ = visit(message, part, &mut |piece| {
+        match &mut html {
+            Some(html) => html.add(piece, &mut text),
+            None => text.push_str(piece),
+        }
+        ControlFlow::Continue(())
+    });
+    text.into_bytes().into()
+}
 
 /// Passes on the text of a part that has no parts of its own. A part in an unknown encoding has none.
 pub(crate) fn visit(

@@ -6,6 +6,7 @@
 //! | `batch` | evaluates a batch, and proposes the items that change something |
 //! | `change` | the changes, and the creation of an account's mailbox |
 //! | `read` | lists, logins and lookups |
+//! | `scripts` | the operator's Sieve scripts |
 //!
 //! The witness holds the audit log, so its rows have mailbox ids, field names and counts, and nothing else. Nothing
 //! here writes an address, a domain or a hash to the node's log.
@@ -14,6 +15,7 @@ mod batch;
 mod change;
 mod input;
 mod read;
+mod scripts;
 
 use std::time::Duration;
 
@@ -137,6 +139,22 @@ impl AccountService for MailboxServer {
     ) -> Result<Response<api::ListForwardsResponse>, Status> {
         let (request, _, end) = parts(request);
         respond(self.forward_page(request, end).await)
+    }
+
+    async fn set_operator_script(
+        &self,
+        request: Request<api::SetOperatorScriptRequest>,
+    ) -> Result<Response<api::SetOperatorScriptResponse>, Status> {
+        let (request, caller, end) = parts(request);
+        respond(self.change_operator_script(request, &caller, end).await)
+    }
+
+    async fn list_operator_scripts(
+        &self,
+        request: Request<api::ListOperatorScriptsRequest>,
+    ) -> Result<Response<api::ListOperatorScriptsResponse>, Status> {
+        let (request, _, end) = parts(request);
+        respond(self.operator_scripts(request.name, end).await)
     }
 
     async fn get_logins(

@@ -181,6 +181,7 @@ about_one_mailbox! {
     ScanMessagesRequest SortMessagesRequest StoreFlagsRequest SyncFolderRequest ThreadMessagesRequest
     UpdateFolderRequest GetMailboxRequest GetQuotaRequest ReadManifestRequest
     UpdateMailboxRequest PlanItemRestoreRequest PurgeRecoverableItemsRequest
+    ChangeScriptRequest ListScriptsRequest SettleOutgoingRequest TestScriptRequest
 }
 
 impl AboutMail for api::DeliverHeader {

@@ -6,11 +6,11 @@ use dag_node::request::admission::Kind;
 use dag_node::request::text::{email_id, folder_id, need_folder_id};
 use dag_node::request::{calls, status};
 use dag_types::{DagVersion, DatabaseId};
+use mailbox::Outcome;
 use mailbox::command::{
     Append, AppendItem, AppendMany, Content, Deliver, NUMBERS_TAKEN_OVER, QUOTA_WARNINGS, Recipient,
 };
 use mailbox::response::{DeliverCode, RecipientResult, StoredAt};
-use mailbox::{Operation, Outcome};
 use tokio::time::Instant;
 
 use super::audit::AboutMail as _;
@@ -95,11 +95,13 @@ impl MailboxServer {
         }
         let place = Place { database, ..header.turn() };
         let bound_id = bound_id(&self.pools.reads, place, &header, &body.content).await?;
+        let filter = header.filing.as_ref().and_then(|it| it.filter.as_ref()).filter(|_| !is_probe);
+        let message = filter.map(|_| body.content.clone());
         let mut content =
             parse::content(&self.pools.reads, place.mailbox, body, self.node.compresses()).await?;
         let deadline = self.stage(place, &content.stage(), deadline).await?;
         // A domain beyond ASCII has a second form, with `xn--`.
-        let mut operation = match header
+        let mut deliver = match header
             .recipients
             .iter()
             .all(|it| it.address.is_ascii() && !it.address.contains("--"))
@@ -107,15 +109,21 @@ impl MailboxServer {
             true => delivery(&header, content)?,
             false => delivery(&self.as_stored(header.clone()), content)?,
         };
-        if let Operation::Deliver(deliver) = &mut operation {
-            if let Some(id) = bound_id {
-                deliver.delivery_id = id;
-            }
-            if deliver.ignores_quota && self.node.mailbox_commands() < QUOTA_WARNINGS {
-                deliver.ignores_quota = false;
-            }
+        if let Some(id) = bound_id {
+            deliver.delivery_id = id;
         }
-        let carried = self.carry_out(database, "", operation, 0, deadline).await?;
+        if deliver.ignores_quota && self.node.mailbox_commands() < QUOTA_WARNINGS {
+            deliver.ignores_quota = false;
+        }
+        let carried = match filter.zip(message) {
+            Some((filter, message))
+                if self.has_scripts(place, &deliver.recipients, deadline).await? =>
+            {
+                Box::pin(self.deliver_filtered((&header, filter), deliver, message, deadline))
+                    .await?
+            }
+            _ => self.carry_out(database, "", deliver.into(), 0, deadline).await?,
+        };
         let Outcome::Delivered(delivered) = carried.outcome else {
             return Err(unexpected(database));
         };
@@ -150,7 +158,6 @@ impl MailboxServer {
         }
         let place = self.database_of(header.mailbox.as_ref())?;
         check_request_id(&header.request_id)?;
-        let actor = super::actor(header.mailbox.as_ref());
         let mut content =
             parse::content(&self.pools.reads, place.mailbox, body, self.node.compresses()).await?;
         let deadline = self.stage(place, &content.stage(), deadline).await?;
@@ -166,8 +173,7 @@ impl MailboxServer {
         };
         let command =
             self.node.mailbox_command(place.database, &header.request_id, append.into()).await;
-        let command = command.on_behalf_of(actor);
-        let carried = self.propose(place.database, &header.request_id, command, Some(0), deadline);
+        let carried = self.propose_for(header.mailbox.as_ref(), place, command, Some(0), deadline);
         let Carried { outcome, token, replayed } = carried.await?;
         let Outcome::Appended(stored) = outcome else {
             return Err(unexpected(place.database));
@@ -251,7 +257,9 @@ async fn bound_id(
     header: &api::DeliverHeader,
     content: &bytes::Bytes,
 ) -> Result<Option<String>, Problem> {
-    let Some(prefix) = header.filing.as_ref().and_then(|it| it.prefix_bytes) else {
+    let Some(prefix) =
+        header.filing.as_ref().and_then(|it| it.prefix_bytes.or(it.filter.as_ref().map(|_| 0)))
+    else {
         return Ok(None);
     };
     if prefix as usize > content.len() {
@@ -264,7 +272,7 @@ async fn bound_id(
     parse::compute(pool, place.mailbox, content.len(), bind).await.map(Some)
 }
 
-fn delivery(header: &api::DeliverHeader, content: Content) -> Result<Operation, Problem> {
+fn delivery(header: &api::DeliverHeader, content: Content) -> Result<Deliver, Problem> {
     if !limits::is_delivery_id(&header.delivery_id) {
         let wanted = "1 to 512 visible ASCII characters";
         return Err(BadMessage { field: "delivery_id", wanted }.into());
@@ -285,7 +293,8 @@ fn delivery(header: &api::DeliverHeader, content: Content) -> Result<Operation, 
     };
     let recipients: Result<Vec<Recipient>, BadMessage> =
         header.recipients.iter().map(recipient).collect();
-    let filing = header.filing.clone().unwrap_or_default();
+    let none = api::Filing::default();
+    let filing = header.filing.as_ref().unwrap_or(&none);
     let folder = match (filing.folder_id.as_str(), value) {
         ("", _) => 0,
         (id, 1) => need_folder_id(id)?,
@@ -307,9 +316,9 @@ fn delivery(header: &api::DeliverHeader, content: Content) -> Result<Operation, 
         sender: header.envelope_from.clone(),
         recipients: recipients?,
         received_ms: millis(header.receive_time.as_ref())?,
+        versions: Vec::new(),
         content,
-    }
-    .into())
+    })
 }
 
 /// 0 where there is none.
@@ -325,6 +334,7 @@ fn deliver_result(
     let code = match result.code() {
         DeliverCode::Stored => api::DeliverCode::Stored,
         DeliverCode::Duplicate => api::DeliverCode::Duplicate,
+        DeliverCode::Filtered => api::DeliverCode::Filtered,
         DeliverCode::OverQuota => api::DeliverCode::OverQuota,
         // Only the directory knows whether the address has a mailbox anywhere.
         DeliverCode::NoMailbox => api::DeliverCode::MailboxMoved,
@@ -340,6 +350,10 @@ fn deliver_result(
         code: code.into(),
         failure,
         quota_used_percent: result.quota_used_percent,
+        wanted_folder_id: Some(result.wanted_folder)
+            .filter(|it| *it != 0)
+            .map(folder_id)
+            .unwrap_or_default(),
         ..stored_fields(recipient, &stored)
     }
 }

@@ -155,6 +155,13 @@ fn locate(view: View<'_>, place: Place, wanted: &Wanted) -> Found<(u32, query::M
             let email = query::get_email(&view, place.mailbox, number)?;
             match email.and_then(|email| email.placements.first().copied()) {
                 Some(at) => (at.folder, at.uid),
+                // A gateway redirects it.
+                None if wanted.actor.is_empty()
+                    && query::whereabouts(&view, place.mailbox, number)?
+                        == query::Whereabouts::Outbox =>
+                {
+                    return Ok(Ok((0, query::Message { email_id: number, ..Default::default() })));
+                }
                 None => return Ok(check_live(view, place)?.and(Err(no_message(place, number)))),
             }
         }

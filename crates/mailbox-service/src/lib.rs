@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `queue`, [`pools`] | when a request starts, and on which threads it works |
 //! | `upload` | messages that arrive in frames |
+//! | `filter`, `scripts`, `outbox` | Sieve: in a delivery, the scripts themselves, and what they send |
 //! | [`errors`] | what every error gets on its way out |
 
 mod accounts;
@@ -22,6 +23,7 @@ mod deliver;
 pub mod errors;
 mod fetch;
 mod fetch_many;
+mod filter;
 mod flags;
 mod folder;
 mod folder_cache;
@@ -39,6 +41,7 @@ mod matching;
 mod meta;
 mod names;
 mod notify;
+mod outbox;
 mod parse;
 mod plan;
 pub mod pools;
@@ -48,6 +51,7 @@ mod queue;
 mod recoverable;
 pub mod restoring;
 mod rights;
+mod scripts;
 mod search;
 mod session;
 mod settings;
@@ -79,6 +83,7 @@ use dag_node::request::turns::Turns;
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId};
 use futures::Stream;
+use mailbox::command::FILTERS;
 use mailbox::{Command, Operation, Outcome, query};
 use prost::Message as _;
 use replication::ProposeError;
@@ -89,6 +94,7 @@ use tonic::{Request, Response, Status, Streaming};
 use audit::{AboutMail as _, CHANGE, READ};
 use cancellation::Cancellation;
 use errors::ErrorCompletion;
+pub use filter::is_contained;
 use pools::{Pool, Pools};
 use queue::{RequestQueue, Ticket};
 use slow_commits::SlowCommits;
@@ -104,6 +110,7 @@ pub struct MailboxServer {
     slow_commits: Arc<SlowCommits>,
     /// The bodies that are being staged.
     staging: Arc<Turns>,
+    filters: Arc<filter::Filters>,
 }
 
 type Frames<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -133,6 +140,7 @@ impl MailboxServer {
             queue: Arc::new(RequestQueue::new(node.settings.budget.requests)),
             slow_commits: Arc::default(),
             staging: Arc::default(),
+            filters: Arc::default(),
             pools,
             node,
         }
@@ -223,8 +231,34 @@ impl MailboxServer {
         let (place, operation) = (self.database_of(mailbox)?, operation.into());
         check_request_id(request_id)?;
         let command = self.node.mailbox_command(place.database, request_id, operation).await;
-        let command = command.on_behalf_of(actor(mailbox));
-        self.propose(place.database, request_id, command, None, deadline).await
+        self.propose_for(mailbox, place, command, None, deadline).await
+    }
+
+    /// Proposes a command with the actor of the reference, and with its lessons for the spam filter.
+    async fn propose_for(
+        &self,
+        mailbox: Option<&api::MailboxRef>,
+        place: Place,
+        mut command: Command,
+        bytes: Option<u64>,
+        deadline: Instant,
+    ) -> Result<Carried, Problem> {
+        let brings = |it: &Operation| {
+            matches!(it, Operation::CopyMessages(_) | Operation::MoveMessages(_))
+                || it.contents().next().is_some()
+        };
+        let teaches = mailbox.is_some_and(|it| it.teaches)
+            && command.operation.as_ref().is_some_and(brings)
+            && self.node.mailbox_commands() >= FILTERS;
+        if teaches {
+            command = command.teaching();
+        }
+        let (id, command) = (command.request_id.clone(), command.on_behalf_of(actor(mailbox)));
+        let carried = self.propose(place.database, &id, command, bytes, deadline).await?;
+        if teaches {
+            self.node.outboxes.note(place.database, place.mailbox, true);
+        }
+        Ok(carried)
     }
 
     /// Carries a command out. `bytes` is what it holds of the budget; a caller that has a permit
@@ -762,6 +796,38 @@ impl MailboxService for MailboxServer {
     ) -> Result<Response<api::SetSubscriptionResponse>, Status> {
         let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.subscribe(request.into_inner(), call.deadline).await).await
+    }
+
+    async fn list_scripts(
+        &self,
+        request: Request<api::ListScriptsRequest>,
+    ) -> Result<Response<api::ListScriptsResponse>, Status> {
+        let call = self.mail_call(&request, READ).await?;
+        call.end(self.scripts(request.into_inner(), call.deadline).await).await
+    }
+
+    async fn change_script(
+        &self,
+        request: Request<api::ChangeScriptRequest>,
+    ) -> Result<Response<api::ChangeScriptResponse>, Status> {
+        let call = self.mail_call(&request, CHANGE).await?;
+        call.end(self.edit_script(request.into_inner(), call.deadline).await).await
+    }
+
+    async fn test_script(
+        &self,
+        request: Request<api::TestScriptRequest>,
+    ) -> Result<Response<api::TestScriptResponse>, Status> {
+        let call = self.mail_call(&request, READ).await?;
+        call.end(self.try_script(request.into_inner(), call.deadline).await).await
+    }
+
+    async fn settle_outgoing(
+        &self,
+        request: Request<api::SettleOutgoingRequest>,
+    ) -> Result<Response<api::SettleOutgoingResponse>, Status> {
+        let call = self.mail_call(&request, CHANGE).await?;
+        call.end(self.settle(request.into_inner(), call.deadline).await).await
     }
 
     async fn get_folder_rights(

@@ -279,7 +279,7 @@ pub(super) fn located(node: &Node, place: Place, token: Token) -> api::LocateMai
         mailbox: Some(api::MailboxRef {
             mailbox_id: mailbox.to_string(),
             database_id: database.0,
-            actor: Vec::new(),
+            ..Default::default()
         }),
         database_name: name.unwrap_or_default(),
         active_node: active.map_or(0, |node| node.0),

@@ -129,6 +129,10 @@ mod tests {
     fn the_parsers_bounds_are_those_of_the_core() {
         assert!(mail_mime::limits::THREAD_KEYS as u64 <= limits::THREAD_KEYS_PER_MESSAGE.max);
         assert!(mail_mime::limits::WORDS as u64 <= limits::HEADER_TOKENS_PER_MESSAGE.max);
+        assert_eq!(mail_sieve::limits::SCRIPT_BYTES as u64, limits::SCRIPT_BYTES.max);
+        assert_eq!(mail_sieve::limits::MAIL_BYTES as u64, limits::OUTGOING_BYTES.max);
+        assert_eq!(dag_api::limits::SCRIPTS_MAX as u64, limits::SCRIPTS.max);
+        assert_eq!(dag_api::limits::SCRIPTS_BYTES_MAX, limits::SCRIPTS_BYTES.max);
         let rest = 8 << 10;
         let most = mail_mime::limits::ENVELOPE_BYTES + mail_mime::limits::STRUCTURE_BYTES + rest;
         assert!(most as u64 <= limits::PARSED_BYTES.max);

@@ -11,10 +11,11 @@ use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId, Millis};
 use mailbox::keys::BodyDigest;
 use mailbox::query::{self, TraceFilter, TracePosition, Traced, Whereabouts};
-use mailbox::records::{TraceKind, TracePlace};
+use mailbox::records::{FilterAction, TraceKind, TracePlace};
 use tokio::time::Instant;
 
 use super::deliver::millis;
+use super::filter::api_note;
 use super::list::uid_set;
 use super::{MailboxServer, Seen, check_is_mailbox_database};
 
@@ -160,6 +161,7 @@ fn add_present_state(
             api::MessageState::Stored
         }
         Whereabouts::Recoverable => api::MessageState::Recoverable,
+        Whereabouts::Outbox => api::MessageState::Outbox,
         Whereabouts::Removed => api::MessageState::Removed,
         Whereabouts::MailboxGone => api::MessageState::MailboxGone,
     };
@@ -198,19 +200,29 @@ fn event(traced: &Traced, place: &TracePlace) -> api::TraceEvent {
         to_mailbox_id: id(to_mailbox),
         to_folder_id: folder(place.to_folder),
         to_uids: Some(uid_set(&place.to_uids)),
+        notes: place.notes.iter().map(api_note).collect(),
         ..api::TraceEvent::default()
     }
 }
 
 fn kind(kind: TraceKind, place: &TracePlace) -> api::TraceEventKind {
+    let only = |action| {
+        place.uids.is_empty()
+            && place.reason == 0
+            && place.notes.iter().any(|it| it.action() == action)
+    };
     match kind {
         TraceKind::Unspecified => api::TraceEventKind::Unspecified,
         TraceKind::Deliver if place.duplicate => api::TraceEventKind::Duplicate,
+        TraceKind::Deliver if only(FilterAction::Redirect) => api::TraceEventKind::Redirect,
+        TraceKind::Deliver if only(FilterAction::Discard) => api::TraceEventKind::Discard,
         TraceKind::Deliver if place.uids.is_empty() => api::TraceEventKind::Fail,
         TraceKind::Deliver => api::TraceEventKind::Deliver,
         TraceKind::Append => api::TraceEventKind::Append,
         TraceKind::Expunge => api::TraceEventKind::Expunge,
         TraceKind::Move => api::TraceEventKind::Move,
         TraceKind::Restore => api::TraceEventKind::Restore,
+        TraceKind::Send => api::TraceEventKind::Send,
+        TraceKind::Script => api::TraceEventKind::Script,
     }
 }

@@ -103,6 +103,7 @@ fn delivery(number: u64, mailboxes: u64, recipients: u64, body_bytes: usize) -> 
         folder: 0,
         system_flags: 0,
         ignores_quota: false,
+        versions: Vec::new(),
         delivery_id: format!("01890a5d-ac96-774b-bcce-{number:012}"),
         sender: "someone@example.net".into(),
         recipients: (0..recipients).map(to).collect(),

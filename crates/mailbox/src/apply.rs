@@ -14,6 +14,7 @@ mod compression;
 mod deliver;
 mod email;
 mod expunge;
+mod filter;
 mod flags;
 mod folder;
 mod folder_delete;
@@ -25,10 +26,12 @@ mod mailbox;
 mod merge;
 mod message;
 mod numbers;
+mod outbox;
 mod probe;
 mod relocation;
 mod removal;
 mod replay;
+mod scripts;
 mod staging;
 mod stamps;
 mod subscription;
@@ -43,6 +46,7 @@ pub(crate) use deliver::stored_at;
 pub use folder::name_beside;
 pub(crate) use folder::{INBOX, INBOX_NAME, ROOT, normalise_name};
 pub use replay::replay;
+pub use scripts::check_name as check_script_name;
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -98,6 +102,7 @@ fn apply_in<V: MailboxView>(
     transaction.actor.clone_from(&command.actor);
     transaction.version = command.version;
     transaction.era = command.era;
+    transaction.teaches = command.teaches;
     transaction.is_merge =
         command.version >= PROPERTIES_MERGE && operation.effect() == Effect::Merges;
     let response = match answer(&mut transaction, at, &command.request_id, operation) {
@@ -158,6 +163,9 @@ fn answer<V: MailboxView>(
                 && operation.effect() == Effect::ChangesProperties
             {
                 stamps::write(transaction, mailbox)?;
+            }
+            if transaction.teaches {
+                outbox::teach(transaction, operation, &outcome)?;
             }
             outcome
         }
@@ -298,6 +306,9 @@ fn carry_out_on_mailbox<V: MailboxView>(
         Operation::ChangeAddresses(change) => {
             removal::change_addresses(transaction, change).map(Outcome::AddressesChanged)
         }
+        Operation::ChangeScript(change) => scripts::change(transaction, change).map(Outcome::Done),
+        Operation::ClaimOutgoing(claim) => outbox::claim(transaction, claim).map(Outcome::Claimed),
+        Operation::SettleOutgoing(row) => outbox::settle(transaction, row).map(Outcome::Settled),
         Operation::SealMailbox(seal) => relocation::seal(transaction, seal).map(Outcome::Done),
         Operation::LeaveMailbox(leave) => relocation::leave(transaction, leave).map(Outcome::Done),
         Operation::AdoptRows(rows) => relocation::adopt_rows(transaction, rows).map(Outcome::Done),

@@ -26,7 +26,7 @@ use thiserror::Error;
 
 pub use counters::Counters;
 pub use held::{HeldMessage, held_messages};
-pub use preparation::{Preparation, Prepared, empty, jump_distance, prepare};
+pub use preparation::{Preparation, Prepared, empty, jump_distance, prepare, restored};
 pub use row::check_row;
 pub use structure::{Checker, Summary, check};
 

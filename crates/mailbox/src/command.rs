@@ -8,6 +8,7 @@
 //! pass over it and differ from the others. A command that uses one says so in its `version`, and a
 //! copy that does not know that version stops. What version 1 could say is encoded as it always was.
 
+mod filters;
 mod folders;
 mod jump;
 mod merge;
@@ -33,6 +34,9 @@ use crate::limits;
 use crate::records::{MailboxSettings, body_chunks, chunk_bytes};
 use crate::view::Fault;
 
+pub use filters::{
+    ChangeScript, ClaimOutgoing, FilterPlan, FilterStep, NewMark, ScriptChange, SettleOutgoing,
+};
 pub use folders::{DeleteFolder, RenameInbox, SetRights, SubscribeName, UpdateFolder};
 pub use jump::{JumpDatabase, JumpMailbox};
 pub use merge::{
@@ -88,6 +92,8 @@ pub const BODIES_ARE_REPLACED: u32 = 12;
 pub const PROPERTIES_MERGE: u32 = 12;
 /// From this version on a folder that takes numbers over keeps the promises of their UIDVALIDITY, or gets a new one.
 pub const NUMBERS_ARE_GUARDED: u32 = 12;
+/// From this version on mailboxes have Sieve scripts and an outbox.
+pub const FILTERS: u32 = 12;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -123,11 +129,14 @@ pub struct Command {
     /// The era of the stamps that it writes; see [`dag_types::Stamp`].
     #[prost(uint64, tag = "6")]
     pub era: u64,
+    /// What it brings into Junk or out of it is queued for the spam filter; see [`FILTERS`].
+    #[prost(bool, tag = "7")]
+    pub teaches: bool,
     /// What to do. None: written by a newer version, which is a fault.
     #[prost(
         oneof = "Operation",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, \
-                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 45, 46, 47, 48, 49, 50"
+                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 45, 46, 47, 48, 49, 50, 51, 52, 53"
     )]
     pub operation: Option<Operation>,
 }
@@ -246,6 +255,15 @@ pub enum Operation {
     /// Settings, rights, folder names or subscriptions that an old copy has changed.
     #[prost(message, tag = "50")]
     MergeProperties(MergeProperties),
+    /// Saves, activates, renames or removes a Sieve script.
+    #[prost(message, tag = "51")]
+    ChangeScript(ChangeScript),
+    /// Leases rows of the outbox.
+    #[prost(message, tag = "52")]
+    ClaimOutgoing(ClaimOutgoing),
+    /// Removes a row of the outbox.
+    #[prost(message, tag = "53")]
+    SettleOutgoing(SettleOutgoing),
 }
 
 impl Operation {
@@ -258,7 +276,8 @@ impl Operation {
             Self::MergeEmail(old) => (old.content.as_ref(), &[][..]),
             _ => (None, &[][..]),
         };
-        one.into_iter().chain(many.iter().map(|item| &item.content))
+        let versions = if let Self::Deliver(deliver) = self { &deliver.versions[..] } else { &[] };
+        one.into_iter().chain(versions).chain(many.iter().map(|item| &item.content))
     }
 
     /// The chunks of bodies that it brings.
@@ -281,6 +300,8 @@ impl Operation {
                 | Self::Expunge(_)
                 | Self::MoveMessages(_)
                 | Self::RestoreItems(_)
+                | Self::ChangeScript(_)
+                | Self::SettleOutgoing(_)
         )
     }
 }
@@ -408,6 +429,9 @@ pub struct Deliver {
     /// It is stored even in a full mailbox; see [`QUOTA_WARNINGS`].
     #[prost(bool, tag = "7")]
     pub ignores_quota: bool,
+    /// The message with the headers that the recipients' scripts have edited.
+    #[prost(message, repeated, tag = "8")]
+    pub versions: Vec<Content>,
     /// What is stored.
     #[prost(message, required, tag = "15")]
     pub content: Content,
@@ -424,6 +448,16 @@ pub struct Recipient {
     /// Whose INBOX.
     #[prost(bytes = "bytes", tag = "2")]
     pub mailbox_id: Bytes,
+    /// What its scripts have decided; see [`FILTERS`]. Without it, the message goes into the delivery's folder.
+    #[prost(message, optional, tag = "3")]
+    pub plan: Option<FilterPlan>,
+}
+
+impl Deliver {
+    /// The message itself as number 0, and then its `versions`.
+    pub(crate) fn version(&self, number: u32) -> Option<&Content> {
+        number.checked_sub(1).map_or(Some(&self.content), |at| self.versions.get(at as usize))
+    }
 }
 
 /// A message from the mailbox's user, to one folder (RFC 9051 6.3.12).
@@ -557,8 +591,15 @@ impl Command {
             version: operation.version(),
             traced: false,
             era: 0,
+            teaches: false,
             operation: Some(operation),
         }
+    }
+
+    /// The same with lessons for the spam filter. All copies must know [`FILTERS`].
+    pub fn teaching(mut self) -> Self {
+        (self.teaches, self.version) = (true, self.version.max(FILTERS));
+        self
     }
 
     /// The same, noted in the trace if it brings, moves or removes messages.
@@ -656,7 +697,7 @@ impl Content {
 impl Recipient {
     /// A recipient as the directory resolved it.
     pub fn new(address: impl Into<String>, mailbox: MailboxId) -> Self {
-        Self { address: address.into(), mailbox_id: id_bytes(mailbox) }
+        Self { address: address.into(), mailbox_id: id_bytes(mailbox), plan: None }
     }
 }
 
@@ -740,5 +781,8 @@ operation_from!(
     JumpDatabase,
     JumpMailbox,
     CompressBodies,
+    ChangeScript,
+    ClaimOutgoing,
+    SettleOutgoing,
     MergeEmail
 );

@@ -16,6 +16,15 @@ pub fn as_given(id: &str) -> &str {
     id.split_once(' ').filter(|(_, digest)| digest.len() == 32).map_or(id, |(given, _)| given)
 }
 
+/// The id of one of several emails that a script has made of one delivery. The first keeps the delivery's own.
+pub(crate) fn of_copy(id: &str, copy: usize) -> String {
+    match (copy, id.split_at(as_given(id).len())) {
+        (0, _) => id.into(),
+        // No caller's id has a tab either.
+        (_, (given, digest)) => format!("{given}\t{copy}{digest}"),
+    }
+}
+
 pub(crate) fn is_bound(id: &str) -> bool {
     as_given(id).len() < id.len()
 }

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::MailboxId;
 
-use crate::properties::Property;
+use crate::properties::{Property, UNNAMED};
 
 pub mod table;
 
@@ -160,6 +160,30 @@ pub fn parse_property(key: &[u8]) -> Option<(Property, IdHash)> {
     Some((Property::of(*rest.last()?)?, *name))
 }
 
+/// A Sieve script.
+pub fn script(mailbox: MailboxId, name: &str) -> Bytes {
+    script_by_hash(mailbox, &hash_id(name))
+}
+
+/// The name of the active script. It comes before all scripts.
+pub fn active_script(mailbox: MailboxId) -> Bytes {
+    script_by_hash(mailbox, &UNNAMED)
+}
+
+pub(crate) fn script_by_hash(mailbox: MailboxId, hash: &IdHash) -> Bytes {
+    key(Table::Script, [&mailbox.0, hash])
+}
+
+/// A row of the outbox.
+pub fn outgoing(mailbox: MailboxId, id: &IdHash) -> Bytes {
+    key(Table::Outbox, [&mailbox.0, id])
+}
+
+/// A mark that a script has set.
+pub fn mark(mailbox: MailboxId, id: &IdHash) -> Bytes {
+    key(Table::Mark, [&mailbox.0, id])
+}
+
 /// Which thread a thread key belongs to.
 pub fn thread_key(mailbox: MailboxId, thread_key: &IdHash) -> Bytes {
     key(Table::ThreadKey, [&mailbox.0, thread_key])
@@ -248,6 +272,8 @@ pub enum Due {
     Trace(u64),
     /// All rows of a deleted mailbox.
     Mailbox(MailboxId),
+    /// A row of the table of marks.
+    Mark(MailboxId, IdHash),
 }
 
 const DUE_REQUEST: u8 = 1;
@@ -260,6 +286,7 @@ const DUE_GONE_FOLDER: u8 = 7;
 const DUE_INBOX_MOVE: u8 = 8;
 const DUE_TRACE: u8 = 9;
 const DUE_MAILBOX: u8 = 10;
+const DUE_MARK: u8 = 11;
 
 /// The entry of `what` in the order of expiry.
 pub fn due(due_ms: u64, what: &Due) -> Bytes {
@@ -267,6 +294,7 @@ pub fn due(due_ms: u64, what: &Due) -> Bytes {
     match what {
         Due::Request(mailbox, id) => key(Table::Due, [&time, &[DUE_REQUEST], &mailbox.0, id]),
         Due::Delivery(mailbox, id) => key(Table::Due, [&time, &[DUE_DELIVERY], &mailbox.0, id]),
+        Due::Mark(mailbox, id) => key(Table::Due, [&time, &[DUE_MARK], &mailbox.0, id]),
         Due::Body(digest) => key(Table::Due, [&time, &[DUE_BODY], digest]),
         Due::Vanished(mailbox, folder, modseq) => {
             let numbers = [folder.to_be_bytes().as_slice(), &modseq.to_be_bytes()].concat();
@@ -298,6 +326,7 @@ pub fn parse_due(key: &[u8]) -> Option<(u64, Due)> {
     let what = match *kind {
         DUE_REQUEST => parse_scoped(rest).map(|(mailbox, id)| Due::Request(mailbox, id))?,
         DUE_DELIVERY => parse_scoped(rest).map(|(mailbox, id)| Due::Delivery(mailbox, id))?,
+        DUE_MARK => parse_scoped(rest).map(|(mailbox, id)| Due::Mark(mailbox, id))?,
         DUE_BODY => Due::Body(rest.try_into().ok()?),
         DUE_TRACE => Due::Trace(u64::from_be_bytes(rest.try_into().ok()?)),
         kind => parse_due_of_mailbox(kind, rest)?,
@@ -425,7 +454,7 @@ mod tests {
 
     #[test]
     fn a_due_key_of_an_unknown_kind_is_not_read() {
-        assert_eq!(parse_due(&key(Table::Due, [&[0; 8], &[11], &[0; 32]])), None);
+        assert_eq!(parse_due(&key(Table::Due, [&[0; 8], &[12], &[0; 32]])), None);
         assert_eq!(parse_due(&key(Table::Due, [&[0; 8], &[DUE_BODY], &[0; 31]])), None);
         for kind in DUE_VANISHED..=DUE_MAILBOX {
             assert_eq!(parse_due(&key(Table::Due, [&[0; 8], &[kind], &[0; 15]])), None);
@@ -441,8 +470,15 @@ mod tests {
             let large_or_expiring = table >= 0x80;
             assert_eq!(
                 large_or_expiring,
-                [table::BODY, table::REQUEST, table::DELIVERY, table::DUE, table::TRACE]
-                    .contains(&table)
+                [
+                    table::BODY,
+                    table::REQUEST,
+                    table::DELIVERY,
+                    table::DUE,
+                    table::TRACE,
+                    table::MARK
+                ]
+                .contains(&table)
             );
         }
     }

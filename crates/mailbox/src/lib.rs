@@ -77,7 +77,7 @@ mod transaction;
 pub mod uid_set;
 pub mod view;
 
-pub use apply::{Applied, apply, apply_part, name_beside};
+pub use apply::{Applied, apply, apply_part, check_script_name, name_beside};
 pub use command::{COMMAND_VERSION, Command, Operation};
 pub use digest::Digest;
 pub use response::{Outcome, Reason, Rejection, Response};

@@ -89,9 +89,25 @@ pub const SUBSCRIBED_NAMES: Limit = Limit::new("subscribed_names", 1_000);
 pub const FOLDER_PATH_BYTES: Limit = Limit::new("folder_path_bytes", 32 * 256 - 1);
 /// Milliseconds for which expunged messages can be kept: ten years.
 pub const RETENTION_MS: Limit = Limit::new("retention_ms", 10 * 365 * 24 * 60 * 60 * 1_000);
+/// Sieve scripts of one mailbox.
+pub const SCRIPTS: Limit = Limit::new("scripts", 64);
+/// Bytes of one of them.
+pub const SCRIPT_BYTES: Limit = Limit::new("script_bytes", 1 << 20);
+/// Bytes of all of them.
+pub const SCRIPTS_BYTES: Limit = Limit::new("scripts_bytes", 4 << 20);
+/// Bytes of a script's name: 128 characters (RFC 5804 1.6).
+pub const SCRIPT_NAME_BYTES: Limit = Limit::new("script_name_bytes", 512);
+/// Steps of the plan for one recipient.
+pub const FILTER_STEPS: Limit = Limit::new("filter_steps", 64);
+/// Bytes of a text about one of them; the proposer cuts what is longer.
+pub const FILTER_TEXT_BYTES: Limit = Limit::new("filter_text_bytes", 512);
+/// Rows of a mailbox's outbox at which it takes no more. Mail and lessons are counted apart.
+pub const OUTGOING: Limit = Limit::new("outgoing", 1_000);
+/// Bytes of a reply or a notification.
+pub const OUTGOING_BYTES: Limit = Limit::new("outgoing_bytes", 128 << 10);
 
 /// All bounds, for documentation and tests.
-pub const ALL: [Limit; 26] = [
+pub const ALL: [Limit; 34] = [
     MESSAGE_BYTES,
     BODY_CHUNK_BYTES,
     PARSED_BYTES,
@@ -118,6 +134,14 @@ pub const ALL: [Limit; 26] = [
     SUBSCRIBED_NAMES,
     FOLDER_PATH_BYTES,
     RETENTION_MS,
+    SCRIPTS,
+    SCRIPT_BYTES,
+    SCRIPTS_BYTES,
+    SCRIPT_NAME_BYTES,
+    FILTER_STEPS,
+    FILTER_TEXT_BYTES,
+    OUTGOING,
+    OUTGOING_BYTES,
 ];
 
 /// How long a deleted mailbox can be brought back at least: 30 days. Where its expunged messages are kept
@@ -140,3 +164,11 @@ pub const VANISHED_KEPT_MS: u64 = 60 * 24 * 60 * 60 * 1_000;
 pub const MODSEQ_MAX: u64 = i64::MAX as u64;
 /// How long the trace is kept: 30 days.
 pub const TRACE_KEPT_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
+/// How long a mark lasts at most: 60 days.
+pub const MARK_KEPT_MS: u64 = 60 * 24 * 60 * 60 * 1_000;
+/// How long mail waits in the outbox: five days.
+pub const OUTGOING_KEPT_MS: u64 = 5 * 24 * 60 * 60 * 1_000;
+/// How long a lesson for the spam filter does: seven days.
+pub const LESSON_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// The first lease of a row of the outbox, and the longest. Each is twice as long as the one before.
+pub const LEASE_MS: (u64, u64) = (30_000, 16 * 60_000);

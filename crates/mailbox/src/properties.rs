@@ -15,7 +15,7 @@ use prost::Message;
 
 use crate::command::SettingsChange;
 use crate::keys::{self, IdHash};
-use crate::records::{FolderProfile, MailboxSettings, PropertyRecord, RightsTable};
+use crate::records::{FolderProfile, MailboxSettings, PropertyRecord, RightsTable, ScriptRecord};
 
 /// In the place of a folder: the group of the mailbox itself.
 pub const OF_MAILBOX: u32 = 0;
@@ -85,6 +85,15 @@ dag_types::kinds! {
             key: Key::Mailbox(21), record: PropertyRecord, since: 4, expiry: Expiry::Never,
             merge: Merge::LaterWins, restore: Restore::AsSaved, export: Export::Manifest, audit: Audit::Staff,
         }
+        Script = 14, "Sieve script" {
+            key: Key::Mailbox(21), record: PropertyRecord, since: 4, expiry: Expiry::Never,
+            merge: Merge::Own("The later change wins. The other edit is kept as an inactive script."),
+            restore: Restore::AsSaved, export: Export::Manifest, audit: Audit::Staff,
+        }
+        ActiveScript = 15, "Choice of the active script" {
+            key: Key::Mailbox(21), record: PropertyRecord, since: 4, expiry: Expiry::Never,
+            merge: Merge::LaterWins, restore: Restore::AsSaved, export: Export::Manifest, audit: Audit::Staff,
+        }
     }
 }
 
@@ -94,20 +103,28 @@ pub struct Value {
     /// A setting, a truth value, the bits of rights, or the parent of a folder.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// The owner, the name of a folder, the identifier that has rights, or a subscribed path.
+    /// The owner, the name of a folder, the identifier that has rights, a subscribed path, or the name of a script.
     #[prost(string, tag = "2")]
     pub text: String,
+    /// The text of a script.
+    #[prost(string, tag = "3")]
+    pub content: String,
 }
 
 /// The values of a group, by their kinds and the hashes of their names.
 pub(crate) type Values = BTreeMap<(Property, IdHash), Value>;
 
 fn unnamed(kind: Property, number: impl Into<u64>, text: &str) -> ((Property, IdHash), Value) {
-    ((kind, UNNAMED), Value { number: number.into(), text: text.into() })
+    ((kind, UNNAMED), Value { number: number.into(), text: text.into(), content: String::new() })
 }
 
 fn named(kind: Property, number: u64, text: &str) -> ((Property, IdHash), Value) {
-    ((kind, keys::hash_id(text)), Value { number, text: text.into() })
+    ((kind, keys::hash_id(text)), Value { number, text: text.into(), content: String::new() })
+}
+
+/// The value of a row of the table of scripts.
+pub(crate) fn of_script(script: ScriptRecord) -> Value {
+    Value { number: 1, text: script.name, content: script.text }
 }
 
 pub(crate) fn of_settings(settings: &MailboxSettings) -> Values {
@@ -166,6 +183,8 @@ pub fn settings_change(kind: Property, value: &Value) -> Option<SettingsChange> 
         | Property::FolderUse
         | Property::Subscription
         | Property::Right
+        | Property::Script
+        | Property::ActiveScript
         | Property::SubscribedName => return None,
     }
     Some(change)

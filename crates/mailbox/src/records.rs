@@ -1,6 +1,8 @@
 //! What the rows hold: integers and bytes, one encoding per value, so that equal state is equal
 //! bytes. No maps and no floats. A tag is never used twice.
 
+mod filters;
+
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -10,6 +12,8 @@ use prost::Message;
 
 use crate::keys::{self, BodyDigest};
 use crate::limits;
+
+pub use filters::{FilterAction, FilterNote, MarkRecord, OutboxRecord, OutgoingKind, ScriptRecord};
 
 /// The database's counters, and the sum of its digest.
 #[derive(Clone, PartialEq, Message)]
@@ -139,6 +143,12 @@ pub struct MailboxRecord {
     /// A folder has been renamed or moved, so another one can have its former path. From DAG version 4.
     #[prost(bool, tag = "27")]
     pub has_renamed_folder: bool,
+    /// Redirects, replies and notifications in its outbox.
+    #[prost(uint32, tag = "28")]
+    pub outgoing: u32,
+    /// Lessons for the spam filter in its outbox.
+    #[prost(uint32, tag = "29")]
+    pub lessons: u32,
 }
 
 impl MailboxRecord {
@@ -339,7 +349,7 @@ pub struct Placement {
 /// A message's content: what all its placements share.
 #[derive(Clone, PartialEq, Message)]
 pub struct EmailRecord {
-    /// Where it stands. Empty only while it is recoverable.
+    /// Where it stands. Empty only while it is recoverable, or waits in the outbox.
     #[prost(message, repeated, tag = "1")]
     pub placements: Vec<Placement>,
     /// BLAKE3 of the body, 32 bytes.
@@ -397,6 +407,9 @@ pub struct EmailRecord {
     /// Its id there.
     #[prost(uint64, tag = "19")]
     pub origin_email: u64,
+    /// Redirects in the outbox that have it.
+    #[prost(uint32, tag = "20")]
+    pub outgoing: u32,
 }
 
 /// An expunged message that can be restored.
@@ -672,6 +685,15 @@ pub struct DeliveryRecord {
     /// At this mod-sequence.
     #[prost(uint64, tag = "6")]
     pub modseq: u64,
+    /// If scripts have filtered it: the folder that the delivery named. Otherwise 0.
+    #[prost(uint32, tag = "7")]
+    pub wanted_folder: u32,
+    /// The scripts have stored it in no folder. If `email` is 0, they have not redirected it either.
+    #[prost(bool, tag = "8")]
+    pub is_unplaced: bool,
+    /// The reason with which they have rejected it.
+    #[prost(string, optional, tag = "9")]
+    pub rejection: Option<String>,
 }
 
 /// What one command did to messages.
@@ -730,6 +752,9 @@ pub struct TracePlace {
     /// Of a move: the UIDs there, in the same order.
     #[prost(message, repeated, tag = "10")]
     pub to_uids: Vec<crate::command::UidRange>,
+    /// What scripts have done.
+    #[prost(message, repeated, tag = "11")]
+    pub notes: Vec<FilterNote>,
 }
 
 /// What became of messages.
@@ -748,4 +773,8 @@ pub enum TraceKind {
     Move = 4,
     /// They were brought back.
     Restore = 5,
+    /// A redirect, a reply or a notification has left the outbox.
+    Send = 6,
+    /// A script was changed.
+    Script = 7,
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::command::UidRange;
-use crate::records::MailboxSettings;
+use crate::records::{DeliveryRecord, FilterNote, MailboxSettings, OutboxRecord};
 use crate::view::Fault;
 
 pub use merge::{
@@ -37,7 +37,7 @@ pub struct Response {
     #[prost(
         oneof = "Outcome",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, \
-                32, 33, 34, 35"
+                32, 33, 34, 35, 36, 37"
     )]
     pub outcome: Option<Outcome>,
 }
@@ -123,6 +123,31 @@ pub enum Outcome {
     /// To `MergeProperties`.
     #[prost(message, tag = "35")]
     PropertiesMerged(PropertiesMerged),
+    /// To `ClaimOutgoing`.
+    #[prost(message, tag = "36")]
+    Claimed(Claimed),
+    /// To `SettleOutgoing`.
+    #[prost(message, tag = "37")]
+    Settled(Settled),
+}
+
+/// Rows of the outbox that are leased now.
+#[derive(Clone, PartialEq, Message)]
+pub struct Claimed {
+    /// Those of the command that were due.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub ids: Vec<Bytes>,
+}
+
+/// A row of the outbox that is gone.
+#[derive(Clone, PartialEq, Message)]
+pub struct Settled {
+    /// Without its content. None if it was gone before.
+    #[prost(message, optional, tag = "1")]
+    pub row: Option<OutboxRecord>,
+    /// Where its message was stored, because it could not be sent.
+    #[prost(message, optional, tag = "2")]
+    pub stored: Option<StoredAt>,
 }
 
 /// Nothing more to say.
@@ -233,6 +258,8 @@ pub enum DeliverCode {
     NoMailbox = 4,
     /// Refused for another reason; `rejection` says which.
     Refused = 5,
+    /// Accepted now, and discarded or redirected by a script, so that no folder has it.
+    Filtered = 6,
 }
 
 /// What a delivery did for one recipient.
@@ -253,6 +280,15 @@ pub struct RecipientResult {
     /// How full the mailbox is, for `Stored` and `Duplicate`; 0 without a quota.
     #[prost(uint32, tag = "5")]
     pub quota_used_percent: u32,
+    /// What scripts have done now.
+    #[prost(message, repeated, tag = "6")]
+    pub notes: Vec<FilterNote>,
+    /// If scripts have filtered it, now or before: the folder that that delivery named. Otherwise 0.
+    #[prost(uint32, tag = "7")]
+    pub wanted_folder: u32,
+    /// The email of a message that is in no folder, because it was only redirected. Otherwise 0.
+    #[prost(uint64, tag = "8")]
+    pub email: u64,
 }
 
 /// What came of a change of flags.
@@ -510,8 +546,21 @@ impl Response {
 }
 
 impl RecipientResult {
-    pub(crate) fn stored(address: &str, code: DeliverCode, stored: StoredAt) -> Self {
-        Self { address: address.into(), code: code as i32, stored: Some(stored), ..Self::default() }
+    /// The result of a delivery that has this row.
+    pub(crate) fn of(address: &str, record: &DeliveryRecord, is_repeat: bool) -> Self {
+        let code = match (&record.rejection, is_repeat) {
+            (Some(reason), _) => {
+                let rejection = Rejection::new(Reason::FilterRejected).about(reason);
+                return Self::refused(address, DeliverCode::Refused, rejection);
+            }
+            (None, true) => DeliverCode::Duplicate,
+            (None, false) if record.is_unplaced => DeliverCode::Filtered,
+            (None, false) => DeliverCode::Stored,
+        };
+        let stored = (!record.is_unplaced).then(|| crate::apply::stored_at(record));
+        let (address, wanted_folder) = (address.into(), record.wanted_folder);
+        let email = if record.is_unplaced { record.email } else { 0 };
+        Self { address, code: code as i32, stored, wanted_folder, email, ..Self::default() }
     }
 
     pub(crate) fn refused(address: &str, code: DeliverCode, rejection: Rejection) -> Self {

@@ -14,7 +14,7 @@ use dag_types::{MailboxId, Millis, Mutant, Write};
 use prost::Message;
 
 use crate::digest::{RowHasher, Sum};
-use crate::keys::{self, BodyDigest, Table};
+use crate::keys::{self, BodyDigest, Due, Table};
 use crate::records::{BodyRecord, DatabaseRecord, Marker};
 use crate::response::Rejection;
 use crate::view::{Fault, MailboxView, Row};
@@ -89,6 +89,8 @@ pub(crate) struct Transaction<'v, V: MailboxView> {
     pub(crate) era: u64,
     /// It belongs to a merge, which also changes deleted mailboxes and exceeds the quota of recoverable items.
     pub(crate) is_merge: bool,
+    /// As in the command.
+    pub(crate) teaches: bool,
 }
 
 impl<'v, V: MailboxView> Transaction<'v, V> {
@@ -114,6 +116,7 @@ impl<'v, V: MailboxView> Transaction<'v, V> {
             proposed_ms: proposed_at.0,
             era: 0,
             is_merge: false,
+            teaches: false,
         })
     }
 
@@ -261,6 +264,15 @@ impl<'v, V: MailboxView> Transaction<'v, V> {
         let seen = self.rows.entry(key).or_insert(Seen { before: None, after: After::Same });
         assert!(seen.now().is_none(), "an inserted row is new");
         seen.after = After::Put(value);
+    }
+
+    /// Enters something in the due table, where it may stand already.
+    pub(crate) fn expect(&mut self, due_ms: u64, what: &Due) -> Result<(), Stop<V::Error>> {
+        let key = keys::due(due_ms, what);
+        if self.get::<Marker>(&key)?.is_none() {
+            self.insert(key, &Marker {});
+        }
+        Ok(())
     }
 
     /// Writes a row that was read or made by this command.

@@ -13,8 +13,9 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 use crate::{homes, layers};
 
 /// Crates whose decisions must be the same on every copy, for ever.
-const PURE: [&str; 10] = [
+const PURE: [&str; 11] = [
     "mail-index",
+    "mail-sieve",
     "enrolment",
     "dag-types",
     "mailbox",
@@ -27,8 +28,17 @@ const PURE: [&str; 10] = [
 ];
 
 /// All that a pure crate may use from outside.
-const PURE_MAY_USE: [&str; 8] =
-    ["blake3", "bytes", "fixedbitset", "hashbrown", "memchr", "prost", "thiserror", "xxhash-rust"];
+const PURE_MAY_USE: [&str; 9] = [
+    "blake3",
+    "bytes",
+    "fixedbitset",
+    "hashbrown",
+    "memchr",
+    "prost",
+    "regex-automata",
+    "thiserror",
+    "xxhash-rust",
+];
 
 /// Outside crates that only some of ours may name, so that they can be exchanged there alone.
 const OWNERS: &[(&str, &[&str])] = &[
@@ -87,6 +97,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &["certificates", "dag-admin", "dag-api", "dag-client", "files", "mail-mime", "units"],
     ),
     ("mail-mime", &["dag-api"]),
+    ("mail-sieve", &["mail-mime"]),
     ("enrolment", &[]),
     ("fair-queue", &[]),
     ("files", &[]),
@@ -106,6 +117,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "files",
             "imap-state",
             "mail-mime",
+            "mail-sieve",
             "units",
         ],
     ),
@@ -162,6 +174,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "files",
             "local-cluster",
             "mail-import",
+            "mail-mime",
             "mailbox",
             "units",
         ],
@@ -199,6 +212,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "imap-state",
             "mail-index",
             "mail-mime",
+            "mail-sieve",
             "mailbox",
             "replication",
             "storage",

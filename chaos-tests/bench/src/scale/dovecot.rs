@@ -98,7 +98,8 @@ impl Dovecot {
     }
 }
 
-fn any_user() -> String {
+/// The settings with which it accepts any user.
+pub fn any_user() -> String {
     format!("passdb {{\n  driver = static\n  args = password={PASSWORD}\n}}\n")
 }
 

@@ -20,6 +20,7 @@ pub mod failover;
 pub mod fairness;
 pub mod faults;
 pub mod files_lost;
+pub mod filters;
 pub mod identity;
 pub mod indexing;
 pub mod joins;

@@ -1,7 +1,5 @@
 //! Draws operations, has a site's own handlers carry them out, and notes in the ledger what they have acknowledged.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::account_service_server::AccountService as _;
@@ -10,7 +8,6 @@ use dag_api::{Problem, Reason, convert};
 use dag_node::request::text::folder_id;
 use dag_types::{DatabaseId, MailboxId};
 use mailbox_service::MailboxServer;
-use mailbox_service::pools::Pools;
 
 use super::ledger::{ADDRESSES, Deed, Ledger, Mail, Place, READER, Snapshot};
 use crate::lost_site::{Scene, Side};
@@ -428,34 +425,11 @@ impl<'a, 'w> Operator<'a, 'w> {
     where
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>> + Send + 'static,
     {
-        let (world, mut failure) = (&mut *self.scene.world, skipped());
-        for attempt in 0..if self.place == Place::Lost { 1 } else { 60 } {
-            world.advance(attempt.min(1) * 500);
-            let Some(node) = self.side.serving(world, database) else { continue };
-            let mut request = tonic::Request::new(message.clone());
-            request.set_timeout(Duration::from_secs(2));
-            let answer = world.ask(node, 10_000, |node| {
-                let pools = Pools::new(&node).into();
-                method(MailboxServer::new(node, pools), request)
-            });
-            match answer.map(|it| it.map_err(|status| Problem::from_status(&status))) {
-                Some(Ok(response)) => return Ok(response.into_inner()),
-                Some(Err(Some(problem))) if problem.reason == Reason::InvalidRequest => {
-                    world.find(format!("S9: a request is malformed: {}", problem.message));
-                    return Err(problem);
-                }
-                Some(Err(Some(problem))) if !problem.is_retryable() => return Err(problem),
-                _ => failure = unknown(),
-            }
-        }
-        Err(failure)
+        let effort = if self.place == Place::Lost { Side::ONCE } else { Side::UNTIL_KNOWN };
+        self.side.call(self.scene.world, effort, database, message, method)
     }
 }
 
 fn skipped() -> Problem {
     Problem::new(Reason::CheckFailed, "the step does not apply")
-}
-
-fn unknown() -> Problem {
-    Problem::new(Reason::OutcomeUnknown, "the call has no final answer")
 }

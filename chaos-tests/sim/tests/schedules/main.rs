@@ -355,6 +355,17 @@ fn no_merge_of_parted_sites_gives_mail_to_another_person_or_drops_it() {
 }
 
 #[test]
+fn no_redirect_is_lost_and_no_filtered_message_or_reply_is_doubled() {
+    panics::keep();
+    let played = [1, 2, 3].map(sim::filters::run);
+    assert!(played.iter().all(|run| run.findings.is_empty()), "{played:#?}");
+    for what in ["a move", "a power cut in a call", "a gateway dies before it settles"] {
+        assert!(played.iter().any(|run| run.seen.contains(what)), "{what}");
+    }
+    assert!(played.iter().any(|run| run.missing > 0), "nothing had to come back");
+}
+
+#[test]
 fn numbers_do_not_go_back_whichever_side_of_a_fork_is_chosen() {
     panics::keep();
     for seed in 1..=4 {

@@ -163,7 +163,10 @@ fn seconds(time: Option<Timestamp>) -> u64 {
 
 fn outcome(kind: TraceEventKind, reason: &str) -> Option<Outcome> {
     match (kind, reason) {
-        (TraceEventKind::Deliver, _) => Some(Outcome::Stored),
+        // The mailbox has accepted it, whatever its owner's filter then did.
+        (TraceEventKind::Deliver | TraceEventKind::Discard | TraceEventKind::Redirect, _) => {
+            Some(Outcome::Stored)
+        }
         (TraceEventKind::Duplicate, _) => Some(Outcome::Repeated),
         // The gateway responds to these by looking the mailbox up again. The sender does not see them.
         (TraceEventKind::Fail, "MAILBOX_MOVING" | "MAILBOX_NOT_FOUND" | "ADDRESS_NOT_HERE") => {
@@ -177,6 +180,8 @@ fn outcome(kind: TraceEventKind, reason: &str) -> Option<Outcome> {
 fn explanation(reason: &str) -> &'static str {
     match reason {
         "OVER_QUOTA" => "The mailbox was full.",
+        "FILTER_REJECTED" => "A filter of the mailbox rejected it.",
+        "OUTBOX_FULL" => "Too much mail was waiting to be redirected, so it was deferred.",
         "MAILBOX_DELETED" => "The mailbox had been deleted.",
         "LIMIT_EXCEEDED" => "The message or the folder exceeded a limit.",
         "DELIVERY_ID_REUSED" => "Another message had arrived with the same queue ID.",

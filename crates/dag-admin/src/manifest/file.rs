@@ -52,6 +52,14 @@ impl Manifest {
             .iter()
             .try_for_each(|it| check_text(limits::FOLDER_PATH_BYTES, it))?;
         within(limits::IDENTIFIER_BYTES, self.settings.owner.len() as u64)?;
+        within(limits::SCRIPTS, self.scripts.len().div_ceil(2) as u64)?;
+        for (name, text) in &self.scripts {
+            check_text(limits::SCRIPT_NAME_BYTES, name)?;
+            within(limits::SCRIPT_BYTES, text.len() as u64)?;
+        }
+        if self.active_script.as_ref().is_some_and(|it| !self.scripts.contains_key(it)) {
+            return Err("its active script is not among its scripts".to_owned());
+        }
         let mut paths = HashSet::new();
         for folder in &self.folders {
             let checked = match paths.insert(&folder.path) {

@@ -9,7 +9,9 @@ use dag_types::MailboxId;
 use mailbox::keys::{self, Table};
 use mailbox::map_view::MapView;
 use mailbox::properties::Property;
-use mailbox::records::{FolderProfile, ItemRecord, MailboxRecord, MailboxSettings, SubscribedName};
+use mailbox::records::{
+    FolderProfile, ItemRecord, MailboxRecord, MailboxSettings, ScriptRecord, SubscribedName,
+};
 use mailbox::view::Row;
 use mailbox::{flags, limits, query};
 use prost::Message;
@@ -95,6 +97,13 @@ impl Parts {
                 let SubscribedName { path } = Message::decode(value).ok()?;
                 self.manifest.subscribed_names.push(path);
             }
+            Table::Script => {
+                let ScriptRecord { name, text } = Message::decode(value).ok()?;
+                match keys::active_script(MailboxId(*id)) == key {
+                    true => self.manifest.active_script = Some(name),
+                    false => drop(self.manifest.scripts.insert(name, text)),
+                }
+            }
             Table::Item => {
                 let number = u64::from_be_bytes(rest.try_into().ok()?);
                 self.items.push((number, Message::decode(value).ok()?));
@@ -114,6 +123,8 @@ impl Parts {
                 | Property::FolderUse
                 | Property::Subscription
                 | Property::Right
+                | Property::Script
+                | Property::ActiveScript
                 | Property::SubscribedName => {}
             },
             // A table that is declared with `Export::Manifest` does not belong here.
@@ -135,6 +146,8 @@ impl Parts {
             | Table::Request
             | Table::Delivery
             | Table::Due
+            | Table::Outbox
+            | Table::Mark
             | Table::Trace => return None,
         }
         Some(())

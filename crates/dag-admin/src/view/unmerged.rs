@@ -6,6 +6,7 @@
 mod access;
 mod folders;
 mod remedy;
+mod scripts;
 
 use dag_api::admin::v1::{ListAccessResponse, OldCopyPlace, UnmergedChange};
 use dag_types::DatabaseId;
@@ -158,6 +159,7 @@ fn explain(
         | ChangeKind::FolderChange
         | ChangeKind::FolderDeletion
         | ChangeKind::FolderCreation => folders::explain(kind, change, mailbox)?,
+        ChangeKind::Script | ChangeKind::ActiveScript => scripts::explain(kind, change, mailbox)?,
         ChangeKind::MessageChange => {
             plain(format!("both sites flagged, moved or expunged {messages}"))
         }

@@ -434,7 +434,7 @@ impl FakeNode {
             mailbox: Some(MailboxRef {
                 mailbox_id: mailbox.to_string(),
                 database_id: database,
-                actor: Vec::new(),
+                ..Default::default()
             }),
             database_name: format!("DB{database}"),
             active_node: active.map_or(0, |node| node as u64 + 1),

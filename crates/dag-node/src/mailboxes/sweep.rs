@@ -26,6 +26,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Rows expire all the time, so only every so many looks remove them. A deleted folder does not wait for that,
 /// because its messages cannot be recovered before they are swept.
 const LOOKS_PER_EXPIRY: u64 = 30;
+/// So many looks lie between two surveys of the outbox.
+const LOOKS_PER_SURVEY: u64 = 5;
 /// How long one sweep may take.
 const STEP: Duration = Duration::from_secs(5);
 /// Sweeps of one database in one look; what is left comes at the next.
@@ -43,8 +45,11 @@ pub async fn run(node: Arc<Node>) {
         looks += 1;
         let (Ok(member), Some(control)) = (node.member(), node.control()) else { continue };
         for database in control.databases.iter().filter(|db| db.is_mailbox_database()) {
-            if let Some(group) = member.registry.get(database.id())
-                && group.serving().is_ok()
+            let group = member.registry.get(database.id()).filter(|it| it.serving().is_ok());
+            if looks.is_multiple_of(LOOKS_PER_SURVEY) {
+                node.survey_outbox(database.id(), group.as_ref()).await;
+            }
+            if let Some(group) = group
                 && (looks.is_multiple_of(looks_per_expiry) || has_deleted_folder(&group))
             {
                 sweep(&node, &group).await;

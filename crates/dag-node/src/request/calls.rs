@@ -142,6 +142,8 @@ pub struct Calls {
     elsewhere: OfDatabase,
     /// How long batches of entries took to apply.
     pub applied: Durations,
+    /// Deliveries for which a Sieve script has failed.
+    pub filter_failures: AtomicU64,
     slow: Slow,
 }
 
@@ -152,6 +154,7 @@ impl Calls {
             methods: methods(),
             databases: RwLock::default(),
             elsewhere: OfDatabase::default(),
+            filter_failures: AtomicU64::new(0),
             applied: Durations::default(),
             slow: Slow::new(slow),
         }

@@ -37,6 +37,8 @@ fn relieves(operation: &Operation) -> bool {
         | Operation::PurgeItems(_)
         | Operation::PurgeMailbox(_)
         | Operation::Sweep(_)
+        | Operation::ClaimOutgoing(_)
+        | Operation::SettleOutgoing(_)
         // A shorter retention, or the end of a hold.
         | Operation::UpdateMailbox(_)
         // The source's steps in a mailbox move, and the removal of a database.

@@ -117,6 +117,10 @@ pub fn admission(refusal: &admission::Refusal) -> Problem {
 /// What the mailbox core refused.
 pub fn mailbox(rejection: &mailbox::Rejection, database: DatabaseId) -> Problem {
     use mailbox::Reason as Core;
+    let named = |reason, check| {
+        let problem = Problem::new(reason, rejection.to_string()).database(database);
+        problem.check(check).current(&rejection.subject)
+    };
     let reason = match rejection.reason() {
         Core::Unspecified => Reason::Internal,
         Core::FieldMissing | Core::FieldInvalid | Core::FlagUnknown => Reason::InvalidRequest,
@@ -146,6 +150,12 @@ pub fn mailbox(rejection: &mailbox::Rejection, database: DatabaseId) -> Problem 
         Core::InboxBusy => Reason::InboxBusy,
         Core::MailboxMoving => Reason::MailboxMoved,
         Core::LastAddress | Core::MailboxNotDeleted | Core::DatabaseInUse => Reason::CheckFailed,
+        Core::ScriptNotFound => return named(Reason::CheckFailed, Problem::SCRIPT_NOT_FOUND),
+        Core::ScriptExists => return named(Reason::CheckFailed, Problem::SCRIPT_EXISTS),
+        Core::ScriptActive => return named(Reason::CheckFailed, Problem::SCRIPT_ACTIVE),
+        Core::ScriptNameInvalid => return named(Reason::InvalidRequest, Problem::SCRIPT_NAME),
+        Core::FilterRejected => return named(Reason::CheckFailed, Problem::FILTER_REJECTED),
+        Core::OutboxFull => return named(Reason::CheckFailed, Problem::OUTBOX_FULL),
         Core::DatabaseClosed => Reason::DatabaseNotFound,
     };
     let mut problem = Problem::new(reason, rejection.to_string()).database(database);

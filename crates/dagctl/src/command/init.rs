@@ -82,6 +82,9 @@ pub struct InitArgs {
     /// only on this machine]
     #[arg(long)]
     with_ca: bool,
+    /// Also offer POP3, on the ports 110 and 995
+    #[arg(long)]
+    pop3: bool,
     /// Run no node on this machine, which has this address. It keeps the CA keys and the profile
     #[arg(long, value_name = "IP", value_parser = enrol::address, requires = "server")]
     workstation: Option<IpAddr>,
@@ -135,6 +138,8 @@ impl InitArgs {
             with_postfix: self.postfix,
             with_ca: self.with_ca,
             has_mail_certificate: self.mail.mail_cert.is_some(),
+            with_managesieve: true,
+            with_pop3: self.pop3,
         };
         let workstation = self.workstation.map(|address| Machine {
             name: "admin".into(),
@@ -203,7 +208,7 @@ struct Created {
 /// Executes the command.
 pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
     let (layout, own) = args.layout()?;
-    let wanted = InitArgs::terms(&layout, &own);
+    let mut wanted = InitArgs::terms(&layout, &own);
     let place = Place::choose(args.root.as_deref(), own.is_node())?;
     let mail = args.mail.read()?;
     check_system(&place, own.kind(), wanted[0].with_postfix())?;
@@ -213,6 +218,10 @@ pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
     }
     let _lock = place.lock("inviter", "`init` or `invite`")?;
     let ledger: Ledger = place::load(&file)?.unwrap_or_default();
+    // The same command for a cluster of an earlier release is still a repetition.
+    if ledger.invitations().first().is_some_and(|it| !it.terms.layout.with_managesieve) {
+        wanted.iter_mut().for_each(|it| it.layout.with_managesieve = false);
+    }
     check_restore(args, &place, ledger.phase())?;
     if ledger.phase() == Phase::Finished {
         return repeat(args, &place, &ledger, &wanted, form);

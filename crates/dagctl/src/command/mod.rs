@@ -28,6 +28,7 @@ pub mod ops;
 pub mod postfix;
 pub mod report;
 pub mod seed;
+pub mod sieve;
 pub mod site;
 pub mod snapshot;
 pub mod status;

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
-use enrolment::layout::{Machine, Port, Terms};
+use enrolment::layout::{Layout, Machine, Port, Terms};
 use serde::Deserialize;
 use toml_edit::{ArrayOfTables, Item, Table};
 
@@ -49,21 +49,31 @@ pub fn node_listeners(address: IpAddr, offset: u16) -> [(&'static str, SocketAdd
 pub fn gateway_listeners(
     place: &Place,
     address: IpAddr,
-    offset: u16,
-) -> [(&'static str, SocketAddr); 5] {
+    layout: &Layout,
+) -> Vec<(&'static str, SocketAddr)> {
     // Several test machines can share one host.
     let (public, local) = if place.has_root() && address.is_loopback() {
         (address, address)
     } else {
         (every_address(), Ipv4Addr::LOCALHOST.into())
     };
-    [
+    let offset = layout.offset();
+    let optional = [
+        ("managesieve", Port::Managesieve, layout.with_managesieve),
+        ("pop3", Port::Pop3, layout.with_pop3),
+        ("pop3s", Port::Pop3s, layout.with_pop3),
+    ];
+    let mut listeners = vec![
         ("web", Port::GatewayWeb.on(local, offset)),
         ("lmtp", Port::Lmtp.on(local, offset)),
         ("password", Port::Password.on(local, offset)),
         ("imap", Port::Imap.on(public, offset)),
         ("imaps", Port::Imaps.on(public, offset)),
-    ]
+    ];
+    listeners.extend(
+        optional.into_iter().filter(|it| it.2).map(|(key, port, _)| (key, port.on(public, offset))),
+    );
+    listeners
 }
 
 /// `::` includes IPv4, unless IPv6 is missing or the system keeps the two apart.
@@ -153,7 +163,7 @@ directory = {sockets}
 name = {name}
 "#,
         nodes = nodes.collect::<Vec<_>>(),
-        listen = listen(&gateway_listeners(place, machine.ip(), layout.offset())),
+        listen = listen(&gateway_listeners(place, machine.ip(), layout)),
         mail_certificate = file("mail.pem"),
         mail_key = file("mail.key"),
         authority = file("authority.pem"),

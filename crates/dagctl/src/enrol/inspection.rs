@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use enrolment::admission::{Findings, Receipt, admit};
-use enrolment::layout::{Kind, Port, Purpose};
+use enrolment::layout::{Kind, Layout, Port, Purpose};
 use enrolment::refusal::Refusal;
 use enrolment::token::Token;
 
@@ -134,7 +134,14 @@ fn check_ports(place: &Place, token: &Token) -> Result {
         listeners.extend(node_listeners(token.address, token.port_offset));
     }
     if token.kind == Kind::Server {
-        listeners.extend(gateway_listeners(place, token.address, token.port_offset));
+        // A token does not say which protocols the cluster offers.
+        let layout = Layout {
+            port_offset: token.port_offset.into(),
+            with_managesieve: true,
+            with_pop3: true,
+            ..Default::default()
+        };
+        listeners.extend(gateway_listeners(place, token.address, &layout));
     }
     let problem = |(key, address)| {
         let error = TcpListener::bind(address).err()?;

@@ -72,8 +72,7 @@ impl Installation<'_> {
     /// Makes the services use the files. If they already do, only those that have stopped are started.
     pub async fn activate(&self, is_in_use: bool) -> Result {
         let Terms { machine, layout, .. } = self.terms();
-        let [(_, health), ..] =
-            configuration::gateway_listeners(self.place, machine.ip(), layout.offset());
+        let (_, health) = configuration::gateway_listeners(self.place, machine.ip(), layout)[0];
         let node = machine.is_node().then(|| (Service::Node, layout.address(machine, Port::Admin)));
         let gateway = (machine.kind() == Kind::Server).then_some((Service::Gateway, health));
         for (service, address) in node.into_iter().chain(gateway) {

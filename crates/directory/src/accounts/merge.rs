@@ -23,11 +23,12 @@ use super::record::{
     Stamp, key, page, row,
 };
 use super::release::{Departures, owner};
+use super::scripts::ScriptRecord;
 use crate::apply::Verdict;
 use crate::query;
 use crate::report::{self, ChangeKind, UnmergedChange};
 use crate::response::Outcome;
-use crate::table::Table;
+use crate::table::{SCRIPTS, Table};
 
 const ROWS_PER_ORDER: usize = 500;
 
@@ -64,6 +65,9 @@ impl Reader {
                 Table::Forwards => {
                     (order.forwards, next) = page(old, FORWARDS, after, ROWS_PER_ORDER)?
                 }
+                Table::Scripts => {
+                    (order.scripts, next) = page(old, SCRIPTS, after, ROWS_PER_ORDER)?
+                }
                 // `crate::merge` reads these.
                 Table::Mailboxes | Table::Stamps | Table::PurgedAddresses => {}
                 Table::Addresses
@@ -99,6 +103,17 @@ pub(crate) fn merge<V: StateView>(
         let at = |record: &DomainRecord| ranked(record.at);
         merged.taken += u64::from(take_later(change, (DOMAINS, &old.id), old, at)?);
         merged.has_reported |= reports && report_domain(change, old, order)?;
+    }
+    for old in &order.scripts {
+        merged.taken +=
+            u64::from(take_later(change, (SCRIPTS, &old.id()), old, |it| ranked(it.at))?);
+        let now: ScriptRecord = row(&*change, SCRIPTS, &old.id())?.unwrap_or_default();
+        if now.text != old.text && is_from_lost_site(order, old.at, None) {
+            let entry = UnmergedChange::new(MailboxId::NIL, ChangeKind::Script);
+            let number = old.text.is_some().into();
+            report::add(change, UnmergedChange { text: old.name.clone(), number, ..entry })?;
+            merged.has_reported = true;
+        }
     }
     let departures = Departures::since(&*change, &order.owners)?;
     for old in &order.forwards {

@@ -275,6 +275,8 @@ pub enum Refusal {
     TooManyTargets = 10,
     /// The order has used up its share of work. The item can be sent again.
     Postponed = 11,
+    /// The operator has as many scripts as there can be.
+    TooManyScripts = 12,
 }
 
 /// Rows of an old copy of the directory. See [`super::merge`].
@@ -299,6 +301,9 @@ pub struct MergeAccounts {
     /// Whose addresses the forwards named in the old copy. From DAG version 4.
     #[prost(message, repeated, tag = "30")]
     pub owners: Vec<Owner>,
+    /// Markers included. From DAG version 4.
+    #[prost(message, repeated, tag = "31")]
+    pub scripts: Vec<super::scripts::ScriptRecord>,
 }
 
 /// The result of [`MergeAccounts`].

@@ -67,8 +67,11 @@ impl<'a> Account<'a> {
             consistency: api::ReadConsistency::Stale.into(),
             min_token: None,
         });
+        // A master user migrates or repairs a mailbox, which says nothing about what is spam.
+        let teaches =
+            !settings.outbox.rspamd.is_empty() && identity.master.is_none() && !identity.is_probe;
         let mut account = Self {
-            client: client.with_one_barrier(),
+            client: client.with_one_barrier().teaching(teaches),
             address,
             place,
             read,

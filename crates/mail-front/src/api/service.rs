@@ -125,6 +125,10 @@ serve! {
     read read_manifest(ReadManifestRequest) -> ReadManifestResponse;
     read list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse;
     change set_subscription(SetSubscriptionRequest) -> SetSubscriptionResponse;
+    read list_scripts(ListScriptsRequest) -> ListScriptsResponse;
+    change change_script(ChangeScriptRequest) -> ChangeScriptResponse;
+    plain test_script(TestScriptRequest) -> TestScriptResponse;
+    change settle_outgoing(SettleOutgoingRequest) -> SettleOutgoingResponse;
     read get_folder_rights(GetFolderRightsRequest) -> GetFolderRightsResponse;
     change set_folder_rights(SetFolderRightsRequest) -> SetFolderRightsResponse;
     plain locate_folder(LocateFolderRequest) -> LocateFolderResponse;
@@ -169,6 +173,8 @@ serve! {
     direct list_hosted_domains(ListHostedDomainsRequest) -> ListHostedDomainsResponse;
     items set_forwards(SetForwardsRequest) -> SetForwardsResponse;
     direct list_forwards(ListForwardsRequest) -> ListForwardsResponse;
+    direct set_operator_script(SetOperatorScriptRequest) -> SetOperatorScriptResponse;
+    direct list_operator_scripts(ListOperatorScriptsRequest) -> ListOperatorScriptsResponse;
     own get_logins(GetLoginsRequest) -> GetLoginsResponse;
     direct change_password(ChangePasswordRequest) -> ChangePasswordResponse;
     direct watch_logins(WatchLoginsRequest) -> WatchLoginsResponse;

@@ -7,9 +7,11 @@ use std::time::Duration;
 const SMTP_PATIENCE: Duration = Duration::from_secs(8);
 
 /// What a client logs in to.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Service {
     Imap,
+    Pop3,
+    Sieve,
     Smtp,
 }
 
@@ -26,6 +28,8 @@ impl Service {
     pub fn name(self) -> &'static str {
         match self {
             Self::Imap => "imap",
+            Self::Pop3 => "pop3",
+            Self::Sieve => "sieve",
             Self::Smtp => "smtp",
         }
     }
@@ -33,7 +37,7 @@ impl Service {
     /// Shortens a wait to what this service's clients tolerate.
     pub fn limit(self, wait: Duration) -> Duration {
         match self {
-            Self::Imap => wait,
+            Self::Imap | Self::Pop3 | Self::Sieve => wait,
             Self::Smtp => wait.min(SMTP_PATIENCE),
         }
     }

@@ -58,7 +58,11 @@ impl Stage {
     /// Logs in, and returns the token that ends the session.
     async fn session(&self, message: &str) -> CancellationToken {
         let end = CancellationToken::new();
-        self.authenticator.watch(&self.plain(message).await.unwrap(), PEER, &end);
+        self.authenticator.watch(
+            &self.plain(message).await.unwrap(),
+            Attempt::new(Service::Imap, PEER),
+            &end,
+        );
         end
     }
 
@@ -180,7 +184,7 @@ async fn scram_normalises_the_password_and_its_session_can_be_ended() {
     let identity = stage.scram("a=3Db", "m2x").await.1.unwrap();
     assert_eq!(identity.user, ANN);
     let end = CancellationToken::new();
-    stage.authenticator.watch(&identity, PEER, &end);
+    stage.authenticator.watch(&identity, Attempt::new(Service::Imap, PEER), &end);
     stage.authenticator.review_files().await;
     assert!(!end.is_cancelled());
     fs::write(stage.path("users"), "").unwrap();

@@ -6,7 +6,7 @@ use futures::{StreamExt as _, stream};
 use tokio::task::block_in_place;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::attempt::{Attempt, Service};
+use super::attempt::Attempt;
 use super::passwd::PasswdFile;
 use super::sasl::{Credential, Denied};
 use super::sessions::Login;
@@ -76,7 +76,7 @@ impl Authenticator {
         let Source::Dovecot(socket) = &self.source else { return };
         let review = |login: Login| async move {
             let Credential::Dovecot { message, user } = &login.credential else { return };
-            match socket.plain(message, Attempt::new(Service::Imap, login.peer)).await {
+            match socket.plain(message, Attempt::new(login.service, login.peer)).await {
                 Ok(identity) if identity.user == *user => {}
                 Err(Denied::Unavailable(_)) => {}
                 _ => self.sessions.end(&login),

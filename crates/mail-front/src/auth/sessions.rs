@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use tokio_util::sync::CancellationToken;
 
+use super::attempt::Service;
 use super::sasl::Credential;
 
 /// Sessions with equal logins are checked together.
@@ -13,6 +14,7 @@ use super::sasl::Credential;
 pub struct Login {
     pub credential: Credential,
     pub peer: IpAddr,
+    pub service: Service,
 }
 
 /// A session ends when its token is cancelled, and cancels its token when it ends.

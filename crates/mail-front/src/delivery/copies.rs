@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dag_client::v1::locate_folder_request::Folder as Wanted;
 use dag_client::v1::query::Condition;
 use dag_client::v1::{
-    DeliverCode, Filing, LocateFolderRequest, Query, QueryMessagesRequest, UidSet,
+    DeliverCode, DeliverResult, Filing, LocateFolderRequest, Query, QueryMessagesRequest, UidSet,
 };
 use dag_client::{Delivery, Error, Reason, Stored, Timestamp};
 use mail_mime::fields::{self, RawField};
@@ -81,7 +81,7 @@ impl Copies<'_> {
 
     async fn settle(&self, address: &str, first: Stored) -> Result<Receipt, Error> {
         let receipt = Receipt { id: self.id.text.clone(), stored: first };
-        if receipt.stored.result.code() == DeliverCode::Stored {
+        if receipt.stored.result.code() != DeliverCode::Duplicate {
             return Ok(receipt);
         }
         Box::pin(self.settle_duplicate(address, receipt)).await
@@ -93,7 +93,11 @@ impl Copies<'_> {
         mut receipt: Receipt,
     ) -> Result<Receipt, Error> {
         let folder = self.wanted_folder(&receipt.stored).await?;
-        if receipt.stored.result.folder_id == folder && self.counts(&receipt.stored).await? {
+        // Scripts file a message where they like, so its delivery counts by the folder that it named.
+        let DeliverResult { wanted_folder_id: named, folder_id, .. } = &receipt.stored.result;
+        if *(if named.is_empty() { folder_id } else { named }) == folder
+            && self.counts(&receipt.stored).await?
+        {
             return Ok(receipt);
         }
         for number in 1..=NUMBERED_IDS_MAX + 1 {
@@ -105,7 +109,7 @@ impl Copies<'_> {
             let stored =
                 self.send(&id, vec![address.to_owned()]).await?.recipients.remove(0).result?;
             receipt = Receipt { id, stored };
-            if receipt.stored.result.code() == DeliverCode::Stored
+            if receipt.stored.result.code() != DeliverCode::Duplicate
                 || self.counts(&receipt.stored).await?
             {
                 break;
@@ -125,7 +129,8 @@ impl Copies<'_> {
 
     /// Whether an earlier copy in the right folder makes another one unnecessary.
     async fn counts(&self, earlier: &Stored) -> Result<bool, Error> {
-        if self.id.is_of_transfer {
+        // A message that scripts have put into no folder is not there to look for.
+        if self.id.is_of_transfer || earlier.result.uid == 0 {
             return Ok(true);
         }
         let at = &earlier.result;

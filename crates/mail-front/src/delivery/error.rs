@@ -1,6 +1,6 @@
 //! Why a recipient did not get a message, in terms that every protocol can translate.
 
-use dag_client::{ADDRESS_NOT_RESTORED, Outcome, Reason};
+use dag_client::{ADDRESS_NOT_RESTORED, Outcome, Problem, Reason};
 
 use crate::outages::Outage;
 
@@ -26,6 +26,8 @@ pub enum Refusal {
     InvalidAddress(String),
     NoMailbox,
     OverQuota,
+    /// By the recipient's script, with its reason.
+    Rejected(String),
     /// For every mailbox.
     TooLarge,
     /// For this mailbox, or for the node that holds it.
@@ -60,6 +62,9 @@ impl Error {
                 Self::Refused(Refusal::InvalidAddress(error.to_string()))
             }
             (Reason::MailboxRestoring, Some(ADDRESS_NOT_RESTORED)) => Self::NotRestored,
+            (Reason::CheckFailed, Some(Problem::FILTER_REJECTED)) => {
+                Self::Refused(Refusal::Rejected(problem.facts.current.clone().unwrap_or_default()))
+            }
             (Reason::OverQuota, _) => Self::Refused(Refusal::OverQuota),
             (Reason::TooLarge, _) | (Reason::LimitExceeded, Some("append_limit")) => {
                 Self::Refused(Refusal::AboveLimit { limit: problem.facts.limit })
@@ -84,8 +89,6 @@ impl From<Outage> for Error {
 
 #[cfg(test)]
 mod tests {
-    use dag_client::Problem;
-
     use super::*;
 
     #[test]

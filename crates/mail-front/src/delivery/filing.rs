@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::pin::pin;
 
 use dag_client::v1::locate_folder_request::Folder as Wanted;
-use dag_client::v1::{Filing, LocateFolderRequest};
+use dag_client::v1::{Filing, Filter, LocateFolderRequest};
 use dag_client::{Delivery, Place};
 use futures::{StreamExt as _, stream};
 use mail_mime::fields;
@@ -48,13 +48,27 @@ pub async fn deliver(
     };
     let header = &content[added_bytes..content.len().min(mail_mime::limits::HEADER_BYTES)];
     let id = DeliveryId::new(envelope.queue_id.as_deref(), Some(&envelope.client), header);
-    let destinations = destinations(gateway, recipients, is_spam(gateway, header)).await;
+    let spam = is_spam(gateway, header);
+    let destinations = destinations(gateway, recipients, spam).await;
     let (shares, mut results) = shares(destinations);
     let envelope_from = sender[..sender.floor_char_boundary(SENDER_BYTES_MAX)].to_owned();
     let delivery = Delivery { envelope_from, content, ..Delivery::default() };
     let mut requests = Vec::new();
     for share in &shares {
+        // If a mailbox is named twice, its scripts see the first address.
+        let members = share
+            .members
+            .iter()
+            .rev()
+            .map(|at| &recipients[*at])
+            .filter(|it| it.as_given != it.address);
+        let envelope_to = members.map(|it| (it.address.clone(), it.as_given.clone())).collect();
         let filing = Filing {
+            filter: Some(Filter {
+                envelope_to,
+                delimiters: gateway.settings.lmtp.delimiters.clone(),
+                spam,
+            }),
             folder_id: share.destination.folder_id.clone(),
             prefix_bytes: Some(varying_bytes as u32),
             ..Filing::default()

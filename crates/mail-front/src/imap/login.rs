@@ -1,9 +1,7 @@
 //! From the greeting to a user's mailbox.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
-use base64::prelude::*;
 use tokio::time::{Instant, timeout_at};
 
 use super::code::Code;
@@ -11,10 +9,10 @@ use super::command::Command;
 use super::failure::{self, Failure, Result};
 use super::reader;
 use crate::account::Account;
-use crate::auth::{Attempt, Denied, Identity, Service, Step};
+use crate::auth::{Attempt, Service};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::login_result;
+use crate::sign_in::{self, LOGIN_WITHIN, Refusal, takes_passwords};
 
 /// APPENDLIMIT is last, so that its value can follow.
 const CAPABILITIES: &str = "IMAP4rev1 IMAP4rev2 LITERAL+ SASL-IR ID ENABLE IDLE CONDSTORE QRESYNC MOVE UIDPLUS \
@@ -22,7 +20,6 @@ const CAPABILITIES: &str = "IMAP4rev1 IMAP4rev2 LITERAL+ SASL-IR ID ENABLE IDLE 
     NAMESPACE LIST-EXTENDED LIST-STATUS STATUS=SIZE ESEARCH SEARCHRES SORT BINARY OBJECTID SAVEDATE PREVIEW \
     ESORT SORT=DISPLAY THREAD=REFERENCES THREAD=ORDEREDSUBJECT WITHIN MULTIAPPEND CATENATE COMPRESS=DEFLATE APPENDLIMIT";
 pub const ID: &str = r#"* ID ("name" "Holdfast")"#;
-const LOGIN_WITHIN: Duration = Duration::from_secs(180);
 
 /// None where the client logs out.
 pub async fn run<'a>(
@@ -33,8 +30,8 @@ pub async fn run<'a>(
     let mut is_proxy = gateway.settings.imap.proxies.contains(connection.peer);
     let guest = (!is_proxy).then_some(connection.peer);
     let admit = || {
-        let refusal = "[LIMIT] too many unauthenticated connections from your address";
-        let take = |it: IpAddr| gateway.guests.take(it.into()).ok_or(Failure::Bye(refusal.into()));
+        let refusal = || Failure::Bye(format!("[LIMIT] {}", sign_in::TOO_MANY_GUESTS));
+        let take = |it: IpAddr| gateway.guests.take(it.into()).ok_or_else(refusal);
         guest.map(take).transpose()
     };
     let mut slot = admit()?;
@@ -70,7 +67,9 @@ pub async fn run<'a>(
                     let attempt =
                         Attempt { service: Service::Imap, peer: connection.peer, is_reading_room };
                     let identity =
-                        authenticate(gateway, connection, attempt, &mechanism, response).await?;
+                        sign_in::authenticate(gateway, connection, attempt, &mechanism, response)
+                            .await?
+                            .map_err(refused)?;
                     // Logins that wait for one database must not lock out the other users at their address.
                     slot = None;
                     Ok(Account::open(gateway, identity, is_reading_room).await?)
@@ -94,10 +93,6 @@ pub fn log_out(connection: &mut Connection, tag: &str) -> Result<()> {
     failure::answer(connection, tag, Ok(None))
 }
 
-fn takes_passwords(gateway: &Gateway, connection: &Connection) -> bool {
-    connection.has_tls || gateway.settings.insecure
-}
-
 /// After the login. Without a value, APPENDLIMIT refers the client to STATUS (RFC 7889 2).
 pub fn capabilities_of(account: &Account<'_>) -> String {
     let limit = account.known_size_limit.map(|bytes| format!("={bytes}")).unwrap_or_default();
@@ -115,68 +110,13 @@ fn capabilities(gateway: &Gateway, connection: &Connection) -> String {
     format!("{CAPABILITIES}{tls}{logins}")
 }
 
-async fn authenticate(
-    gateway: &Gateway,
-    connection: &mut Connection,
-    attempt: Attempt,
-    mechanism: &str,
-    response: Option<Vec<u8>>,
-) -> Result<Identity> {
-    if !takes_passwords(gateway, connection) {
-        return Err(Failure::no(
-            Code::PrivacyRequired,
-            "authentication requires TLS: use STARTTLS",
-        ));
-    }
-    let mut heard = Instant::now();
-    let result = exchange(gateway, connection, attempt, mechanism, response, &mut heard).await?;
-    login_result::conclude(gateway, attempt, heard, &result).await;
-    match result {
-        Ok(identity) => {
-            gateway.authenticator.watch(&identity, attempt.peer, &connection.end);
-            Ok(identity)
-        }
-        Err(Denied::Wrong(_)) => {
-            Err(Failure::no(Code::AuthenticationFailed, "invalid user name or password"))
-        }
-        Err(Denied::Unavailable(_) | Denied::Unproven(_)) => Err(Failure::no(
-            Code::Unavailable,
-            "authentication is temporarily unavailable; try again later",
-        )),
-        Err(Denied::UnknownMechanism) => {
-            Err(Failure::no(Code::Cannot, "unsupported authentication mechanism"))
-        }
-    }
-}
-
-async fn exchange(
-    gateway: &Gateway,
-    connection: &mut Connection,
-    attempt: Attempt,
-    mechanism: &str,
-    mut response: Option<Vec<u8>>,
-    heard: &mut Instant,
-) -> Result<std::result::Result<Identity, Denied>> {
-    let mut exchange = match gateway.authenticator.begin(mechanism, attempt).await {
-        Ok(exchange) => exchange,
-        Err(denied) => return Ok(Err(denied)),
+fn refused(refusal: Refusal) -> Failure {
+    let code = match refusal {
+        Refusal::Cancelled => return Failure::bad(refusal.text()),
+        Refusal::NeedsTls => Code::PrivacyRequired,
+        Refusal::Wrong => Code::AuthenticationFailed,
+        Refusal::Unavailable => Code::Unavailable,
+        Refusal::UnknownMechanism => Code::Cannot,
     };
-    loop {
-        *heard = Instant::now();
-        match exchange.step(response.as_deref()).await {
-            Ok(Step::Challenge(bytes)) => response = Some(challenge(connection, &bytes).await?),
-            Ok(Step::Done(identity, last)) if last.is_empty() => return Ok(Ok(identity)),
-            Ok(Step::Done(identity, last)) => {
-                return challenge(connection, &last).await.map(|_| Ok(identity));
-            }
-            Err(denied) => return Ok(Err(denied)),
-        }
-    }
-}
-
-async fn challenge(connection: &mut Connection, bytes: &[u8]) -> Result<Vec<u8>> {
-    connection.line(format!("+ {}", BASE64_STANDARD.encode(bytes)));
-    BASE64_STANDARD
-        .decode(connection.read_line(reader::GUEST_BYTES).await?)
-        .map_err(|_| Failure::bad("authentication cancelled, or invalid base64"))
+    Failure::no(code, refusal.text())
 }

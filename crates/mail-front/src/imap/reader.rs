@@ -6,9 +6,8 @@ use super::parse;
 use super::parse::scanner::{Scanner, is_atom};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
+use crate::sign_in::GUEST_BYTES;
 
-/// Of a command before the login, where a token has to fit, and after it. An appended message does not count.
-pub const GUEST_BYTES: usize = 32 << 10;
 pub const USER_BYTES: usize = 1 << 20;
 /// So many malformed commands in a row end a connection.
 const MALFORMED_MAX: usize = 20;

@@ -3,6 +3,9 @@
 use std::borrow::Cow;
 use std::fmt::{self, Display};
 
+use unicode_normalization::UnicodeNormalization as _;
+use unicode_normalization::char::is_combining_mark;
+
 use crate::connection::printable;
 use crate::delivery::{Error, Refusal};
 
@@ -67,6 +70,15 @@ impl From<Error> for Reply {
                 Self::fixed(550, (1, 1), "there is no such mailbox")
             }
             Error::Refused(Refusal::OverQuota) => Self::fixed(552, (2, 2), "the mailbox is full"),
+            // RFC 5429 2.5. A reply is ASCII, so letters lose their accents.
+            Error::Refused(Refusal::Rejected(why)) => match why.trim() {
+                "" => Self::fixed(550, (7, 1), "the recipient has rejected the message"),
+                why => Self::new(
+                    550,
+                    (7, 1),
+                    why.nfd().filter(|it| !is_combining_mark(*it)).collect::<String>(),
+                ),
+            },
             Error::Refused(Refusal::TooLarge) => Self::TOO_LARGE,
             Error::Refused(Refusal::AboveLimit { limit }) => {
                 let limit = limit.map(|bytes| format!(" of {bytes} bytes")).unwrap_or_default();

@@ -3,9 +3,9 @@
 //! A customer may have written the manifest, so each kind needs the operator's request. Even then, an import only adds:
 //! it removes no address, right or hold, and changes no setting in a way that purges recoverable items.
 
-use dag_admin::manifest::{Manifest, Settings};
+use dag_admin::manifest::{self, Manifest, Settings};
 use dag_admin::rights::Rights;
-use dag_client::v1::{Mailbox, MailboxSettings};
+use dag_client::v1::{ChangeScriptRequest, Mailbox, MailboxSettings, ScriptChange};
 
 /// Identifiers that stand for everybody, in RFC 4314 and in Dovecot.
 const PUBLIC: [&str; 3] = ["anyone", "anonymous", "authenticated"];
@@ -23,6 +23,8 @@ pub struct Requested {
     pub rights: bool,
     /// Also the rights of everybody.
     pub public_rights: bool,
+    /// Its Sieve scripts.
+    pub scripts: bool,
 }
 
 /// Something that the manifest has and the mailbox lacks.
@@ -48,6 +50,8 @@ pub enum Action {
         identifier: String,
         letters: String,
     },
+    /// Adds or activates a script.
+    Script(Box<ChangeScriptRequest>),
 }
 
 impl Requested {
@@ -75,6 +79,8 @@ impl Requested {
             folders: _,
             subscribed_names: _,
             recoverable: _,
+            scripts: _,
+            active_script: _,
         } = manifest;
         let domain =
             |address: &str| address.rsplit_once('@').map(|(_, it)| it.to_ascii_lowercase());
@@ -93,6 +99,42 @@ impl Requested {
         };
         let new = addresses.iter().filter(|it| own().all(|own| !own.eq_ignore_ascii_case(it)));
         new.map(alias).chain(self.of_settings(settings, mailbox)).collect()
+    }
+
+    /// The scripts that a mailbox lacks. A script can send mail to anybody, so it needs a request like the rest.
+    pub(super) fn of_scripts(self, saved: &Manifest, has: &Manifest) -> Vec<Change> {
+        let missing_options = (!self.scripts).then_some("--with-scripts");
+        let lacking =
+            saved.scripts.iter().filter(|(name, text)| has.scripts.get(*name) != Some(text));
+        let add = |(name, text): (&String, &String)| Change {
+            name: format!("the script {name}"),
+            action: Action::Script(manifest::add_script(name, text).into()),
+            missing_options,
+            obstacle: has
+                .scripts
+                .contains_key(name)
+                .then_some("the mailbox has another script of this name"),
+        };
+        let activate = |name: &String| {
+            let request = ChangeScriptRequest {
+                change: ScriptChange::Activate.into(),
+                name: name.clone(),
+                ..Default::default()
+            };
+            let differs =
+                has.scripts.get(name).is_some_and(|it| Some(it) != saved.scripts.get(name));
+            let obstacle = (has.active_script.is_some() || differs)
+                .then_some("the mailbox has its own choice of script");
+            Change {
+                name: format!("the activation of the script {name}"),
+                action: Action::Script(request.into()),
+                missing_options,
+                obstacle,
+            }
+        };
+        let active =
+            saved.active_script.as_ref().filter(|_| saved.active_script != has.active_script);
+        lacking.map(add).chain(active.map(activate)).collect()
     }
 
     fn of_settings(self, settings: &Settings, mailbox: &Mailbox) -> Vec<Change> {
@@ -188,8 +230,14 @@ impl Requested {
 mod tests {
     use super::*;
 
-    const TRUSTING: Requested =
-        Requested { aliases: true, quotas: true, hold: true, rights: true, public_rights: false };
+    const TRUSTING: Requested = Requested {
+        aliases: true,
+        quotas: true,
+        hold: true,
+        rights: true,
+        public_rights: false,
+        scripts: true,
+    };
 
     fn allowed(changes: Vec<Change>) -> Vec<String> {
         let allowed = changes.into_iter().filter(|it| it.missing_options.or(it.obstacle).is_none());

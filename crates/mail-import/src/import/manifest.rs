@@ -34,6 +34,9 @@ impl Work<'_> {
             None => Mailbox { addresses: vec![import.address.to_owned()], ..Mailbox::default() },
         };
         let mut changes = requested.of_mailbox(&manifest, &mailbox);
+        if !manifest.scripts.is_empty() {
+            changes.extend(requested.of_scripts(&manifest, &self.present_scripts().await?));
+        }
         for (path, saved, _) in &folders {
             let number = self.target.destination(path);
             let (name, has) = (self.target.path(number), self.target.rights(number));
@@ -52,6 +55,28 @@ impl Work<'_> {
             self.report.not_applied.push((format!("{count} recoverable items"), why));
         }
         Ok(changes)
+    }
+
+    /// A manifest with only the scripts that the mailbox has.
+    async fn present_scripts(&self) -> Result<Manifest, Error> {
+        let (import, mut has) = (self.import, Manifest::default());
+        let list = async |name: String| {
+            let request = dag_client::v1::ListScriptsRequest { name, ..Default::default() };
+            match import
+                .mailbox
+                .is_some()
+                .then(|| import.client.list_scripts(import.address, request))
+            {
+                Some(listed) => Ok::<_, Error>(listed.await?.scripts),
+                None => Ok(Vec::new()),
+            }
+        };
+        for listed in list(String::new()).await? {
+            has.scripts
+                .extend(list(listed.name.clone()).await?.into_iter().map(|it| (it.name, it.text)));
+            has.active_script = has.active_script.or(listed.active.then_some(listed.name));
+        }
+        Ok(has)
     }
 
     /// Gives each change its outcome. This comes after the messages, so that a saved quota rejects none of them.
@@ -119,6 +144,7 @@ impl Work<'_> {
                 };
                 client.update_mailbox(address, request).await.map(drop)
             }
+            Action::Script(request) => client.change_script(address, *request).await.map(drop),
             Action::Grant { folder, identifier, letters } => {
                 let id = self.target.folder(folder).await?.folder_id;
                 let request = rights::change(&id, RightsOperation::Add, (&identifier, &letters));

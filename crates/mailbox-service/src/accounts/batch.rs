@@ -180,6 +180,13 @@ fn refusal(result: &ItemResult, noun: &str) -> Problem {
             let text = format!("the forward would lead to more than {ADDRESSES_MAX} addresses");
             failed("forward-size", &text)
         }
+        Refusal::TooManyScripts => {
+            let text = format!(
+                "the operator can have {} scripts; remove one first",
+                directory::accounts::scripts::SCRIPTS_MAX
+            );
+            Problem::new(Reason::LimitExceeded, text).check("scripts")
+        }
         Refusal::Postponed => later("the request has too many targets; send this forward again"),
     }
 }

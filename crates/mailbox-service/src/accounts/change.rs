@@ -172,7 +172,7 @@ impl MailboxServer {
     }
 
     /// Proposes the items that change something, with a row in the audit log.
-    async fn apply_audited<T: Clone>(
+    pub(super) async fn apply_audited<T: Clone>(
         &self,
         batch: &mut Batch<T>,
         order: impl Fn(Vec<T>) -> Order,

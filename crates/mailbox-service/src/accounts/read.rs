@@ -221,7 +221,7 @@ impl MailboxServer {
         let reference = |mailbox: &MailboxRecord| api::MailboxRef {
             mailbox_id: mailbox.id().to_string(),
             database_id: mailbox.database,
-            actor: Vec::new(),
+            ..Default::default()
         };
         Ok(api::ResolveAddressResponse {
             domain_hosted,

@@ -49,6 +49,8 @@ pub(super) fn check_actor(actor: &[String], operation: &Operation) -> Result<(),
         | Operation::JumpDatabase(_)
         | Operation::JumpMailbox(_)
         | Operation::MergeProperties(_)
+        | Operation::ClaimOutgoing(_)
+        | Operation::SettleOutgoing(_)
         | Operation::MergeEmail(_) => Err(Rejection::new(Reason::FieldInvalid).about("actor")),
         Operation::CreateFolder(_)
         | Operation::Append(_)
@@ -63,6 +65,7 @@ pub(super) fn check_actor(actor: &[String], operation: &Operation) -> Result<(),
         | Operation::MoveMessages(_)
         | Operation::AppendMany(_)
         | Operation::RestoreItems(_)
+        | Operation::ChangeScript(_)
         | Operation::PurgeItems(_) => Ok(()),
     }
 }

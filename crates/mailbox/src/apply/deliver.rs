@@ -10,10 +10,10 @@ use dag_types::MailboxId;
 
 use super::folder::INBOX;
 use super::message::{self, NewMessage, Target};
-use super::{known_mailbox, live_folder, parse_mailbox_id, probe, refuse_deleted};
+use super::{filter, known_mailbox, live_folder, parse_mailbox_id, probe, refuse_deleted};
 use crate::command::{Deliver, Recipient};
 use crate::keys::{self, BodyDigest, IdHash};
-use crate::records::{DeliveryRecord, Marker};
+use crate::records::{DeliveryRecord, MailboxRecord, Marker};
 use crate::response::{DeliverCode, Delivered, Reason, RecipientResult, Rejection, StoredAt};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
@@ -26,24 +26,23 @@ pub(super) fn deliver<V: MailboxView>(
     let digest = check(command, transaction.version)?;
     let id = keys::hash_id(&command.delivery_id);
     let mut results = Vec::with_capacity(command.recipients.len());
-    let mut stored = 0;
+    let mut references = alloc::vec![0; 1 + command.versions.len()];
     for recipient in &command.recipients {
-        let result = match deliver_to(transaction, command, recipient, &digest, id) {
-            Ok((code, at, quota_used_percent)) => {
-                stored += u64::from(code == DeliverCode::Stored);
-                let result = RecipientResult::stored(&recipient.address, code, at);
-                RecipientResult { quota_used_percent, ..result }
-            }
-            Err(Stop::Rejected(rejection)) => {
-                let code = code_of(rejection.reason());
-                RecipientResult::refused(&recipient.address, code, rejection)
-            }
-            Err(fault) => return Err(fault),
-        };
+        let result =
+            match deliver_to(transaction, command, recipient, (&digest, id), &mut references) {
+                Ok(result) => result,
+                Err(Stop::Rejected(rejection)) => {
+                    let code = code_of(rejection.reason());
+                    RecipientResult::refused(&recipient.address, code, rejection)
+                }
+                Err(fault) => return Err(fault),
+            };
         results.push(result);
     }
-    if stored > 0 {
-        message::refer_to_body(transaction, &digest, &command.content, stored)?;
+    let contents = [&command.content].into_iter().chain(&command.versions);
+    for (content, references) in contents.zip(references).filter(|(_, count)| *count > 0) {
+        let digest = message::check_content(content, transaction.version)?;
+        message::refer_to_body(transaction, &digest, content, references)?;
     }
     // After the new body has its reference, because a removed message may have had the same one.
     for (recipient, result) in command.recipients.iter().zip(&results) {
@@ -80,7 +79,7 @@ fn code_of(reason: Reason) -> DeliverCode {
     }
 }
 
-/// Also returns how full the mailbox is afterwards.
+/// Counts the new emails of each version of the message in `references`.
 ///
 /// Everything that can refuse comes before the first write: a recipient who is refused leaves no
 /// trace, apart from a probe mailbox that now exists, and the others are not concerned.
@@ -91,9 +90,13 @@ fn deliver_to<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
     command: &Deliver,
     recipient: &Recipient,
-    digest: &BodyDigest,
-    id: IdHash,
-) -> Result<(DeliverCode, StoredAt, u32), Stop<V::Error>> {
+    (digest, id): (&BodyDigest, IdHash),
+    references: &mut [u64],
+) -> Result<RecipientResult, Stop<V::Error>> {
+    let result = |record: &DeliveryRecord, is_repeat, mailbox: &MailboxRecord| RecipientResult {
+        quota_used_percent: mailbox.quota_used_percent(),
+        ..RecipientResult::of(&recipient.address, record, is_repeat)
+    };
     let mailbox_id = parse_mailbox_id(&recipient.mailbox_id)?;
     limits::ADDRESS_BYTES.check(recipient.address.len())?;
     if probe::applies(transaction, &mailbox_id.0) {
@@ -108,9 +111,15 @@ fn deliver_to<V: MailboxView>(
                 .about(&command.delivery_id)
                 .into());
         }
-        return Ok((DeliverCode::Duplicate, stored_at(&seen), mailbox.quota_used_percent()));
+        return Ok(result(&seen, true, &mailbox));
     }
     refuse_deleted(mailbox_id, &mailbox)?;
+    if let Some(plan) = &recipient.plan {
+        let done = filter::carry_out(transaction, command, (mailbox_id, recipient, plan), digest)?;
+        done.versions.iter().for_each(|version| references[*version as usize] += 1);
+        let mailbox = known_mailbox(transaction, mailbox_id)?;
+        return Ok(RecipientResult { notes: done.notes, ..result(&done.record, false, &mailbox) });
+    }
     let wished = if command.folder == 0 { INBOX } else { command.folder };
     let (folder_id, folder) = match live_folder(transaction, mailbox_id, wished, 0) {
         Err(Stop::Rejected(_)) => (INBOX, live_folder(transaction, mailbox_id, INBOX, 0)?),
@@ -129,8 +138,10 @@ fn deliver_to<V: MailboxView>(
     let modseq = target.next_modseq()?;
     let at = message::store(transaction, &mut target, &new, modseq)?;
     target.save(transaction);
-    transaction.insert(delivery_key, &delivery_record(&at, digest));
-    Ok((DeliverCode::Stored, at, target.mailbox.quota_used_percent()))
+    let record = delivery_record(&at, digest);
+    transaction.insert(delivery_key, &record);
+    references[0] += 1;
+    Ok(result(&record, false, &target.mailbox))
 }
 
 /// The directory may be behind: an address that now belongs to another mailbox must not bring this
@@ -158,6 +169,7 @@ pub(super) fn delivery_record(at: &StoredAt, digest: &BodyDigest) -> DeliveryRec
         uid: at.uid,
         email: at.email_id,
         modseq: at.modseq,
+        ..DeliveryRecord::default()
     }
 }
 

@@ -1,5 +1,5 @@
-//! Emails: what all places of a message share. It lasts as long as a folder or a recoverable item
-//! has it.
+//! Emails: what all places of a message share. It lasts as long as a folder, a recoverable item
+//! or the outbox has it.
 
 use alloc::vec;
 
@@ -69,7 +69,7 @@ pub(super) fn adopt<V: MailboxView>(
         email.origin_email = from.1;
     }
     email.placements = vec![placement];
-    email.items = 0;
+    (email.items, email.outgoing) = (0, 0);
     email.delivery_id.clear();
     email.thread = thread::join(transaction, mailbox_id, email_id, &email.thread_keys)?;
     transaction.insert(keys::email(mailbox_id, email_id), &email);
@@ -112,7 +112,7 @@ pub(super) fn settle<V: MailboxView>(
     email: &EmailRecord,
 ) -> Result<(), Stop<V::Error>> {
     let key = keys::email(mailbox_id, email_id);
-    if !email.placements.is_empty() || email.items > 0 {
+    if !email.placements.is_empty() || email.items > 0 || email.outgoing > 0 {
         transaction.update(&key, email);
         return Ok(());
     }

@@ -9,6 +9,8 @@
 //! | flagged, moved, expunged | touched | nothing: a conflict |
 //! | came and was expunged | came too, and untouched | expunged here |
 //! | came and was expunged | unknown | remembered, so that no retry and no lagging copy stores it |
+//! | came, and waits to be redirected | unknown | queued |
+//! | came | discarded or rejected by a script | stored, like an unknown one |
 //! | put on hold | expunged permanently | it returns as a recoverable item |
 //!
 //! The same email is known by its id in the common past, else by its delivery id, else by body and first arrival.
@@ -27,15 +29,17 @@ use prost::Message as _;
 use super::folder::INBOX;
 use super::keyword_table::{add_keywords, make_room};
 use super::message::{self, NewMessage, Target};
-use super::{deliver, email, expunge, flags, items, live_mailbox, parse_mailbox_id, transfer};
+use super::{
+    deliver, email, expunge, flags, items, live_mailbox, outbox, parse_mailbox_id, transfer,
+};
 use crate::command::{
     CommonPast, Content, Expunge, FlagAction, MergeEmail, MergeExpunge, OldPlacement,
     ReadHistories, StoreFlags, Transfer, UidRange, id_bytes,
 };
 use crate::keys::{self, Due, IdHash, table};
 use crate::records::{
-    DeliveryRecord, EmailRecord, KeywordTable, Marker, MergedRecord, MessageRecord, Placement,
-    RequestRecord,
+    DeliveryRecord, EmailRecord, KeywordTable, Marker, MergedRecord, MessageRecord, OutboxRecord,
+    Placement, RequestRecord,
 };
 use crate::response::{EmailMerged, Histories, Merged, Outcome, Response, StoredAt};
 use crate::transaction::{Stop, Transaction};
@@ -75,6 +79,7 @@ pub(super) fn email<V: MailboxView>(
     old: &MergeEmail,
 ) -> Result<EmailMerged, V> {
     limits::PLACEMENTS_PER_EMAIL.check(old.placements.len())?;
+    limits::FILTER_STEPS.check(old.outgoing.len())?;
     let mut merge = Merge::open(transaction, &old.mailbox_id)?;
     let is_new = old.origin_ms != 0 && old.email > old.common.last_email;
     let origin = is_new.then(|| merge.origin_key(old.origin_ms, old.common, old.email));
@@ -192,12 +197,21 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         if let Some(seen) = self.transaction.get::<DeliveryRecord>(&self.delivery_key(old))?
             && (old.blake3.starts_with(&seen.digest)
                 || crate::delivery_id::is_bound(&old.delivery_id))
+            && self.accounts_for(&seen, old)?
         {
             return Ok(known(seen.email, seen.modseq));
         }
         let Some((id, twin)) = self.twin(old)? else { return Ok(None) };
         let first = self.messages(id)?.into_iter().find(|(_, it)| it.saved_ms == twin.received_ms);
         Ok(known(id, first.map_or(0, |(_, message)| message.created_modseq)))
+    }
+
+    /// A delivery that scripts have kept out of all folders here is no proof that the old email is stored. If they have
+    /// redirected it, that accounts for one which the old copy has only redirected too.
+    fn accounts_for(&mut self, seen: &DeliveryRecord, old: &MergeEmail) -> Result<bool, V> {
+        Ok(!seen.is_unplaced
+            || (seen.email != 0 && old.placements.is_empty())
+            || !self.messages(seen.email)?.is_empty())
     }
 
     /// The same for an email whose content the old copy no longer has.
@@ -239,11 +253,7 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         // The old copy's numbers identify nothing here.
         self.transaction.insert(key, &DeliveryRecord { email: 0, modseq: 0, ..delivery });
         let due_ms = self.transaction.now_ms().saturating_add(limits::DELIVERY_ID_KEPT_MS);
-        let due = keys::due(due_ms, &Due::Delivery(self.mailbox, id));
-        if !self.has(&due)? {
-            self.transaction.insert(due, &Marker {});
-        }
-        Ok(())
+        self.transaction.expect(due_ms, &Due::Delivery(self.mailbox, id))
     }
 
     fn delivery_key(&self, old: &MergeEmail) -> Bytes {
@@ -351,12 +361,18 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
     ) -> Result<(Merged, MergedRecord), V> {
         let nothing = MergedRecord { through: old.changed, ..MergedRecord::default() };
         let settings = live_mailbox(self.transaction, self.mailbox)?.settings();
-        if wanted.is_empty() && !items::keeps(&settings, false)? {
+        if wanted.is_empty() && old.outgoing.is_empty() && !items::keeps(&settings, false)? {
             if old.origin_ms != 0 && !old.delivery_id.is_empty() {
                 let digest = old.blake3.slice(..old.blake3.len().min(16));
                 let (folder, uid) =
                     old.placements.first().map_or((INBOX, 0), |it| (it.folder, it.uid));
-                let delivery = DeliveryRecord { digest, folder, uid, ..DeliveryRecord::default() };
+                let delivery = DeliveryRecord {
+                    digest,
+                    folder,
+                    uid,
+                    wanted_folder: old.wanted_folder,
+                    ..Default::default()
+                };
                 self.remember_delivery(keys::hash_id(&old.delivery_id), delivery)?;
             }
             return Ok((Merged::Known, nothing));
@@ -366,14 +382,20 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         let passed = old.expunged_from.max(INBOX);
         let folder = self.live_or_recovered(wanted.first().map_or(passed, |first| first.folder))?;
         let id = self.store(old, content, folder)?;
-        let merged = if wanted.is_empty() { Merged::Changed } else { Merged::Stored };
+        let merged = if wanted.is_empty() && old.outgoing.is_empty() {
+            Merged::Changed
+        } else {
+            Merged::Stored
+        };
         Ok((merged, self.arrange(id, wanted, old.changed)?))
     }
 
     fn store(&mut self, old: &MergeEmail, content: &Content, folder: u32) -> Result<u64, V> {
         let digest = message::check_content(content, self.transaction.version)?;
         let key = self.delivery_key(old);
-        let has_id = !old.delivery_id.is_empty() && !self.has(&key)?;
+        let seen = self.transaction.get::<DeliveryRecord>(&key)?;
+        let has_id = !old.delivery_id.is_empty()
+            && seen.as_ref().is_none_or(|it| it.is_unplaced && it.email == 0);
         let new = NewMessage {
             content,
             internal_date_ms: old.internal_date_ms,
@@ -387,10 +409,18 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         let (modseq, quota) = (target.next_modseq()?, target.mailbox.settings.take());
         let at = message::store(self.transaction, &mut target, &new, modseq)?;
         target.mailbox.settings = quota;
+        for row in old.outgoing.iter().filter(|it| it.holds_email()) {
+            let row = OutboxRecord { email: at.email_id, ..row.clone() };
+            outbox::queue(self.transaction, (self.mailbox, &mut target.mailbox), row)?;
+        }
         target.save(self.transaction);
         message::refer_to_body(self.transaction, &digest, content, 1)?;
         match has_id {
-            true => self.transaction.insert(key, &deliver::delivery_record(&at, &digest)),
+            true => {
+                let (record, wanted_folder) =
+                    (deliver::delivery_record(&at, &digest), old.wanted_folder);
+                self.transaction.put(&key, &DeliveryRecord { wanted_folder, ..record });
+            }
             false => self.claim(at.email_id, branch_of(old)).map(drop)?,
         }
         if let Some(id) = first_received(old).filter(|_| old.delivery_id.is_empty()) {

@@ -1,7 +1,6 @@
 //! A message comes into a folder or leaves it, and its body comes into the database: shared by all
 //! that brings, copies, moves and removes messages.
 
-use alloc::vec;
 use core::sync::atomic::{AtomicU32, Ordering};
 
 use dag_types::{MailboxId, Mutant};
@@ -262,17 +261,28 @@ pub(super) fn store<V: MailboxView>(
         MessageRecord { email: email_id, size, flags: new.flags, ..MessageRecord::default() };
     let uid = place(transaction, target, message, new.keywords, modseq)?;
     let (mailbox_id, folder) = (target.mailbox_id, target.folder_id);
-    let mut email = email_record(Placement { folder, uid }, transaction.now_ms(), new);
-    email.thread = thread::join(transaction, mailbox_id, email_id, &email.thread_keys)?;
-    transaction.insert(keys::email(mailbox_id, email_id), &email);
+    insert_email(transaction, (mailbox_id, email_id), Some(Placement { folder, uid }), new)?;
     Ok(StoredAt { folder, uid_validity: target.folder.uid_validity, uid, email_id, modseq })
 }
 
-fn email_record(placement: Placement, now_ms: u64, new: &NewMessage<'_>) -> EmailRecord {
+/// Without a placement, the caller lets something else have the email.
+pub(super) fn insert_email<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    (mailbox_id, email_id): (MailboxId, u64),
+    placement: Option<Placement>,
+    new: &NewMessage<'_>,
+) -> Result<(), Stop<V::Error>> {
+    let mut email = email_record(placement, transaction.now_ms(), new);
+    email.thread = thread::join(transaction, mailbox_id, email_id, &email.thread_keys)?;
+    transaction.insert(keys::email(mailbox_id, email_id), &email);
+    Ok(())
+}
+
+fn email_record(placement: Option<Placement>, now_ms: u64, new: &NewMessage<'_>) -> EmailRecord {
     let content = new.content;
     let parsed = content.parsed.clone();
     EmailRecord {
-        placements: vec![placement],
+        placements: placement.into_iter().collect(),
         blake3: content.blake3.clone(),
         size: content.size,
         crc32: content.crc32,

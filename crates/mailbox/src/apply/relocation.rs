@@ -22,7 +22,8 @@ use crate::command::{
 };
 use crate::keys::{self, Due, Table, table};
 use crate::records::{
-    BodyRecord, ChangeRecord, DeliveryRecord, EmailRecord, MailboxRecord, Marker, body_chunks,
+    BodyRecord, ChangeRecord, DeliveryRecord, EmailRecord, MailboxRecord, MarkRecord, Marker,
+    body_chunks,
 };
 use crate::response::{Done, Reason, Rejection};
 use crate::transaction::{Stop, StoredBytes, Transaction, decode, fault};
@@ -215,7 +216,7 @@ fn adopt_email<V: MailboxView>(
             if !record.delivery_id.is_empty() {
                 let due_ms = transaction.now_ms().saturating_add(limits::DELIVERY_ID_KEPT_MS);
                 let what = Due::Delivery(id, keys::hash_id(&record.delivery_id));
-                expect(transaction, due_ms, &what)?;
+                transaction.expect(due_ms, &what)?;
             }
         }
         _ => {}
@@ -254,6 +255,11 @@ fn expect_end<V: MailboxView>(
             let (modseq, folder) = keys::parse_gone_folder(key);
             (limits::VANISHED_KEPT_MS, Some(Due::GoneFolder(id, modseq, folder)))
         }
+        Table::Mark => {
+            let left_ms =
+                decode::<MarkRecord>(key, value).map_err(fault)?.until_ms.saturating_sub(now_ms);
+            (left_ms, hash().map(|hash| Due::Mark(id, hash)))
+        }
         // Not before the whole mailbox is here.
         Table::DeadFolder => {
             (limits::ARRIVAL_KEPT_MS, Some(Due::DeadFolder(id, keys::last_u32(key))))
@@ -278,24 +284,13 @@ fn expect_end<V: MailboxView>(
         | Table::LostNumbers
         | Table::Merged
         | Table::Property
+        | Table::Script
+        | Table::Outbox
         | Table::Body
         | Table::Due
         | Table::Trace => (0, None),
     };
-    what.map_or(Ok(()), |what| expect(transaction, now_ms.saturating_add(kept_ms), &what))
-}
-
-/// Some rows share one of the due table, and a mailbox that was here before may have left one.
-fn expect<V: MailboxView>(
-    transaction: &mut Transaction<'_, V>,
-    due_ms: u64,
-    what: &Due,
-) -> Result<(), Stop<V::Error>> {
-    let key = keys::due(due_ms, what);
-    if transaction.get::<Marker>(&key)?.is_none() {
-        transaction.insert(key, &Marker {});
-    }
-    Ok(())
+    what.map_or(Ok(()), |what| transaction.expect(now_ms.saturating_add(kept_ms), &what))
 }
 
 pub(super) fn adopt_mailbox<V: MailboxView>(
@@ -326,10 +321,10 @@ pub(super) fn adopt_mailbox<V: MailboxView>(
         transaction.remove_known(keys::due(removal_ms, &Due::Mailbox(id)), &Marker {});
     }
     if let Some(due_ms) = mailbox.items_due_ms {
-        expect(transaction, due_ms, &Due::Items(id))?;
+        transaction.expect(due_ms, &Due::Items(id))?;
     }
     if mailbox.inbox_move.is_some() {
-        expect(transaction, transaction.now_ms(), &Due::InboxMove(id))?;
+        transaction.expect(transaction.now_ms(), &Due::InboxMove(id))?;
     }
     transaction.update(&key, &mailbox);
     let database = &mut transaction.database;

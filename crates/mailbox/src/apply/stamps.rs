@@ -36,6 +36,13 @@ pub(super) fn write<V: MailboxView>(
         let name = *key.last_chunk().expect("the key ends with a hash");
         group.stamp(Property::SubscribedName, &name)?;
     }
+    for key in group.transaction.changed(Table::Script, id) {
+        let name = *key.last_chunk().expect("the key ends with a hash");
+        group.stamp(
+            if name == UNNAMED { Property::ActiveScript } else { Property::Script },
+            &name,
+        )?;
+    }
     for key in group.transaction.changed(Table::FolderProfile, id) {
         group.folder = keys::last_u32(&key);
         match group.transaction.versions::<FolderProfile>(&key)? {

@@ -12,8 +12,8 @@ use crate::command::Sweep;
 use crate::keys::{self, Due, table};
 use crate::limits;
 use crate::records::{
-    BodyRecord, ChangeRecord, DeliveryRecord, FolderRecord, GoneFolder, MailboxRecord, Marker,
-    RequestRecord,
+    BodyRecord, ChangeRecord, DeliveryRecord, FolderRecord, GoneFolder, MailboxRecord, MarkRecord,
+    Marker, RequestRecord,
 };
 use crate::response::{Reason, Rejection, Swept};
 use crate::transaction::{Stop, Transaction, fault};
@@ -86,10 +86,7 @@ fn postpone<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
     what: &Due,
 ) -> Result<Step, Stop<V::Error>> {
-    let later = keys::due(transaction.now_ms().saturating_add(limits::DELIVERY_ID_KEPT_MS), what);
-    if transaction.get::<Marker>(&later)?.is_none() {
-        transaction.insert(later, &Marker {});
-    }
+    transaction.expect(transaction.now_ms().saturating_add(limits::DELIVERY_ID_KEPT_MS), what)?;
     Ok(ONE_ROW)
 }
 
@@ -115,6 +112,15 @@ fn expire<V: MailboxView>(
             if transaction.get::<DeliveryRecord>(&key)?.is_some() {
                 transaction.remove(&key);
                 swept.delivery_ids += 1;
+            }
+            Ok(ONE_ROW)
+        }
+        Due::Mark(mailbox, id) => {
+            let key = keys::mark(mailbox, &id);
+            match transaction.get::<MarkRecord>(&key)? {
+                Some(mark) if mark.until_ms > until => transaction.expect(mark.until_ms, &what)?,
+                Some(_) => transaction.remove(&key),
+                None => {}
             }
             Ok(ONE_ROW)
         }

@@ -16,7 +16,7 @@ use super::trace::HOUR_MS;
 use crate::command::CorrectTime;
 use crate::keys::{self, Due, table};
 use crate::limits;
-use crate::records::{BodyRecord, ItemRecord, MailboxRecord, Marker};
+use crate::records::{BodyRecord, ItemRecord, MailboxRecord, MarkRecord, Marker};
 use crate::response::Swept;
 use crate::transaction::{Stop, Transaction, fault};
 use crate::view::{Fault, MailboxView};
@@ -88,10 +88,7 @@ fn correct_due_rows<V: MailboxView>(
         let latest_ms = latest_due_ms(transaction, due_ms, &what)?;
         let Some(latest_ms) = latest_ms.filter(|latest_ms| *latest_ms < due_ms) else { continue };
         transaction.remove(key);
-        let earlier = keys::due(latest_ms, &what);
-        if transaction.get::<Marker>(&earlier)?.is_none() {
-            transaction.insert(earlier, &Marker {});
-        }
+        transaction.expect(latest_ms, &what)?;
         note_due(transaction, &what, latest_ms)?;
     }
     Ok(next_page(&rows))
@@ -111,6 +108,7 @@ fn latest_due_ms<V: MailboxView>(
     let kept_ms = match *what {
         Due::Request(..) => Some(limits::REQUEST_ID_KEPT_MS),
         Due::Delivery(..) => Some(limits::DELIVERY_ID_KEPT_MS),
+        Due::Mark(..) => Some(limits::MARK_KEPT_MS),
         Due::Body(_) => Some(limits::STAGED_KEPT_MS),
         Due::Vanished(..) | Due::GoneFolder(..) => Some(limits::VANISHED_KEPT_MS),
         Due::DeadFolder(..) => Some(limits::ARRIVAL_KEPT_MS),
@@ -129,7 +127,7 @@ fn latest_due_ms<V: MailboxView>(
     Ok(kept_ms.map(|kept_ms| now_ms.saturating_add(kept_ms)))
 }
 
-/// Bodies and mailboxes name their rows of the due table.
+/// Bodies, mailboxes and marks name their rows of the due table.
 fn note_due<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
     what: &Due,
@@ -145,6 +143,12 @@ fn note_due<V: MailboxView>(
             let key = keys::mailbox(*id);
             let mailbox = transaction.need::<MailboxRecord>(&key)?;
             transaction.update(&key, &MailboxRecord { removal_ms: Some(due_ms), ..mailbox });
+        }
+        Due::Mark(id, hash) => {
+            let key = keys::mark(*id, hash);
+            if transaction.get::<MarkRecord>(&key)?.is_some_and(|it| it.until_ms > due_ms) {
+                transaction.update(&key, &MarkRecord { until_ms: due_ms });
+            }
         }
         _ => {}
     }

@@ -10,12 +10,14 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::probe;
-use crate::command::{Content, Operation, Transfer, UidRange};
+use crate::command::{
+    ChangeScript, Content, Operation, ScriptChange, SettleOutgoing, Transfer, UidRange,
+};
 use crate::keys::{self, Due};
 use crate::limits;
-use crate::records::{Marker, TraceKind, TracePlace, TraceRecord};
+use crate::records::{FilterAction, FilterNote, Marker, TraceKind, TracePlace, TraceRecord};
 use crate::response::{
-    DeliverCode, Delivered, Outcome, RecipientResult, Response, StoredAt, Transferred,
+    DeliverCode, Delivered, Outcome, RecipientResult, Response, Settled, StoredAt, Transferred,
 };
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
@@ -34,7 +36,10 @@ pub(super) fn note<V: MailboxView>(
         return Ok(());
     };
     record.places.retain(|place| !probe::applies(transaction, &place.mailbox_id));
-    if !record.places.iter().any(|place| !place.uids.is_empty() || place.reason != 0) {
+    let tells = |it: &TracePlace| {
+        !it.uids.is_empty() || it.reason != 0 || !it.notes.is_empty() || it.duplicate
+    };
+    if !record.places.iter().any(tells) {
         return Ok(());
     }
     let now_ms = match operation {
@@ -116,9 +121,43 @@ fn record(operation: &Operation, outcome: &Outcome) -> Option<TraceRecord> {
                 ..incoming(kind, content, vec![place])
             }
         }
+        (Operation::SettleOutgoing(command), Outcome::Settled(done)) => sent(command, done)?,
+        (Operation::ChangeScript(command), Outcome::Done(_)) => edited(command),
         _ => return None,
     };
     Some(record)
+}
+
+fn sent(command: &SettleOutgoing, done: &Settled) -> Option<TraceRecord> {
+    let row = done.row.as_ref().filter(|it| !it.kind().is_lesson())?;
+    let (action, text) = match &*command.failure {
+        "" => (FilterAction::Sent, row.recipient.clone()),
+        why => (FilterAction::Unsent, alloc::format!("{}: {why}", row.recipient)),
+    };
+    let mailbox_id = command.mailbox_id.clone();
+    let place = done.stored.as_ref().map_or_else(empty, |at| stored(&mailbox_id, at, 1));
+    let notes = vec![FilterNote { action: action.into(), text, ..FilterNote::default() }];
+    let place =
+        TracePlace { mailbox_id, address: row.origin.clone(), email: row.email, notes, ..place };
+    let (message_id, delivery_id) = (row.message_id.clone(), row.delivery_id.clone());
+    Some(TraceRecord { message_id, delivery_id, ..internal(TraceKind::Send, place) })
+}
+
+fn edited(command: &ChangeScript) -> TraceRecord {
+    let text = match command.change() {
+        ScriptChange::Activate if command.name.is_empty() => "deactivated".into(),
+        ScriptChange::Activate => "activated".into(),
+        ScriptChange::Remove => "removed".into(),
+        ScriptChange::Rename => alloc::format!("renamed to {}", command.text),
+        _ if command.activates => "saved and activated".into(),
+        _ => "saved".into(),
+    };
+    let (action, script) = (FilterAction::Edit.into(), command.name.clone());
+    let notes = vec![FilterNote { action, script, text, ..FilterNote::default() }];
+    internal(
+        TraceKind::Script,
+        TracePlace { mailbox_id: command.mailbox_id.clone(), notes, ..empty() },
+    )
 }
 
 fn empty() -> TracePlace {
@@ -153,19 +192,16 @@ fn stored(mailbox_id: &Bytes, at: &StoredAt, messages: u32) -> TracePlace {
 fn delivered(command: &crate::command::Deliver, done: &Delivered) -> Vec<TracePlace> {
     let pairs = command.recipients.iter().zip(&done.results);
     let place = |(recipient, result): (&crate::command::Recipient, &RecipientResult)| {
-        let address = recipient.address.clone();
-        match &result.stored {
-            Some(at) => TracePlace {
-                address,
-                duplicate: result.code() == DeliverCode::Duplicate,
-                ..stored(&recipient.mailbox_id, at, 1)
-            },
-            None => TracePlace {
-                mailbox_id: recipient.mailbox_id.clone(),
-                address,
-                reason: result.rejection.as_ref().map_or(0, |rejection| rejection.code),
-                ..empty()
-            },
+        let mailbox_id = recipient.mailbox_id.clone();
+        let place = result.stored.as_ref().map_or_else(empty, |at| stored(&mailbox_id, at, 1));
+        TracePlace {
+            mailbox_id,
+            address: recipient.address.clone(),
+            duplicate: result.code() == DeliverCode::Duplicate,
+            reason: result.rejection.as_ref().map_or(0, |rejection| rejection.code),
+            notes: result.notes.clone(),
+            email: place.email.max(result.email),
+            ..place
         }
     };
     pairs.map(place).collect()

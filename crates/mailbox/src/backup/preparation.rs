@@ -13,7 +13,7 @@ use crate::digest::Digest;
 use crate::keys::{self, table};
 use crate::lost_numbers;
 use crate::map_view::MapView;
-use crate::records::{MailboxRecord, MailboxSettings};
+use crate::records::{MailboxRecord, MailboxSettings, OutboxRecord};
 use crate::response::Outcome;
 use crate::view::Row;
 
@@ -68,6 +68,7 @@ pub fn prepare(id: MailboxId, mut rows: Vec<Row>, how: &Preparation) -> Result<P
     let mut highest = how.highest.clone();
     highest.raise(&saved.counters);
 
+    rows = rows.into_iter().map(restored).collect();
     let mut jumping = MapView::default();
     let jumps = |(key, _): &mut Row| matches!(key[0], table::MAILBOX | table::FOLDER);
     jumping
@@ -89,6 +90,12 @@ pub fn prepare(id: MailboxId, mut rows: Vec<Row>, how: &Preparation) -> Result<P
     let renewed = crate::query::get_database(&jumping)?.last_uid_validity;
     let last_uid_validity = last_uid_validity(&highest, how).max(renewed);
     Ok(Prepared { record, rows, digest: sum.digest(), last_uid_validity, is_deleted, saved })
+}
+
+/// A checked row as a restore sends it. What waited in the outbox is marked, so that it is not sent a second time.
+pub fn restored((key, value): Row) -> Row {
+    let row = (key[0] == table::OUTBOX).then(|| OutboxRecord::decode(value.clone()).ok()).flatten();
+    (key, row.map_or(value, |row| OutboxRecord { is_restored: true, ..row }.encode_to_vec().into()))
 }
 
 fn last_uid_validity(highest: &Counters, how: &Preparation) -> u32 {

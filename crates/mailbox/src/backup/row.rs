@@ -12,7 +12,7 @@ use crate::keys::{self, Table};
 use crate::limits;
 use crate::records::{
     ChangeRecord, EmailRecord, FolderProfile, FolderRecord, ItemRecord, KeywordTable,
-    MailboxRecord, MessageRecord, RequestRecord, ThreadKey,
+    MailboxRecord, MessageRecord, OutboxRecord, RequestRecord, ThreadKey,
 };
 use crate::response::Response;
 
@@ -30,6 +30,7 @@ pub(super) enum Record {
     Change(ChangeRecord),
     Item(ItemRecord),
     ThreadKey(ThreadKey),
+    Outgoing(Box<OutboxRecord>),
     Other,
 }
 
@@ -72,6 +73,7 @@ pub(super) fn read(mailbox: MailboxId, key: &[u8], value: &[u8]) -> Result<Recor
         Table::Change => Record::Change(decode(key, value)?),
         Table::Item => Record::Item(decode(key, value)?),
         Table::ThreadKey => Record::ThreadKey(decode(key, value)?),
+        Table::Outbox => Record::Outgoing(Box::new(decode(key, value)?)),
         Table::Keywords => {
             let keywords = decode::<KeywordTable>(key, value)?.names.len();
             other(
@@ -95,6 +97,8 @@ pub(super) fn read(mailbox: MailboxId, key: &[u8], value: &[u8]) -> Result<Recor
         | Table::LostNumbers
         | Table::Merged
         | Table::Property
+        | Table::Script
+        | Table::Mark
         | Table::Body
         | Table::Delivery
         | Table::Due

@@ -63,16 +63,18 @@ enum Relation {
     Items,
     ThreadKeys,
     Threads,
+    Redirects,
 }
 
 /// What it means if the sum of a [`Relation`] is not zero, in the same order.
-const MISMATCHES: [&str; 6] = [
+const MISMATCHES: [&str; 7] = [
     "the folders do not match the index of their names and special uses",
     "the messages do not match the emails",
     "the messages do not match the change feed",
     "the recoverable items do not match the emails",
     "the emails do not match the thread keys",
     "the emails do not match the threads",
+    "the outbox does not match the emails",
 ];
 
 /// What the messages of a folder add up to.
@@ -110,6 +112,8 @@ pub struct Checker {
     body_bytes: u64,
     items: (u64, u128),
     subscribed_names: u64,
+    /// Mail and lessons in the outbox.
+    outgoing: [u64; 2],
 }
 
 impl Checker {
@@ -131,6 +135,7 @@ impl Checker {
             body_bytes: 0,
             items: (0, 0),
             subscribed_names: 0,
+            outgoing: [0; 2],
         }
     }
 
@@ -185,6 +190,16 @@ impl Checker {
             }
             Record::ThreadKey(known) => {
                 self.find(Relation::ThreadKeys, &[], &key[PREFIX..], known.references);
+                Ok(())
+            }
+            Record::Outgoing(row) => {
+                self.outgoing[usize::from(row.kind().is_lesson())] += 1;
+                self.find(
+                    Relation::Redirects,
+                    &[],
+                    &row.email.to_be_bytes(),
+                    row.holds_email().into(),
+                );
                 Ok(())
             }
             Record::Other => self.add_other(key, value),
@@ -264,6 +279,9 @@ impl Checker {
             );
         }
         self.expect(Relation::Items, &[], &identity, email.items.into());
+        if email.outgoing > 0 {
+            self.expect(Relation::Redirects, &[], &id.to_be_bytes(), email.outgoing.into());
+        }
         for thread_key in email.thread_keys.as_chunks::<16>().0 {
             self.expect(Relation::ThreadKeys, &[], thread_key, 1);
         }
@@ -317,6 +335,7 @@ impl Checker {
         }
         let matches = (record.messages, u128::from(record.size_bytes)) == (messages, bytes)
             && (record.items, u128::from(record.items_bytes)) == self.items
+            && [record.outgoing, record.lessons].map(u64::from) == self.outgoing
             && record.folders as usize == self.folders.len()
             && u64::from(record.subscribed_names) == self.subscribed_names;
         require(matches, "the totals of the mailbox do not match its rows")

@@ -13,7 +13,7 @@ use super::Content;
 use crate::keys::IdHash;
 use crate::limits;
 use crate::properties::{Property, Value};
-use crate::records::{DeliveryRecord, RightsTable};
+use crate::records::{DeliveryRecord, OutboxRecord, RightsTable};
 
 /// Asks which losses mailboxes went through. It changes nothing.
 #[derive(Clone, PartialEq, Message)]
@@ -197,6 +197,12 @@ pub struct MergeEmail {
     /// The address that it was delivered to, for the trace.
     #[prost(string, tag = "18")]
     pub recipient: String,
+    /// As in its [`DeliveryRecord`], by the id that the folder has here.
+    #[prost(uint32, tag = "19")]
+    pub wanted_folder: u32,
+    /// Its redirects that the old copy has not sent.
+    #[prost(message, repeated, tag = "20")]
+    pub outgoing: Vec<OutboxRecord>,
     /// Sent only after the answer that it is needed.
     #[prost(message, optional, tag = "15")]
     pub content: Option<Content>,

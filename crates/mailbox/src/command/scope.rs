@@ -26,7 +26,10 @@ impl Operation {
             Self::AppendMany(append) => Some(&append.mailbox_id),
             Self::RestoreItems(restore) => Some(&restore.mailbox_id),
             Self::PurgeItems(purge) => Some(&purge.mailbox_id),
+            Self::ChangeScript(change) => Some(&change.mailbox_id),
             Self::Deliver(_)
+            | Self::ClaimOutgoing(_)
+            | Self::SettleOutgoing(_)
             | Self::Sweep(_)
             | Self::StageChunk(_)
             | Self::UndeleteMailbox(_)

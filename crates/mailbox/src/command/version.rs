@@ -4,9 +4,10 @@ use dag_types::DagVersion;
 
 use super::{
     BODIES_ARE_COMPRESSED, BODIES_ARE_REPLACED, BRANCHES_CONVERGE, Command, Content,
-    DELIVERIES_ARE_FILED, FEWER_ROWS, KEYWORDS_ARE_KEPT, MAILBOXES_CHANGE, NUMBERS_ARE_GUARDED,
-    NUMBERS_TAKEN_OVER, OLD_COPIES_MERGE, Operation, PROBES, PROPERTIES_MERGE, QUOTA_WARNINGS,
-    SMALL_BODIES_ARE_STAGED, TIME_IS_CORRECTED, TRASH_IS_FREE, UID_VALIDITY_BY_TIME,
+    DELIVERIES_ARE_FILED, FEWER_ROWS, FILTERS, KEYWORDS_ARE_KEPT, MAILBOXES_CHANGE,
+    NUMBERS_ARE_GUARDED, NUMBERS_TAKEN_OVER, OLD_COPIES_MERGE, Operation, PROBES, PROPERTIES_MERGE,
+    QUOTA_WARNINGS, SMALL_BODIES_ARE_STAGED, TIME_IS_CORRECTED, TRASH_IS_FREE,
+    UID_VALIDITY_BY_TIME,
 };
 use crate::{keys, limits};
 
@@ -40,6 +41,9 @@ impl Operation {
 
     /// The version that is needed to read it; 0 where version 1 will do.
     pub(super) fn version(&self) -> u32 {
+        if self.needs_filters() {
+            return FILTERS;
+        }
         if self.needs_properties() {
             return PROPERTIES_MERGE;
         }
@@ -138,6 +142,19 @@ impl Operation {
         ) || matches!(self, Self::CreateMailbox(create) if create.move_id != 0)
     }
 
+    fn needs_filters(&self) -> bool {
+        match self {
+            Self::Deliver(it) => {
+                !it.versions.is_empty() || it.recipients.iter().any(|it| it.plan.is_some())
+            }
+            Self::MergeEmail(old) => old.wanted_folder != 0 || !old.outgoing.is_empty(),
+            _ => matches!(
+                self,
+                Self::ChangeScript(_) | Self::ClaimOutgoing(_) | Self::SettleOutgoing(_)
+            ),
+        }
+    }
+
     /// Whether it has a field, or brings a row, that came with properties.
     fn needs_properties(&self) -> bool {
         match self {
@@ -161,6 +178,7 @@ impl Operation {
             | Self::DeleteFolder(_)
             | Self::RenameInbox(_)
             | Self::SubscribeName(_)
+            | Self::ChangeScript(_)
             | Self::SetRights(_) => Effect::ChangesProperties,
             Self::MergeFolder(_)
             | Self::MergeEmail(_)
@@ -191,6 +209,8 @@ impl Operation {
             | Self::CorrectTime(_)
             | Self::JumpDatabase(_)
             | Self::JumpMailbox(_)
+            | Self::ClaimOutgoing(_)
+            | Self::SettleOutgoing(_)
             | Self::CompressBodies(_) => Effect::None,
         }
     }

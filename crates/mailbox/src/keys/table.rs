@@ -3,8 +3,8 @@
 use crate::records::{
     BodyRecord, ChangeRecord, DatabaseRecord, DeliveryRecord, EmailRecord, FolderName,
     FolderProfile, FolderRecord, GoneFolder, ItemRecord, KeywordTable, LostNumbers, MailboxRecord,
-    Marker, MergedRecord, MessageRecord, PropertyRecord, RequestRecord, RightsTable,
-    SubscribedName, ThreadKey, TraceRecord,
+    MarkRecord, Marker, MergedRecord, MessageRecord, OutboxRecord, PropertyRecord, RequestRecord,
+    RightsTable, ScriptRecord, SubscribedName, ThreadKey, TraceRecord,
 };
 
 /// The bytes of all tables, in order.
@@ -211,6 +211,24 @@ dag_types::kinds! {
             export: Export::Manifest,
             audit: Audit::Internal,
         }
+        // mailbox, hash of the name, or zeros for the name of the active one
+        Script as SCRIPT = 0x26, "Sieve scripts" {
+            key: Key::Mailbox(16), record: ScriptRecord, since: 4,
+            expiry: Expiry::Never,
+            merge: Merge::Own("By its properties."),
+            restore: Restore::AsSaved,
+            export: Export::Manifest,
+            audit: Audit::Staff,
+        }
+        // mailbox, hash of its cause
+        Outbox as OUTBOX = 0x27, "Outbox" {
+            key: Key::Mailbox(16), record: OutboxRecord, since: 4,
+            expiry: Expiry::After("When it is sent, or after five days; a lesson after seven"),
+            merge: Merge::Own("A redirect is queued, unless its delivery is known. Other rows are dropped."),
+            restore: Restore::Own("Nothing is sent again. A redirected message without a folder goes into the INBOX."),
+            export: Export::Omitted("It is sent from here, or else goes into the INBOX."),
+            audit: Audit::Internal,
+        }
         // digest, chunk (top bit: compressed). The value is not a record.
         Body as BODY = 0x80, "Bodies" {
             key: Key::Shared, record: (), since: 1,
@@ -254,6 +272,15 @@ dag_types::kinds! {
             merge: Merge::Own("A merged message gets an entry with its original IDs."),
             restore: Restore::Dropped("It belongs to the database, and not to a mailbox."),
             export: Export::Omitted("It belongs to the database, and not to a mailbox."),
+            audit: Audit::Internal,
+        }
+        // mailbox, hash of what was seen
+        Mark as MARK = 0xc4, "Marks of vacation replies and duplicates" {
+            key: Key::Mailbox(16), record: MarkRecord, since: 4,
+            expiry: Expiry::After("When the script says, after 60 days at most"),
+            merge: Merge::Dropped("A sender may get one more reply."),
+            restore: Restore::AsSaved,
+            export: Export::Omitted("A sender may get one more reply."),
             audit: Audit::Internal,
         }
     }

@@ -129,3 +129,13 @@ pub fn list_subscribed_names<V: MailboxView>(
     names.sort_unstable();
     Ok(names)
 }
+
+/// The folder that has a special use.
+pub fn folder_with_use<V: MailboxView>(
+    view: &V,
+    id: MailboxId,
+    special_use: u32,
+) -> Result<Option<u32>, V::Error> {
+    Ok(read::<crate::records::FolderName, V>(view, &keys::special_use(id, special_use))?
+        .map(|it| it.folder))
+}

@@ -25,8 +25,8 @@ use crate::keys::{self, table};
 use crate::properties::{OF_MAILBOX, Property};
 use crate::records::{
     ChangeRecord, DeliveryRecord, EmailRecord, FolderProfile, FolderRecord, GoneFolder, ItemRecord,
-    KeywordTable, LostNumbers, MailboxRecord, Marker, MergedRecord, MessageRecord, RequestRecord,
-    TraceRecord,
+    KeywordTable, LostNumbers, MailboxRecord, Marker, MergedRecord, MessageRecord, OutboxRecord,
+    RequestRecord, TraceRecord,
 };
 use crate::response::{History, Loss, Merged, Outcome, Presence, Response, Unmerged, UnmergedKind};
 use crate::transaction::decode;
@@ -301,6 +301,9 @@ impl OldMailbox {
         let all = keys::of_mailbox(table::DELIVERY, self.id);
         for_each(view, all.clone(), &all, |key, delivery: DeliveryRecord| {
             let email = delivery.email;
+            if delivery.is_unplaced && !commands.contains_key(&email) {
+                return;
+            }
             if lacks_changes && email > common.last_email && !self.emails.contains_key(&email) {
                 commands.entry(email).or_insert_with(|| command(&email).1);
             }
@@ -556,7 +559,21 @@ impl OldMailbox {
         let was_in = email.placements.first().map(|at| &at.folder).or(self.expunged_from.get(&id));
         let was_in =
             was_in.filter(|_| self.has_properties && (self.is_held || placements.is_empty()));
+        let key = keys::delivery(self.id, &keys::hash_id(&email.delivery_id));
+        let delivery =
+            read::<DeliveryRecord, V>(view, &key)?.filter(|it| it.email == id).unwrap_or_default();
+        // Nobody has expunged what a script has kept out of all folders.
+        is_untouched |= delivery.is_unplaced && placements.is_empty();
+        let mut outgoing = Vec::new();
+        if email.outgoing > 0 {
+            let all = keys::of_mailbox(table::OUTBOX, self.id);
+            for_each(view, all.clone(), &all, |_, row: OutboxRecord| {
+                outgoing.extend((row.holds_email() && row.email == id).then_some(row));
+            })?;
+        }
         Ok(Some(MergeEmail {
+            wanted_folder: self.folders.ids.get(&delivery.wanted_folder).copied().unwrap_or(INBOX),
+            outgoing,
             is_held,
             expunged_from: was_in.map_or(0, |it| *self.folders.ids.get(it).unwrap_or(&NO_FOLDER)),
             recipient: String::new(),
@@ -621,8 +638,9 @@ impl OldMailbox {
         email: &MergeEmail,
     ) -> Result<Option<MergeEmail>, V::Error> {
         let key = keys::delivery(self.id, &keys::hash_id(&email.delivery_id));
-        let delivery = read::<DeliveryRecord, V>(view, &key)?
-            .filter(|it| it.email == email.email && it.modseq < email.changed);
+        let delivery = read::<DeliveryRecord, V>(view, &key)?.filter(|it| {
+            it.email == email.email && it.modseq < email.changed && it.wanted_folder == 0
+        });
         Ok(delivery.and_then(|delivery| {
             let folder = *self.folders.ids.get(&delivery.folder).filter(|it| **it != NO_FOLDER)?;
             // Without its UID, nothing that a client has done to a lost UID keeps it from being stored.

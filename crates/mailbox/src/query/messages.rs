@@ -22,7 +22,7 @@ const ROWS_PER_SCAN: usize = 256;
 const ROWS_PER_PAGE: usize = 10_000;
 
 /// A message in its folder.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Message {
     /// UID.
     pub uid: u32,

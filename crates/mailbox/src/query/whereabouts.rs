@@ -18,6 +18,8 @@ pub enum Whereabouts {
     Stored(Vec<String>),
     /// It was expunged, and can be restored.
     Recoverable,
+    /// It is in no folder, and waits to be redirected.
+    Outbox,
     /// It is no longer in the mailbox.
     Removed,
     /// Its mailbox is deleted, or is not in this database.
@@ -47,6 +49,8 @@ pub fn whereabouts<V: MailboxView>(
     let will_be_kept = settings.retention_ms > 0 || settings.litigation_hold;
     Ok(if !paths.is_empty() {
         Whereabouts::Stored(paths)
+    } else if record.outgoing > 0 {
+        Whereabouts::Outbox
     } else if record.items > 0 || will_be_kept {
         Whereabouts::Recoverable
     } else {

@@ -212,6 +212,10 @@ pub enum UnmergedKind {
     MessageChange = 17,
     /// Messages that could not be stored.
     MissingMessage = 18,
+    /// A Sieve script.
+    Script = 19,
+    /// Which script is active.
+    ActiveScript = 20,
 }
 
 impl UnmergedKind {
@@ -231,6 +235,8 @@ impl UnmergedKind {
             Property::Subscription => Self::Subscription,
             Property::Right => Self::Right,
             Property::SubscribedName => Self::SubscribedName,
+            Property::Script => Self::Script,
+            Property::ActiveScript => Self::ActiveScript,
         })
     }
 }

@@ -74,6 +74,18 @@ pub enum Reason {
     DatabaseInUse = 33,
     /// The database is about to be removed.
     DatabaseClosed = 34,
+    /// The mailbox has no such script.
+    ScriptNotFound = 35,
+    /// The mailbox has a script of that name.
+    ScriptExists = 36,
+    /// The active script cannot be removed (RFC 5804 2.10).
+    ScriptActive = 37,
+    /// Not a name that a script can have.
+    ScriptNameInvalid = 38,
+    /// A script has rejected the message; `subject` is its reason.
+    FilterRejected = 39,
+    /// The message would be redirected, and the outbox is full.
+    OutboxFull = 40,
 }
 
 impl Reason {
@@ -115,6 +127,12 @@ impl Reason {
             Self::MailboxNotDeleted => "MAILBOX_NOT_DELETED",
             Self::DatabaseInUse => "DATABASE_IN_USE",
             Self::DatabaseClosed => "DATABASE_CLOSED",
+            Self::ScriptNotFound => "SCRIPT_NOT_FOUND",
+            Self::ScriptExists => "SCRIPT_EXISTS",
+            Self::ScriptActive => "SCRIPT_ACTIVE",
+            Self::ScriptNameInvalid => "SCRIPT_NAME_INVALID",
+            Self::FilterRejected => "FILTER_REJECTED",
+            Self::OutboxFull => "OUTBOX_FULL",
         }
     }
 
@@ -175,6 +193,14 @@ impl Reason {
                  docs/runbooks/database-lost.md if they were restored elsewhere"
             }
             Self::DatabaseClosed => "the database is about to be removed; choose another one",
+            Self::ScriptNotFound => "there is no such script; list the scripts again",
+            Self::ScriptExists => "a script has this name; choose another one",
+            Self::ScriptActive => "the script is active; activate another one, or none, first",
+            Self::ScriptNameInvalid => "a script needs a name without '/' and control characters",
+            Self::FilterRejected => "the recipient's filter has rejected the message",
+            Self::OutboxFull => {
+                "too much mail waits to be redirected; deliver again later, and see docs/runbooks/outbox.md"
+            }
         }
     }
 }

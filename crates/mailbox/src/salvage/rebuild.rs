@@ -19,8 +19,8 @@ use crate::backup::check_row;
 use crate::keys::{self, table};
 use crate::records::{
     ChangeRecord, EmailRecord, FolderName, FolderProfile, FolderRecord, GoneFolder, ItemRecord,
-    KeywordTable, LostNumbers, MailboxRecord, Marker, MessageRecord, Placement, RightsTable,
-    ThreadKey,
+    KeywordTable, LostNumbers, MailboxRecord, Marker, MessageRecord, OutboxRecord, Placement,
+    RightsTable, ThreadKey,
 };
 use crate::{flags, limits, special_use};
 
@@ -59,6 +59,7 @@ pub(super) fn rebuild(
     let mut it = Rebuild { id, rows, record, emails, messages, last_uids, loss };
     it.read_record(now);
     it.keep_messages();
+    it.keep_outbox();
     it.keep_items(now);
     it.keep_folders(uid_validity);
     it.write_messages();
@@ -177,6 +178,27 @@ impl Rebuild {
         }
     }
 
+    /// The email of a redirect whose row is lost is left to the next step.
+    fn keep_outbox(&mut self) {
+        self.emails.values_mut().for_each(|email| email.outgoing = 0);
+        (self.record.outgoing, self.record.lessons) = (0, 0);
+        for (key, row) in self.take::<OutboxRecord>(table::OUTBOX) {
+            if row.holds_email() {
+                let Some(email) = self.emails.get_mut(&row.email) else {
+                    self.loss.lost_messages += 1;
+                    continue;
+                };
+                email.outgoing += 1;
+            }
+            *if row.kind().is_lesson() {
+                &mut self.record.lessons
+            } else {
+                &mut self.record.outgoing
+            } += 1;
+            self.put(key, &row);
+        }
+    }
+
     /// An email that nothing refers to any more becomes a recoverable item.
     fn keep_items(&mut self, now: Millis) {
         let items = self.take::<ItemRecord>(table::ITEM).into_iter();
@@ -191,7 +213,7 @@ impl Rebuild {
             self.emails.get_mut(&item.email).expect("only these were kept").items += 1;
         }
         for (id, email) in &mut self.emails {
-            if email.placements.is_empty() && email.items == 0 {
+            if email.placements.is_empty() && email.items == 0 && email.outgoing == 0 {
                 (email.items, self.record.last_item) = (1, self.record.last_item + 1);
                 let (email, size, deleted_ms) = (*id, email.size, now.0);
                 let item =

@@ -4,14 +4,17 @@
 use bytes::Bytes;
 use dag_types::{LogId, Millis};
 use fuzzing::{Target, all, kind};
+use mailbox::command::ScriptChange;
 use mailbox::command::{
     Content, CopyMessages, CreateMailbox, DeleteFolder, FlagAction, MoveMessages, Parsed,
     PurgeItems, RenameInbox, RestoreItems, SetRights, SettingsChange, SubscribeName, UpdateFolder,
     UpdateMailbox, id_bytes,
 };
+use mailbox::records::FilterAction::{Redirect, Reply, Store};
 use mailbox::response::{Outcome, Rejection, Response};
 use mailbox::{Command, Operation, query, rights};
 
+use crate::filters::{claim, filtered, outbox, script, settle};
 use crate::model_bodies::STAGED;
 use crate::world::*;
 
@@ -26,6 +29,8 @@ fn lived_in() -> World {
     world.run(store(ANNA, &[(1, 2)], FlagAction::Add, 5));
     world.run(CopyMessages::from(transfer(&[(1, 2)], 2)));
     world.run(expunge(ANNA, &[(3, 3)]));
+    world.run(filtered("f1", &[(Redirect, "far@example.net")]));
+    world.run(script(ScriptChange::Save, "rules", "keep;"));
     world
 }
 
@@ -58,7 +63,12 @@ fn operations() -> Vec<Operation> {
     let small = Content { staged: true, body: Bytes::new(), ..STAGED.1.clone() };
     let mut staged = append(ANNA, 1, "");
     staged.content = small;
+    let waiting = outbox(&lived_in()).remove(0);
     vec![
+        filtered("f2", &[(Store, "Work/New"), (Redirect, "a@b"), (Reply, "c@d")]).into(),
+        script(ScriptChange::Rename, "rules", "other").into(),
+        claim(&waiting).into(),
+        settle(&waiting, "refused").into(),
         CreateMailbox::new(carl, vec!["carl@example.org".into()]).into(),
         delete_mailbox(BEN).into(),
         create_folder(ANNA, 2, "Below").into(),

@@ -7,6 +7,7 @@ mod commands;
 mod compression;
 mod deliveries;
 mod expunge;
+mod filters;
 mod flags;
 mod folder_changes;
 mod folders;

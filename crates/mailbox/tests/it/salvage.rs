@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dag_types::{Millis, Write, gap};
-use mailbox::command::FlagAction;
+use mailbox::command::{ChangeScript, FlagAction, ScriptChange};
 use mailbox::flags::SEEN;
 use mailbox::keys::{self, table};
 use mailbox::map_view::MapView;
+use mailbox::records::FilterAction::{Redirect, Reply};
 use mailbox::salvage::{self, Losses, SalvageStore};
 use mailbox::view::Row;
 use mailbox::{Fault, MailboxView, backup, lost_numbers};
 
+use crate::filters::{filtered, outbox, script, settle};
 use crate::world::*;
 
 struct Store(RefCell<MapView>);
@@ -71,7 +73,9 @@ pub fn delete(key: &Bytes) -> Write {
 
 #[test]
 fn whatever_rows_are_lost_or_outdated_commands_work_and_no_number_is_reused() {
-    let (world, earlier) = with_history();
+    let (mut world, earlier) = with_history();
+    world.run(ChangeScript { activates: true, ..script(ScriptChange::Save, "rules", "keep;") });
+    world.run(filtered("passed", &[(Redirect, "far@example.net"), (Reply, "s@example.net")]));
     let keys: Vec<&Bytes> = world.view.rows().keys().collect();
     let outdated = |key: &&Bytes| match earlier.get(*key) {
         Some(value) => Write::Put { key: (*key).clone(), value: value.clone() },
@@ -98,6 +102,9 @@ fn whatever_rows_are_lost_or_outdated_commands_work_and_no_number_is_reused() {
         let new = after.append(append(ANNA, INBOX, "new"));
         assert!(new.uid >= world.folder(ANNA, INBOX).uid_next, "{case}");
         assert!(new.modseq > world.mailbox(ANNA).highest_modseq, "{case}");
+        for row in outbox(&after) {
+            after.run(settle(&row, "refused"));
+        }
         after.run(expunge(ANNA, &[(1, u32::MAX)]));
         after.run(delete_mailbox(ANNA));
         after.sweep_all();

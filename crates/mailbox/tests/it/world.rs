@@ -60,6 +60,7 @@ pub fn deliver(delivery_id: &str, to: &[&str], body: &str) -> Deliver {
         folder: 0,
         system_flags: 0,
         ignores_quota: false,
+        versions: Vec::new(),
         delivery_id: delivery_id.into(),
         sender: "sender@example.net".into(),
         recipients: to

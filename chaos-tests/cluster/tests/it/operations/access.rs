@@ -73,7 +73,7 @@ async fn watch(cluster: &Secured, name: &str) -> anyhow::Result<Streaming<WatchM
     let mailbox = Some(MailboxRef {
         mailbox_id: place.mailbox.to_string(),
         database_id: place.database.0,
-        actor: Vec::new(),
+        ..Default::default()
     });
     let request = WatchMailboxesRequest {
         mailboxes: vec![WatchedMailbox { mailbox, since_modseq: None }],

@@ -18,7 +18,7 @@ use cluster::backup_agent::Backup;
 use cluster::sites::{ALPHA, BETA, expect_whole, fill};
 use cluster::{ask, node, setup, wait, work};
 use dag_api::Method;
-use dag_client::v1::SearchMessageTraceRequest;
+use dag_client::v1::{ScriptChange, SearchMessageTraceRequest, SettleOutgoingRequest};
 use dag_types::kinds::Export;
 use dag_types::{DatabaseId, Mutant};
 use mailbox::keys::Table;
@@ -28,13 +28,14 @@ use self::fixture::Case;
 use self::kinds::{Kind, PARTED, PRESENT, SAVED};
 use self::run::Run;
 use self::stores::{Rows, words};
+use crate::store::filters;
 use crate::store::sent::{CALM, insist, restart_with};
 use crate::store::snapshots::ended;
 use crate::store::upgrade::{LAST_RELEASE, released};
 
 /// The methods whose names start like this change no mailbox, account, domain or forward.
 const READING: &str = "Export Fetch Get List Locate Notify Plan Query Read Report Resolve Scan \
-                       Search Sort Sync Thread Watch";
+                       Search Sort Sync Test Thread Watch";
 
 async fn single_node(scratch: Scratch, databases: &str) -> anyhow::Result<Run> {
     Run::new(setup::with_databases(scratch, databases).await?)
@@ -253,11 +254,12 @@ async fn export_and_import(run: &mut Run, backup: &Backup) -> anyhow::Result<()>
         run.cluster.dagctl(format!("mail export {address} {files} --all-folders").split(' '))?;
         if let Export::Own(place) = case.of.declaration.export
             && let Some(command) = place.trim_matches('`').strip_prefix("dagctl ")
-            && !ended(&run.cluster, command)?.1.contains(&cells::kept(&case).value)
+            && let command = command.replace("NAME", &case.word(1))
+            && !ended(&run.cluster, &command)?.1.contains(&cells::kept(&case).value)
         {
             run.failures.push(format!("export, {address}: {place} does not have it"));
         }
-        let trust = "--with-aliases --with-quotas --with-hold --with-rights";
+        let trust = "--with-aliases --with-quotas --with-hold --with-rights --with-scripts";
         for (path, options) in [("import", ""), ("import with options", trust)] {
             run.fixture.purge(&case).await?;
             let import = format!("mail import {files} --to {address} --create {options}");
@@ -326,6 +328,7 @@ async fn check_completeness(run: &mut Run, cases: &[Case]) -> anyhow::Result<()>
     let of = |kind| cases.iter().filter(move |case| case.of.kind == kind);
     run.fixture.purge(of(Kind::Flags).next().context("a case")?).await?;
     let folder = of(Kind::Folder).next_back().context("a case")?;
+    queue_mail(run, of(Kind::Script).next().context("a case")?).await?;
     let (mut rows, to) = (Rows::default(), database(run, "DB2")?.0);
     // The rows of a deleted folder and of a move last only for a moment.
     for moved in cases.iter().filter(|case| !case.of.is_in_directory).rev().take(8) {
@@ -347,6 +350,19 @@ async fn check_completeness(run: &mut Run, cases: &[Case]) -> anyhow::Result<()>
         }
     }
     expect_whole(&run.cluster)
+}
+
+/// Leaves a mark and one row in the outbox.
+async fn queue_mail(run: &Run, case: &Case) -> anyhow::Result<()> {
+    let text = r#"require "vacation"; vacation "away"; redirect "far@example.net";"#;
+    run.fixture.script(case, ScriptChange::Save, "Away", text).await?;
+    run.fixture.script(case, ScriptChange::Activate, "Away", "").await?;
+    filters::deliver(&run.fixture.client, "away", &case.address).await?;
+    let mut claimed = filters::claim(&run.cluster, "DB1").await?;
+    let ticket = claimed.outgoing.pop().context("nothing to send")?.ticket;
+    let request = SettleOutgoingRequest { ticket, ..Default::default() };
+    run.fixture.via("ClaimOutgoing");
+    Ok(run.fixture.via("SettleOutgoing").settle_outgoing(&case.address, request).await.map(drop)?)
 }
 
 fn check_witness(run: &mut Run) -> anyhow::Result<()> {
@@ -376,7 +392,7 @@ async fn purge_and_reuse(run: &mut Run, mut cases: Vec<Case>) -> anyhow::Result<
     }
 
     cases.extend(new.clone());
-    for case in cases.iter().filter(|case| case.of.kind == Kind::Domain) {
+    for case in cases.iter().filter(|case| case.of.kind.is_shared()) {
         if !run.fixture.observe(case).await?.is_empty() {
             run.fixture.put(case, 0).await?;
         }
@@ -385,7 +401,7 @@ async fn purge_and_reuse(run: &mut Run, mut cases: Vec<Case>) -> anyhow::Result<
     // A domain belongs to no mailbox, so the report names it until the operator releases that.
     let report = ask::json(&run.cluster, "site unmerged")?.to_string();
     let (listed, others): (Vec<&Case>, _) =
-        cases.iter().partition(|it| it.of.kind == Kind::Domain && report.contains(&it.word(1)));
+        cases.iter().partition(|it| it.of.kind.is_shared() && report.contains(&it.word(1)));
     for (cases, is_released) in [(others, false), (listed, true)] {
         if is_released {
             insist(&run.cluster, "site release --apply")?;

@@ -269,7 +269,7 @@ async fn a_store_reports_its_flags_or_fails_when_the_mailbox_leaves() -> anyhow:
             mailbox: Some(MailboxRef {
                 mailbox_id: mail.mailbox(address).await?.mailbox_id,
                 database_id: cluster::work::database_id(&ask::status(&cluster)?, "DB1")?.0,
-                actor: Vec::new(),
+                ..Default::default()
             }),
             folder_id: mail.inbox(address).await?.folder_id,
             uids: Some(UidSet::range(1, 1)),

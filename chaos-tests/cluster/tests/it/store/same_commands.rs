@@ -119,6 +119,9 @@ fn fit(operation: Operation) -> Option<Operation> {
         | Operation::AdoptMailbox(_)
         | Operation::CorrectTime(_)
         | Operation::CompressBodies(_)
+        | Operation::ChangeScript(_)
+        | Operation::ClaimOutgoing(_)
+        | Operation::SettleOutgoing(_)
         | Operation::CloseDatabase(_) => None,
     }
 }

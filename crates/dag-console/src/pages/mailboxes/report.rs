@@ -317,6 +317,11 @@ impl MessageRow {
         let state = match (first.kind(), first.state()) {
             (TraceEventKind::Fail, _) => Icon::STOP.with("Rejected"),
             _ if first.damaged => Icon::STOP.with("Damaged"),
+            (TraceEventKind::Discard, _) => Icon::GONE.with("Discarded by a filter"),
+            (TraceEventKind::Script, _) => Icon::INFO.with("Filter changed"),
+            (_, MessageState::Outbox) => Icon::WARN.with("Waits to be redirected"),
+            (TraceEventKind::Redirect, MessageState::Removed) => Icon::OK.with("Redirected"),
+            (TraceEventKind::Send, MessageState::Unspecified) => Icon::INFO.with("Automatic mail"),
             (_, MessageState::Stored) => Icon::OK.with("Stored"),
             (_, MessageState::Recoverable) => Icon::WARN.with("Deleted, recoverable"),
             (_, MessageState::Removed) => Icon::GONE.with("Removed"),
@@ -363,8 +368,16 @@ fn step(event: &TraceEvent, count: u64) -> String {
         }
         TraceEventKind::Move => format!("Moved from {here} to {there} of another mailbox"),
         TraceEventKind::Restore => format!("Restored to {here}"),
+        TraceEventKind::Discard | TraceEventKind::Redirect => "Accepted".to_owned(),
+        TraceEventKind::Send if count > 0 && !event.folder_id.is_empty() => {
+            format!("Put into {here}")
+        }
+        TraceEventKind::Send => "Left the outbox".to_owned(),
+        TraceEventKind::Script => "Changed".to_owned(),
         TraceEventKind::Unspecified => "An event that this console does not know".to_owned(),
     };
+    let notes = Vec::from_iter(event.notes.iter().map(dag_admin::trace::describe));
+    let text = if notes.is_empty() { text } else { format!("{text}: {}", notes.join("; ")) };
     if count > 1 { format!("{text} ({})", messages(count)) } else { text }
 }
 

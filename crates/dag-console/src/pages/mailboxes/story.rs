@@ -36,7 +36,10 @@ pub fn stories(events: &[TraceEvent]) -> Vec<Story> {
             }
             continue;
         }
-        let is_again = matches!(event.kind(), TraceEventKind::Duplicate | TraceEventKind::Restore);
+        let is_again = matches!(
+            event.kind(),
+            TraceEventKind::Duplicate | TraceEventKind::Restore | TraceEventKind::Send
+        );
         let story = match by_email.get(&*event.email_id).copied().filter(|_| is_again) {
             Some(story) => {
                 stories[story].later.push(event.clone());

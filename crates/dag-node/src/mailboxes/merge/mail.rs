@@ -267,6 +267,8 @@ fn entry(id: MailboxId, unmerged: Unmerged) -> UnmergedChange {
         UnmergedKind::Subscription => ChangeKind::Subscription,
         UnmergedKind::Right => ChangeKind::Right,
         UnmergedKind::SubscribedName => ChangeKind::SubscribedName,
+        UnmergedKind::Script => ChangeKind::Script,
+        UnmergedKind::ActiveScript => ChangeKind::ActiveScript,
         UnmergedKind::FolderChange => ChangeKind::FolderChange,
         UnmergedKind::FolderDeletion => ChangeKind::FolderDeletion,
         UnmergedKind::FolderCreation => ChangeKind::FolderCreation,

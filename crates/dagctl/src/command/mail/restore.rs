@@ -137,8 +137,14 @@ async fn restore(
 ) -> Result {
     let wish = args.wish();
     let (into, originals) = (&wish.into, source.select(folders, &wish).await?);
-    let plan = restore::plan(source, originals, Scope::Folder, client, &wish).await?;
-    let notes: Vec<String> = plan.folders.iter().flat_map(FolderPlan::notes).collect();
+    let mut plan = restore::plan(source, originals, Scope::Folder, client, &wish).await?;
+    plan.add_scripts(source, client, &wish).await?;
+    let scripts = plan
+        .scripts
+        .keys()
+        .map(|name| format!("the missing script \"{name}\" is restored, and is not active."));
+    let notes: Vec<String> =
+        plan.folders.iter().flat_map(FolderPlan::notes).chain(scripts).collect();
     let noted: String = notes.iter().map(|note| format!("\nNote: {note}")).collect();
     if args.plan {
         let head = if args.backup.from_backup { "IN BACKUP" } else { "IN SNAPSHOT" };

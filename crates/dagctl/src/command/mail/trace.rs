@@ -72,6 +72,9 @@ struct Line {
     present_folders: Vec<String>,
     /// Its content is known to be damaged on every copy that responds.
     damaged: bool,
+    /// What scripts have done, in words.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
 }
 
 /// Shows the events, oldest first.
@@ -187,6 +190,7 @@ fn line(database: DatabaseId, event: &TraceEvent, possibly_stale: bool) -> Line 
             .map(|state| state.as_str_name().trim_start_matches("MESSAGE_STATE_")),
         present_folders: event.present_folders.clone(),
         damaged: event.damaged,
+        notes: event.notes.iter().map(trace::describe).collect(),
         possibly_stale,
     }
 }
@@ -201,6 +205,7 @@ fn show(lines: &[Line]) -> String {
         let folder = if line.folder_path.is_empty() { &line.folder } else { &line.folder_path };
         let place = format!("{folder} {}", line.uids).trim().to_owned();
         let more = match line.to.split_once(' ') {
+            _ if !line.notes.is_empty() => line.notes.join("; "),
             _ if !line.reason.is_empty() => line.reason.clone(),
             Some((_, uids)) if !line.to_folder_path.is_empty() => {
                 format!("{} {uids}", line.to_folder_path)

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::record::Lookup;
 use super::{Directory, rounds};
-use crate::auth::attempt::{Attempt, Service};
+use crate::auth::attempt::Attempt;
 use crate::auth::grant::{Admission, Grant};
 use crate::auth::sasl::Credential;
 use crate::auth::sessions::{Login, Sessions};
@@ -104,7 +104,7 @@ impl Directory {
         let names = grants.iter().map(|(_, grant)| grant.name.clone()).collect();
         let found = rounds::read(&self.client, names, false).await?;
         for ((login, grant), lookup) in grants.into_iter().zip(found) {
-            let attempt = Attempt::new(Service::Imap, login.peer);
+            let attempt = Attempt::new(login.service, login.peer);
             match lookup {
                 Lookup::Found(record) if record.upholds(grant, attempt) => {}
                 Lookup::Found(_) | Lookup::Absent => sessions.end(login),

@@ -1,10 +1,11 @@
-//! Takes over the settings, rights, folder names and subscriptions that an old copy has changed.
+//! Takes over the settings, rights, folder names, subscriptions and scripts that an old copy has changed.
 //!
 //! | changed here too | what happens |
 //! | --- | --- |
 //! | no | the old value is taken, but a hold is never lifted |
 //! | a hold | it stays if either side has it |
 //! | rights | only what both sides allow remains |
+//! | a script | the later stamp wins, and the other text is kept as an inactive script |
 //! | anything else | the later stamp wins, and a value without one is older |
 //!
 //! Mod-sequences tell which side has changed a value, so clocks matter only if both have. Every old value that is not
@@ -16,9 +17,10 @@ use alloc::vec::Vec;
 use dag_types::Stamp;
 
 use super::{Merge, Result};
-use crate::apply::{access, folder_update, live_mailbox, mailbox, stamps, subscription};
+use crate::apply::{access, folder_update, live_mailbox, mailbox, scripts, stamps, subscription};
 use crate::command::{
-    FlagAction, MergeProperties, OldValue, SetRights, UpdateFolder, UpdateMailbox, id_bytes,
+    ChangeScript, FlagAction, MergeProperties, OldValue, ScriptChange, SetRights, UpdateFolder,
+    UpdateMailbox, id_bytes,
 };
 use crate::keys::{self, IdHash};
 use crate::limits;
@@ -62,6 +64,17 @@ pub(in crate::apply) fn merge<V: MailboxView>(
             taken.push((keys::property(merge.mailbox, old.folder, kind, &name), value.stamp));
         }
         answer.collided |= !is_set;
+        if kind == Property::Script && here.is_changed && !is_repeat && here.value != value.value {
+            let loser = if is_set && wanted == value.value { &here.value } else { &value.value };
+            if loser.number != 0 {
+                scripts::keep_beside(
+                    merge.transaction,
+                    merge.mailbox,
+                    &loser.text,
+                    &loser.content,
+                )?;
+            }
+        }
         // Without a stamp, a subscribed name was probably not changed at all.
         let is_guess = kind == Property::SubscribedName && value.stamp == Stamp::default();
         if (!is_set || wanted != value.value) && !is_guess {
@@ -112,6 +125,8 @@ fn parse(
         | Property::Hold
         | Property::Owner
         | Property::AppendLimit
+        | Property::Script
+        | Property::ActiveScript
         | Property::SubscribedName => old.folder == OF_MAILBOX,
     };
     let parsed = kind.filter(fits).zip(value.name_hash.as_ref().try_into().ok());
@@ -137,9 +152,17 @@ fn decide(old: &MergeProperties, value: &OldValue, kind: Property, here: &Here) 
             let text = if theirs.text.is_empty() { &ours.text } else { &theirs.text };
             // An identifier after a hyphen loses the rights that its entry has.
             match text.starts_with('-') {
-                true => Value { number: theirs.number | ours.number, text: text.clone() },
+                true => Value {
+                    number: theirs.number | ours.number,
+                    text: text.clone(),
+                    ..Value::default()
+                },
                 false if theirs.number & ours.number == 0 => Value::default(),
-                false => Value { number: theirs.number & ours.number, text: text.clone() },
+                false => Value {
+                    number: theirs.number & ours.number,
+                    text: text.clone(),
+                    ..Value::default()
+                },
             }
         }
         Property::Right
@@ -154,6 +177,8 @@ fn decide(old: &MergeProperties, value: &OldValue, kind: Property, here: &Here) 
         | Property::FolderName
         | Property::FolderUse
         | Property::Subscription
+        | Property::Script
+        | Property::ActiveScript
         | Property::SubscribedName => {
             match !here.is_changed || rank(value.stamp) > rank(here.stamp) {
                 true => theirs.clone(),
@@ -164,7 +189,8 @@ fn decide(old: &MergeProperties, value: &OldValue, kind: Property, here: &Here) 
 }
 
 fn unmerged(folder: u32, kind: Property, old: Value, here: Value) -> Option<Unmerged> {
-    let is_removal = matches!(kind, Property::Right | Property::SubscribedName) && old.number == 0;
+    let is_removal = matches!(kind, Property::Right | Property::SubscribedName | Property::Script)
+        && old.number == 0;
     let text = if is_removal { here.text } else { old.text };
     Some(Unmerged { number: old.number, text, ..Unmerged::new(UnmergedKind::of(kind)?, folder) })
 }
@@ -205,6 +231,9 @@ impl<V: MailboxView> Merge<'_, '_, V> {
             let key = keys::subscribed_name_by_hash(self.mailbox, &name);
             let known = self.transaction.get::<SubscribedName>(&key)?;
             (known.map(|it| properties::of_subscribed_name(&it.path).1), own_modseq)
+        } else if matches!(kind, Property::Script | Property::ActiveScript) {
+            let known = self.transaction.get(&keys::script_by_hash(self.mailbox, &name))?;
+            (known.map(properties::of_script), own_modseq)
         } else {
             (group.values.get(&(kind, name)).cloned(), own_modseq.max(group.unstamped_modseq))
         };
@@ -242,6 +271,17 @@ impl<V: MailboxView> Merge<'_, '_, V> {
                 let set =
                     SetRights { mailbox_id, folder, identifier: name, action, rights: number };
                 access::set_rights(transaction, &set).map(drop)
+            }
+            Property::Script | Property::ActiveScript => {
+                let (change, name) = match (kind == Property::Script, number) {
+                    (true, 0) => (ScriptChange::Remove, name),
+                    (true, _) => (ScriptChange::Save, name),
+                    (false, _) => (ScriptChange::Activate, text),
+                };
+                let (mailbox_id, change, text) =
+                    (id_bytes(id), change.into(), value.content.clone());
+                let change = ChangeScript { mailbox_id, change, name, text, activates: false };
+                scripts::change(transaction, &change).map(drop)
             }
             Property::SubscribedName => subscription::merge(transaction, id, &name, number != 0),
             Property::Coverage

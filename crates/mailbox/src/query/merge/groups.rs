@@ -19,7 +19,7 @@ const NAME_PART_BITS: u32 = 4;
 
 type Stamps = BTreeMap<(Property, IdHash), PropertyRecord>;
 
-/// The settings, and then the subscribed names. `blank` has what all commands for the mailbox share.
+/// The settings, and then the subscribed names and the scripts. `blank` has what all commands for the mailbox share.
 pub(super) fn of_mailbox<V: MailboxView>(
     view: &V,
     (id, mailbox): (MailboxId, &MailboxRecord),
@@ -27,6 +27,7 @@ pub(super) fn of_mailbox<V: MailboxView>(
 ) -> Result<Vec<MergeProperties>, V::Error> {
     let blank = MergeProperties { modseq: mailbox.highest_modseq, ..blank.clone() };
     let (mut stamps, mut names) = (stamps(view, id, OF_MAILBOX)?, Values::new());
+    let script_stamps = stamps.split_off(&(Property::Script, UNNAMED));
     let name_stamps = stamps.split_off(&(Property::SubscribedName, UNNAMED));
     let coverage = stamps.remove(&(Property::Coverage, UNNAMED));
     let unstamped = properties::unstamped_modseq(coverage.as_ref(), mailbox.settings_modseq);
@@ -52,8 +53,32 @@ pub(super) fn of_mailbox<V: MailboxView>(
             ..blank.clone()
         });
     }
+    commands.extend(of_scripts(view, id, script_stamps, &blank)?);
     commands.retain(|command| !command.values.is_empty());
     Ok(commands)
+}
+
+/// One command for each, because a script can be large. A script must exist before it becomes active, and must not be
+/// active when it is removed.
+fn of_scripts<V: MailboxView>(
+    view: &V,
+    id: MailboxId,
+    mut stamps: Stamps,
+    blank: &MergeProperties,
+) -> Result<Vec<MergeProperties>, V::Error> {
+    stamps.retain(|_, it| it.modseq > blank.common.modseq);
+    let mut values = Values::new();
+    for name in stamps.keys() {
+        let script = read(view, &keys::script_by_hash(id, &name.1))?;
+        values.extend(script.map(|it| (*name, properties::of_script(it))));
+    }
+    let mut values = changed(values, stamps, 0, blank);
+    values.sort_by_key(|it| (it.kind == Property::Script as u32 && it.value.number == 0, it.kind));
+    let command = |value: OldValue| {
+        let part = keys::last_u32(&value.name_hash) | 1 << 31;
+        MergeProperties { part, values: [value].into(), ..blank.clone() }
+    };
+    Ok(values.into_iter().map(command).collect())
 }
 
 /// The command for a folder, with its IDs in the old copy. All values of a new folder count as changed.

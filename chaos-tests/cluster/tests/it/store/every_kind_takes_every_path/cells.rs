@@ -47,7 +47,7 @@ pub fn database_restored(case: &Case) -> Expectation {
 /// A purged mailbox returns to the saved state. Its forward does not, and a domain is not its own.
 pub fn mailbox_restored(case: &Case) -> Expectation {
     match case.of.kind {
-        Kind::Domain => kept(case),
+        kind if kind.is_shared() => kept(case),
         Kind::Forward if case.story.levels()[0] > 0 => {
             Expectation { named: vec!["orward".into(), case.address.clone()], ..unset(case) }
         }
@@ -70,6 +70,7 @@ pub fn imported(case: &Case, is_trusted: bool) -> Expectation {
         Kind::Hold => "--with-hold",
         Kind::Owner | Kind::Right => "--with-rights",
         Kind::Alias => "--with-aliases",
+        Kind::Script | Kind::ActiveScript => "--with-scripts",
         _ => "",
     };
     match (case.of.declaration.export, case.of.kind) {
@@ -77,8 +78,9 @@ pub fn imported(case: &Case, is_trusted: bool) -> Expectation {
         (Export::Manifest, _) if is_set && !is_trusted && !option.is_empty() => {
             dropped(case.value(0), option)
         }
+        (_, kind) if kind.is_shared() => kept(case),
         (Export::Own(_), _) if case.of.is_in_directory => unset(case),
-        (Export::Manifest | Export::Own(_), _) | (Export::Omitted(_), Kind::Domain) => kept(case),
+        (Export::Manifest | Export::Own(_), _) => kept(case),
         other => panic!("the test has no rule for {other:?}"),
     }
 }
@@ -103,7 +105,7 @@ pub fn merged(case: &Case) -> Expectation {
         other => panic!("the test has no rule for {other:?}"),
     };
     let code = report_code(case.of.kind, !lost.is_empty()).filter(|_| is_lost && value != lost);
-    let subject = if case.of.kind == Kind::Domain { case.word(1) } else { case.id.clone() };
+    let subject = if case.of.kind.is_shared() { case.word(1) } else { case.id.clone() };
     let named = code.map(|code| vec![subject, format!(r#""kind":"{code}""#)]);
     Expectation { value, named: named.unwrap_or_default() }
 }
@@ -135,5 +137,7 @@ fn report_code(kind: Kind, was_set: bool) -> Option<&'static str> {
         // These lose only if the serving site has made the same change and undone it, so nothing is dropped.
         Kind::Message | Kind::Bodies => return None,
         Kind::Forward => "forward",
+        Kind::Script | Kind::OperatorScript => "script",
+        Kind::ActiveScript => "active-script",
     })
 }

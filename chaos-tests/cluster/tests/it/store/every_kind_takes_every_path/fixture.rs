@@ -7,7 +7,9 @@ use anyhow::{Context as _, bail, ensure};
 use cluster::mail::{adding_flags, deliver_one};
 use dag_admin::rights;
 use dag_client::v1::plan_mailbox_change_request::Request as Change;
-use dag_client::v1::{self, Folder, MessageMeta, RightsOperation, SpecialUse, UidSet};
+use dag_client::v1::{
+    self, Folder, MessageMeta, RightsOperation, ScriptChange, SpecialUse, UidSet,
+};
 use dag_client::{Append, Client, Expunge, FieldMask, FlagChange};
 use dag_types::DatabaseId;
 
@@ -55,6 +57,7 @@ impl Case {
             Kind::Right => ["", "lr", "lrs", "lw"][usize::from(level)].into(),
             _ if level == 0 => String::new(),
             Kind::Owner | Kind::FolderName | Kind::Flags | Kind::Account | Kind::Forward => word,
+            Kind::Script | Kind::ActiveScript | Kind::OperatorScript => word,
             Kind::Hold | Kind::Subscription | Kind::Deletion | Kind::Item => "yes".into(),
             Kind::Message | Kind::PrivateFolder | Kind::Bodies => "yes".into(),
             Kind::Folder | Kind::SubscribedName | Kind::Alias | Kind::Domain => self.word(1),
@@ -105,6 +108,11 @@ impl Fixture {
         if matches!(case.of.kind, Kind::Place | Kind::Bodies) {
             for name in &PLACES[1..] {
                 self.client.create_folder(at, "", name).await?;
+            }
+        }
+        if case.of.kind == Kind::ActiveScript {
+            for level in 1..=3 {
+                self.script(case, ScriptChange::Add, &case.word(level), "").await?;
             }
         }
         case.id = new.mailbox.mailbox_id;
@@ -221,8 +229,30 @@ impl Fixture {
                 let targets = [at.as_str(), &format!("{value}@private.example")];
                 forward(self.via("SetForwards"), at, if is_set { &targets } else { &[] }).await?;
             }
+            Kind::Script => {
+                let change = if is_set { ScriptChange::Save } else { ScriptChange::Remove };
+                self.script(case, change, "Rules", &format!("#{value}")).await?;
+            }
+            Kind::ActiveScript => self.script(case, ScriptChange::Activate, &value, "").await?,
+            Kind::OperatorScript => {
+                let text = is_set.then(|| format!("#{value}"));
+                let request = request!(SetOperatorScriptRequest { name, text });
+                self.via("SetOperatorScript").set_operator_script(request).await?;
+            }
         }
         Ok(())
+    }
+
+    pub async fn script(
+        &self,
+        case: &Case,
+        change: ScriptChange,
+        name: &str,
+        text: &str,
+    ) -> anyhow::Result<()> {
+        let (change, name, text) = (change.into(), name.into(), text.into());
+        let request = request!(ChangeScriptRequest { change, name, text });
+        Ok(self.via("ChangeScript").change_script(&case.address, request).await.map(drop)?)
     }
 
     /// Leaves the large message in `Drafts`, `Old` and `Work`, and purges a small one.
@@ -321,6 +351,18 @@ impl Fixture {
                 let targets = client.resolve_address(request).await?.targets;
                 targets.iter().filter_map(|it| it.strip_suffix("@private.example")).collect()
             }
+            Kind::Script => {
+                let request = request!(ListScriptsRequest { name: "Rules".into() });
+                comment(client.list_scripts(at, request).await.map(|it| it.scripts))?
+            }
+            Kind::ActiveScript => {
+                let scripts = client.list_scripts(at, Default::default()).await?.scripts;
+                scripts.into_iter().filter(|it| it.active).map(|it| it.name).collect()
+            }
+            Kind::OperatorScript => {
+                let request = v1::ListOperatorScriptsRequest { name };
+                comment(client.list_operator_scripts(request).await.map(|it| it.scripts))?
+            }
         })
     }
 
@@ -339,8 +381,11 @@ impl Fixture {
         Ok(false)
     }
 
-    /// Expunges every message, and deletes all folders but the INBOX and the shared parent of the private one.
+    /// Removes the script, expunges every message, and deletes all folders but the INBOX and the shared parent of the private one.
     pub async fn wipe(&self, case: &Case) -> anyhow::Result<()> {
+        if case.of.kind == Kind::Script && !self.observe(case).await?.is_empty() {
+            self.put(case, 0).await?;
+        }
         for folder in self.client.folders(&case.address).await? {
             self.empty(case, folder.clone()).await?;
             if folder.subscribed && folder.display_name == "Work" {
@@ -430,6 +475,15 @@ impl Fixture {
     async fn grant(&self, case: &Case, folder_id: &str, letters: &str) -> anyhow::Result<()> {
         let request = rights::change(folder_id, RightsOperation::Replace, (&case.word(1), letters));
         Ok(self.via("SetFolderRights").set_folder_rights(&case.address, request).await.map(drop)?)
+    }
+}
+
+/// The text of a script that is only a comment, or nothing if there is no such script.
+fn comment(listed: Result<Vec<v1::Script>, dag_client::Error>) -> anyhow::Result<String> {
+    match listed {
+        Ok(scripts) => Ok(scripts[0].text.replace('#', "")),
+        Err(error) if error.to_string().contains("no script with this name") => Ok(String::new()),
+        Err(error) => bail!(error),
     }
 }
 

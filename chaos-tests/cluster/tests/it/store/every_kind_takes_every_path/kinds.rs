@@ -36,6 +36,21 @@ pub enum Kind {
     Account,
     Domain,
     Forward,
+    Script,
+    ActiveScript,
+    OperatorScript,
+}
+
+impl Kind {
+    /// Whether it belongs to no mailbox.
+    pub fn is_shared(self) -> bool {
+        matches!(self, Self::Domain | Self::OperatorScript)
+    }
+
+    /// Whether the last release has it.
+    pub fn is_released(self) -> bool {
+        !matches!(self, Self::Script | Self::ActiveScript | Self::OperatorScript)
+    }
 }
 
 /// How rows come about.
@@ -46,6 +61,8 @@ enum Source {
     RowsOf(Kind),
     /// A path leaves the rows behind.
     Path,
+    /// A delivery's script writes the rows, and no call shows them. `store::filters` follows them on their paths.
+    Filter,
 }
 
 fn of_table(table: Table) -> Source {
@@ -66,6 +83,8 @@ fn of_table(table: Table) -> Source {
         Table::ThreadKey | Table::Thread => Source::RowsOf(Kind::Message),
         Table::Database | Table::Delivery | Table::Trace => Source::RowsOf(Kind::Message),
         Table::Due => Source::RowsOf(Kind::Item),
+        Table::Script => Source::RowsOf(Kind::Script),
+        Table::Outbox | Table::Mark => Source::Filter,
         Table::LostNumbers | Table::Merged => Source::Path,
     }
 }
@@ -86,6 +105,8 @@ fn of_property(property: Property) -> Source {
         Property::Subscription => &[Kind::Subscription],
         Property::Right => &[Kind::Right],
         Property::SubscribedName => &[Kind::SubscribedName],
+        Property::Script => &[Kind::Script],
+        Property::ActiveScript => &[Kind::ActiveScript],
     })
 }
 
@@ -96,6 +117,7 @@ fn of_directory(table: directory::table::Table) -> Source {
         Table::Accounts => Source::Owned(&[Kind::Account]),
         Table::Domains => Source::Owned(&[Kind::Domain]),
         Table::Forwards => Source::Owned(&[Kind::Forward]),
+        Table::Scripts => Source::Owned(&[Kind::OperatorScript]),
         Table::Addresses | Table::Stamps | Table::Releases => Source::RowsOf(Kind::Alias),
         Table::Counts => Source::RowsOf(Kind::Deletion),
         Table::Feed | Table::Histories => Source::RowsOf(Kind::Account),
@@ -128,7 +150,7 @@ pub fn all() -> Vec<DeclaredKind> {
                 is_in_directory,
             })),
             Source::RowsOf(kind) => producers.push(kind),
-            Source::Path => {}
+            Source::Path | Source::Filter => {}
         }
     }
     assert!(producers.iter().all(|kind| all.iter().any(|it| it.kind == *kind)));

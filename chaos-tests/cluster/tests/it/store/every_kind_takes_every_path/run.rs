@@ -64,8 +64,10 @@ impl Run {
     ) -> anyhow::Result<Vec<Case>> {
         let database = work::database_id(&ask::status(&self.cluster)?, database)?;
         let mut cases = Vec::new();
-        for of in kinds::all().into_iter().filter(|it| self.only.is_none_or(|only| only == it.kind))
-        {
+        let is_wanted = |kind: Kind| {
+            self.only.is_none_or(|only| only == kind) && (name != "upgrade" || kind.is_released())
+        };
+        for of in kinds::all().into_iter().filter(|it| is_wanted(it.kind)) {
             for story in stories {
                 let address = format!("{name}.{:?}.{}@example.org", of.kind, story.name);
                 let mut case = Case { of, story, address: address.to_lowercase(), id: "".into() };

@@ -47,6 +47,9 @@ pub struct FileArgs {
     /// Put the mailbox on litigation hold if an export's manifest has one
     #[arg(long, conflicts_with = "accounts")]
     with_hold: bool,
+    /// Add the Sieve scripts in an export's manifest, and activate its active one
+    #[arg(long, conflicts_with = "accounts")]
+    with_scripts: bool,
     /// Grant the folder rights and the owner in an export's manifest, except to `anyone`
     #[arg(long, conflicts_with = "accounts")]
     with_rights: bool,
@@ -209,6 +212,7 @@ async fn one(
             aliases: args.files.with_aliases,
             quotas: args.files.with_quotas,
             hold: args.files.with_hold,
+            scripts: args.files.with_scripts,
             rights: args.files.with_rights,
             public_rights: args.files.with_public_rights,
         },

@@ -1,0 +1,64 @@
+//! The operator's Sieve scripts.
+
+use dag_api::Problem;
+use dag_api::mailbox::v1 as api;
+use dag_node::access::Caller;
+use dag_node::request::status;
+use dag_node::store::machine::View;
+use dag_types::{DagVersion, MailboxId};
+use directory::Order;
+use directory::accounts::scripts::{self, ScriptRecord, SetScript};
+use tokio::time::Instant;
+
+use super::DIRECTORY;
+use super::batch::Batch;
+use crate::scripts::select;
+use crate::{MailboxServer, Seen};
+
+impl MailboxServer {
+    pub(super) async fn operator_scripts(
+        &self,
+        name: String,
+        end: Instant,
+    ) -> Result<api::ListOperatorScriptsResponse, Problem> {
+        let wanted = name.clone();
+        let read = move |view: &View<'_>| Ok((scripts::all(view)?, scripts::text(view, &wanted)?));
+        let Seen { value: (all, text), token, .. } = self.read_directory(end, read).await?;
+        let all = all.into_iter().map(|(name, size)| {
+            let active = scripts::AUTOMATIC.contains(&&*name);
+            api::Script { name, size: size as u64, active, text: String::new() }
+        });
+        let mut scripts = select(all, &name)?;
+        if let Some((script, text)) = scripts.first_mut().zip(text) {
+            script.text = text;
+        }
+        Ok(api::ListOperatorScriptsResponse { scripts, token })
+    }
+
+    pub(super) async fn change_operator_script(
+        &self,
+        request: api::SetOperatorScriptRequest,
+        caller: &Caller,
+        end: Instant,
+    ) -> Result<api::SetOperatorScriptResponse, Problem> {
+        let api::SetOperatorScriptRequest { name, text, only_new } = request;
+        self.node.check_dag_version(DagVersion::PROPERTIES)?;
+        mailbox::check_script_name(&name).map_err(|it| status::mailbox(&it, DIRECTORY))?;
+        if let Some(text) = &text {
+            self.check_script(MailboxId::NIL, text, end).await?;
+        }
+        let set = SetScript {
+            script: ScriptRecord { name, text, at: self.node.account_stamp() },
+            only_new,
+        };
+        let order = move |_: Vec<()>| Order::SetScript(set.clone());
+        let (now_ms, evaluated) = (self.node.directory_stamp().0, order.clone());
+        let evaluate =
+            move |view: &View<'_>| Batch::evaluate(view, now_ms, vec![Ok(())], evaluated);
+        let Seen { value: mut batch, token, .. } = self.read_directory(end, evaluate).await?;
+        let applied =
+            self.apply_audited(&mut batch, order, (caller, "set script", "scripts"), end).await?;
+        batch.results("script").remove(0)?;
+        Ok(api::SetOperatorScriptResponse { changed: applied.is_some(), token: applied.or(token) })
+    }
+}
