@@ -111,7 +111,8 @@ class MailHost:
     def configure(self, settings: str) -> None:
         dag = (self.stage.folder / "data/local/dag.toml").read_text()
         nodes = re.findall('clients = "(.*)"', dag)[:-1]
-        listen = ", ".join(f'{key} = "{self.outside}:{port}"' for key, port in dict(lmtp=24, imaps=993, web=80).items())
+        ports = {"lmtp": 24, "imaps": 993, "managesieve": 4190, "web": 80}
+        listen = ", ".join(f'{key} = "{self.outside}:{port}"' for key, port in ports.items())
         (self.root / "etc/holdfast/front.toml").write_text(
             f"""
             nodes = {nodes}
@@ -138,11 +139,7 @@ class MailHost:
         return bool(self.sh(f"ss -Hltn sport = {port}"))
 
     def metrics(self) -> str:
-        try:
-            direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-            return direct.open(f"http://{self.outside}/metrics", timeout=30).read().decode()
-        except OSError:
-            return ""
+        return metrics(self.outside)
 
     def log(self) -> str:
         return (self.root / "var/log/mail.log").read_text(errors="replace")
@@ -160,9 +157,9 @@ class MailHost:
         smtp.ehlo()
         return smtp
 
-    def send(self, to: str, subject: str, body: str = "Hello.", **options) -> int:
+    def send(self, to: str, subject: str, body: str = "Hello.", sender: str = "zoe@example.net", **options) -> int:
         with self.connect() as smtp:
-            return send(smtp, "zoe@example.net", to, subject, body, **options)
+            return send(smtp, sender, to, subject, body, **options)
 
     def log_in(self, user: str, password: str, port: int = 587, mechanism: str = "PLAIN") -> int:
         with self.connect(port) as smtp:
@@ -172,9 +169,14 @@ class MailHost:
             except smtplib.SMTPAuthenticationError as error:
                 return error.smtp_code
 
+    def imap(self, user: str, password: str) -> imaplib.IMAP4:
+        imap = imaplib.IMAP4_SSL(self.outside, ssl_context=self.stage.tls)
+        self.stage.addCleanup(imap.sock.close)
+        imap.login(user, password)
+        return imap
+
     def subjects(self, user: str, password: str, folder: str = "INBOX") -> list[str]:
-        with imaplib.IMAP4_SSL(self.outside, ssl_context=self.stage.tls) as imap:
-            imap.login(user, password)
+        with self.imap(user, password) as imap:
             if imap.select(folder)[1] == [b"0"]:
                 return []
             fields = imap.fetch("1:*", "BODY.PEEK[HEADER.FIELDS (Subject)]")[1][::2]
@@ -196,9 +198,25 @@ class HostStage(Stage):
     def add_user(self, address: str, password: str) -> None:
         self.sh(f"dagctl user add {shlex.quote(address)} --password-stdin", password)
 
+    def outbox_rows(self) -> float:
+        """The mail and lessons that wait on the running nodes."""
+        nodes = re.findall('web = "(.*)"', self.sh("cat data/local/*.toml"))
+        rows = re.findall(r"^holdfast_outbox_rows\S* (.*)", "".join(map(metrics, nodes)), re.MULTILINE)
+        return sum(map(float, rows))
 
-def send(smtp: smtplib.SMTP, sender: str, to: str, subject: str, body: str = "Hello.", size: int = 0) -> int:
-    """Returns the first failure, or 250. A failure after the message is negative."""
+
+def metrics(address: str) -> str:
+    try:
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        return direct.open(f"http://{address}/metrics", timeout=30).read().decode()
+    except OSError:
+        return ""
+
+
+def send(
+    smtp: smtplib.SMTP, sender: str, to: str, subject: str, body: str = "Hello.", size: int = 0, fields: str = ""
+) -> int:
+    """Returns the first failure, or 250. A failure after the message is negative. `fields` start the header."""
     smtp.rset()
     code = smtp.mail(sender, [f"SIZE={size}"] if size else [])[0]
     if code == 250:
@@ -207,5 +225,5 @@ def send(smtp: smtplib.SMTP, sender: str, to: str, subject: str, body: str = "He
         return code
     date = time.strftime("%a, %d %b %Y %H:%M:%S +0000", time.gmtime())
     header = f"From: {sender}\nTo: {to}\nDate: {date}\nMessage-ID: <{time.time_ns()}@example.net>\nSubject: {subject}"
-    code = smtp.data(f"{header}\nMIME-Version: 1.0\nContent-Type: text/plain\n\n{body}\n")[0]
+    code = smtp.data(f"{fields}{header}\nMIME-Version: 1.0\nContent-Type: text/plain\n\n{body}\n")[0]
     return code if code == 250 else -code

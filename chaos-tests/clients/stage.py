@@ -16,6 +16,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 ANN = "ann@example.org"
+BACKUP = "--backup-settings backup.toml"
+PORTS = {"imap": 143, "imaps": 993, "pop3": 110, "pop3s": 995, "managesieve": 4190}
 os.environ["PATH"] = f"{Path(os.environ['HOLDFAST_BIN']).resolve()}:{os.environ['PATH']}"
 
 
@@ -97,10 +99,11 @@ class Stage(unittest.TestCase):
             self.front.kill()
             self.front.wait()
         nodes = re.findall('clients = "(.*)"', (self.folder / "data/local/dag.toml").read_text())[:2]
+        logins = ", ".join(f'{key} = "[::]:{port}"' for key, port in PORTS.items())
         settings = f"""
             nodes = {nodes}
             insecure = {json.dumps(insecure)}
-            listen = {{ lmtp = "127.0.0.1:24", imap = "[::]:143", imaps = "[::]:993", web = "127.0.0.1:7405" }}
+            listen = {{ lmtp = "127.0.0.1:24", web = "127.0.0.1:7405", {logins} }}
             tls = {{ certificate = "cert.pem", key = "key.pem" }}
             auth = {{ {users}, master_file = "masters" }}
             imap.proxies = ["127.0.0.1", "::1"]
@@ -108,12 +111,31 @@ class Stage(unittest.TestCase):
         """
         self.write("front.toml", settings)
         self.front = self.start("holdfast-front --config front.toml")
-        self.until(lambda: listens(993))
+        self.until(lambda: all(map(listens, PORTS.values())))
 
     def fail_over(self) -> None:
         status = json.loads(self.sh("dagctl status --wait-healthy --timeout 120 -o json"))
         active = status["databases"][0]["active"]
         self.sh(f"dagctl local kill {active} && sleep 3 && dagctl local restart {active}")
+
+    def lose_site(self, site: str) -> None:
+        """Kills the nodes of the site that has the active copy."""
+        status = json.loads(self.sh("dagctl status --wait-healthy --timeout 120 -o json"))
+        lost = [node["name"] for node in status["nodes"] if node["site"] == site]
+        self.assertIn(status["databases"][0]["active"], lost)
+        self.sh(f"dagctl local kill {' '.join(lost)}")
+
+    def back_up_and_replace_all_nodes(self) -> None:
+        self.sh(f"dagctl backup init $PWD/repository --key-out backup.key --spare-key spare.key {BACKUP}")
+        settings = (self.folder / "backup.toml").read_text().splitlines()
+        others = [line for line in settings if not line.startswith("mirror")]
+        self.write("backup.toml", "\n".join([f'mirror = "{self.folder}/mirror"', *others]))
+        self.sh("holdfast-backup --config backup.toml --once")
+        self.sh(f"dagctl local kill --all && dagctl local down --wipe && dagctl local up {self.shape}")
+
+    def restore(self) -> int:
+        """Returns the number of restored mailboxes."""
+        return json.loads(self.sh(f"dagctl dag restore {BACKUP} --apply -o json"))["restored"]
 
     def login(self) -> imaplib.IMAP4:
         imap = imaplib.IMAP4_SSL("localhost", ssl_context=self.tls)

@@ -1,12 +1,9 @@
 """All nodes are destroyed and restored from the backup while Postfix delivers and mbsync keeps a copy."""
 
-import json
-
 import test_servers
 from stage import ANN, Stage, needs
 
 MAILS = 300
-SETTINGS = "--backup-settings backup.toml"
 
 
 class Restore(Stage):
@@ -54,21 +51,13 @@ class Restore(Stage):
         self.sh("mkdir mail && mbsync -c rc ann")
         before = self.local_copy()
         self.assertEqual(len(before), 4)
-        self.sh(f"dagctl backup init $PWD/repository --key-out backup.key --spare-key spare.key {SETTINGS}")
-        settings = (self.folder / "backup.toml").read_text().splitlines()
-        others = [line for line in settings if not line.startswith("mirror")]
-        self.write("backup.toml", "\n".join([f'mirror = "{self.folder}/mirror"', *others]))
-        self.sh("holdfast-backup --config backup.toml --once")
 
-        self.sh("dagctl local kill --all")
-        self.sh("dagctl local down --wipe")
-        self.sh("dagctl local up two-servers")
+        self.back_up_and_replace_all_nodes()
         self.restart_front()
         self.postfix(24)
         source = self.start(f"smtp-source -d -s 1 -m {MAILS} -l 4000 -f z@example.net -t {ANN} 127.0.0.1:25")
         self.until(lambda: "status=deferred" in self.log())
-        report = json.loads(self.sh(f"dagctl dag restore {SETTINGS} --apply -o json"))
-        self.assertEqual(report["restored"], 1)
+        self.assertEqual(self.restore(), 1)
         self.assertEqual(source.wait(120), 0)
         self.until(lambda: self.count() == 3 + MAILS, 180)
         self.assertNotIn("status=bounced", self.log())

@@ -1,6 +1,5 @@
 """Postfix, Rspamd, Redis and ClamAV at two sites, as in docs/postfix.md, while the active site is lost."""
 
-import json
 import re
 
 from mail_host import HostStage, MailHost, send
@@ -23,12 +22,24 @@ install -d -o clamav /run/clamav /var/log/clamav
 install -d -o redis /run/redis /var/log/redis
 install -d -o _rspamd /run/rspamd /var/log/rspamd
 """
+# The gateways reach the controllers from another address, so they need the password.
+CONTROLLER = """
+echo lessons >/etc/holdfast/rspamd-password
+cat >/etc/rspamd/local.d/worker-controller.inc <<END
+bind_socket = "*:11334";
+enable_password = "$(rspamadm pw -q -p lessons)";
+END
+"""
+TEACHING = """
+outbox.rspamd = ["198.18.1.1:11334", "198.18.2.1:11334"]
+outbox.rspamd_password_file = "/etc/holdfast/rspamd-password"
+"""
 
 
 class Site(MailHost):
-    def __init__(self, stage: HostStage, number: int) -> None:
-        super().__init__(stage, number, stage.DIRECTORY)
-        self.sh("dagctl postfix apply")
+    def __init__(self, stage: HostStage, number: int, settings: str = "", script: str = "") -> None:
+        super().__init__(stage, number, settings + stage.DIRECTORY)
+        self.sh(f"{script}\ndagctl postfix apply")
         self.sh(documented("rspamd", "postfix.md"))
         self.sh(documented("milter", "postfix.md"))
         self.sh(ADDITIONS)
@@ -45,6 +56,10 @@ class Site(MailHost):
     def start_rspamd(self) -> None:
         self.rspamd = self.start("rspamd -c /etc/rspamd/rspamd.conf -f", "_rspamd")
         self.stage.until(lambda: "Action" in self.sh("echo | rspamc -h localhost:11333 2>&1 || true"), 180)
+
+    def learned(self) -> tuple[int, ...]:
+        """The numbers of messages that the classifier knows as spam and as ham."""
+        return tuple(int(it or 0) for it in self.sh("redis-cli hmget RS learns_spam learns_ham").splitlines())
 
 
 @needs("postfix")
@@ -72,11 +87,8 @@ class Spam(HostStage):
         self.check_filters(alpha, "1")
         self.check_filters(beta, "2")
 
-        status = json.loads(self.sh("dagctl status --wait-healthy --timeout 120 -o json"))
-        lost = [node["name"] for node in status["nodes"] if node["site"] == "alpha"]
-        self.assertIn(status["databases"][0]["active"], lost)
+        self.lose_site("alpha")
         alpha.power_off()
-        self.sh(f"dagctl local kill {' '.join(lost)}")
 
         def is_accepted(subject: str) -> bool:
             code = beta.send(ANN, subject)
@@ -101,3 +113,46 @@ class Spam(HostStage):
         self.assertEqual(beta.subjects(ANN, PASSWORD), [f"ordinary {round}" for round in "123456"])
         self.assertEqual(beta.subjects(ANN, PASSWORD, "Junk"), [f"cheap {round}" for round in "1246"])
         self.assertNotIn("status=bounced", alpha.log() + beta.log())
+
+    def test_moves_into_and_out_of_junk_teach_both_sites(self):
+        self.add_user(ANN, PASSWORD)
+        alpha, beta = (Site(self, number, TEACHING, CONTROLLER) for number in (1, 2))
+        for subject in ("apples", "pears", "plums", "quinces"):
+            # The classifier ignores short messages, and recognises a repetition by its words.
+            self.assertEqual(alpha.send(ANN, subject, " ".join(subject + it for it in "abcdefghijklmnopqrst")), 250)
+        self.assertEqual(alpha.send(ANN, "cheap"), 250)
+        alpha.drain()
+
+        def move(subject: str, source: str, target: str) -> None:
+            with alpha.imap(ANN, PASSWORD) as imap:
+                imap.select(source)
+                [uid] = imap.uid("SEARCH", "SUBJECT", subject)[1][0].split()
+                self.assertEqual(imap.uid("MOVE", uid, target)[0], "OK")
+
+        def sent() -> int:
+            counts = re.findall(r'outgoing_total{result="learned"} (\d+)', alpha.metrics() + beta.metrics())
+            return sum(map(int, counts))
+
+        def expect(spam: int, ham: int, lessons: int) -> None:
+            self.until(lambda: sent() >= lessons and not self.outbox_rows(), 150)
+            self.assertEqual([alpha.learned(), beta.learned(), sent()], [(spam, ham), (spam, ham), lessons])
+
+        move("apples", "INBOX", "Junk")
+        move("pears", "INBOX", "Junk")
+        expect(spam=2, ham=0, lessons=2)
+        move("apples", "Junk", "INBOX")
+        expect(spam=1, ham=1, lessons=3)
+        # The last move shows that the first has had its turn.
+        move("pears", "Junk", "Trash")
+        move("plums", "INBOX", "Junk")
+        expect(spam=2, ham=1, lessons=4)
+        # A message that is too short to learn from does not stay in the outbox.
+        move("cheap", "Junk", "INBOX")
+        self.until(lambda: not self.outbox_rows())
+
+        beta.kill(beta.rspamd, "TERM")
+        move("quinces", "INBOX", "Junk")
+        self.until(lambda: alpha.learned()[0] == 3)
+        beta.start_rspamd()
+        self.until(lambda: beta.learned() == alpha.learned() and not self.outbox_rows(), 300)
+        self.assertEqual(beta.learned()[0], 3)
