@@ -225,7 +225,7 @@ impl Run<'_> {
                 OutgoingKind::Redirect => &mut self.redirected,
                 _ => self.replies.entry(row.record.recipient).or_default(),
             }
-            .insert(row.record.delivery_id);
+            .insert(key_of(&row.record.delivery_id));
             if self.scene.happens("a gateway dies before it settles", dies_permille) {
                 return;
             }
@@ -276,7 +276,7 @@ impl Run<'_> {
                 let all = query::list_messages(view, id, folder.id, &<_>::default(), None, 1_000);
                 for message in all.expect("messages").items {
                     let email = query::get_email(view, id, message.email_id).expect("readable");
-                    let key = email.expect("its email").delivery_id;
+                    let key = key_of(&email.expect("its email").delivery_id);
                     places.entry(key).or_default().push(folder.name.clone());
                 }
             }
@@ -297,4 +297,9 @@ impl Run<'_> {
         }
         Ok(())
     }
+}
+
+/// A stored delivery ID is followed by a digest of its message.
+fn key_of(delivery_id: &str) -> String {
+    delivery_id.split(' ').next().unwrap_or_default().into()
 }

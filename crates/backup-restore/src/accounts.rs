@@ -157,8 +157,12 @@ impl SavedAccounts {
         }
         for ScriptRecord { name, text, .. } in self.scripts.values().filter(|it| it.text.is_some())
         {
-            let request =
-                SetOperatorScriptRequest { name: name.clone(), text: text.clone(), only_new: true };
+            let request = SetOperatorScriptRequest {
+                name: name.clone(),
+                text: text.clone(),
+                only_new: true,
+                dry_run: false,
+            };
             client.set_operator_script(request).await?;
         }
         warnings.extend(self.restore(mailboxes, admin).await?);

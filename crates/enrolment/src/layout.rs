@@ -61,6 +61,8 @@ pub enum Port {
     Imap = 143,
     /// IMAP with implicit TLS.
     Imaps = 993,
+    /// The mail server on the same machine.
+    Smtp = 25,
     /// POP3 with STLS.
     Pop3 = 110,
     /// POP3 with implicit TLS.

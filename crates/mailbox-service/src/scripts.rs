@@ -10,7 +10,7 @@ use mailbox::{Command, Outcome, query};
 use tokio::time::Instant;
 
 use super::filter::{api_note, contained};
-use super::{Carried, MailboxServer, Seen, actor, check_owner, live_mailbox, unexpected};
+use super::{Carried, MailboxServer, Place, Seen, actor, check_owner, live_mailbox, unexpected};
 
 impl MailboxServer {
     pub(super) async fn scripts(
@@ -61,6 +61,14 @@ impl MailboxServer {
         };
         let (mailbox_id, change, name) = (id_bytes(place.mailbox), request.change, request.name);
         let change = ChangeScript { mailbox_id, change, name, text, activates: request.activate };
+        if request.dry_run {
+            let command = Command::new("dry-run", self.node.wall(), change.into());
+            let command = command.on_behalf_of(actor(request.mailbox.as_ref()));
+            return match self.outcome_of(place, command, deadline).await? {
+                Some(Outcome::Rejected(why)) => Err(status::mailbox(&why, place.database)),
+                _ => Ok(api::ChangeScriptResponse::default()),
+            };
+        }
         let carried =
             self.carry_out_for(request.mailbox.as_ref(), &request.request_id, change, deadline);
         let Carried { token, replayed, .. } = carried.await?;
@@ -87,7 +95,19 @@ impl MailboxServer {
         }
     }
 
-    /// Applies the delivery to a snapshot, so that the result is that of the real rules.
+    /// Applies a command to a snapshot, so that a dry run has the result of the real rules.
+    async fn outcome_of(
+        &self,
+        place: Place,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<Option<Outcome>, Problem> {
+        let applied = move |view: View<'_>| {
+            Ok(Ok(mailbox::apply(&view, LogId::default(), &command)?.response.outcome))
+        };
+        Ok(self.read(place, None, deadline, applied).await?.value)
+    }
+
     pub(super) async fn try_script(
         &self,
         request: api::TestScriptRequest,
@@ -126,11 +146,8 @@ impl MailboxServer {
         let versions = vec![content.clone(); decision.headers.len()];
         let delivery = Deliver { delivery_id, recipients, versions, content, ..Deliver::default() };
         let command = Command::new("", self.node.wall(), delivery.into());
-        let applied = move |view: View<'_>| {
-            Ok(Ok(mailbox::apply(&view, LogId::default(), &command)?.response.outcome))
-        };
         let Some(Outcome::Delivered(mut delivered)) =
-            self.read(place, None, deadline, applied).await?.value
+            self.outcome_of(place, command, deadline).await?
         else {
             return Err(unexpected(place.database));
         };

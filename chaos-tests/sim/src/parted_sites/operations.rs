@@ -433,3 +433,7 @@ impl<'a, 'w> Operator<'a, 'w> {
 fn skipped() -> Problem {
     Problem::new(Reason::CheckFailed, "the step does not apply")
 }
+
+fn unknown() -> Problem {
+    Problem::new(Reason::OutcomeUnknown, "the failure cannot be read")
+}

@@ -118,7 +118,7 @@ pub fn admission(refusal: &admission::Refusal) -> Problem {
 pub fn mailbox(rejection: &mailbox::Rejection, database: DatabaseId) -> Problem {
     use mailbox::Reason as Core;
     let named = |reason, check| {
-        let problem = Problem::new(reason, rejection.to_string()).database(database);
+        let problem = Problem::new(reason, rejection.reason().advice()).database(database);
         problem.check(check).current(&rejection.subject)
     };
     let reason = match rejection.reason() {

@@ -211,28 +211,21 @@ async fn change(
     };
     let client = connect(&admin.clone().because(how.reason)).await?;
     // The node takes the removal of an operator's script that does not exist for a repetition.
-    if how.plan || (owner == OPERATOR && kind == ScriptChange::Remove) {
-        list(&client, owner, if kind == ScriptChange::Save { "" } else { &name }).await?;
+    if owner == OPERATOR && kind == ScriptChange::Remove {
+        list(&client, owner, &name).await?;
     }
-    let failed = cannot(format!("change the scripts of {owner}"));
-    if how.plan {
-        let text = Some(request.text).filter(|_| kind == ScriptChange::Save);
-        if owner != OPERATOR {
-            client
-                .test_script(owner, api::TestScriptRequest { text, ..Default::default() })
-                .await
-                .map_err(failed)?;
-        }
-        return show_plan(&Plan::new(object, format!("be {done}"), Vec::new()), form);
-    }
+    let dry_run = how.plan;
     let result = if owner == OPERATOR {
-        let text = Some(request.text).filter(|_| kind == ScriptChange::Save);
-        let request = api::SetOperatorScriptRequest { name: name.clone(), text, only_new: false };
+        let (name, text) = (name.clone(), (kind == ScriptChange::Save).then_some(request.text));
+        let request = api::SetOperatorScriptRequest { name, text, only_new: false, dry_run };
         client.set_operator_script(request).await.map(drop)
     } else {
-        client.change_script(owner, request).await.map(drop)
+        client.change_script(owner, api::ChangeScriptRequest { dry_run, ..request }).await.map(drop)
     };
-    result.map_err(failed)?;
+    result.map_err(cannot(format!("change the scripts of {owner}")))?;
+    if dry_run {
+        return show_plan(&Plan::new(object, format!("be {done}"), Vec::new()), form);
+    }
     form.print(&json!({"owner": owner, "name": name, "change": done}), |_| {
         format!("{object} is {done}.")
     })

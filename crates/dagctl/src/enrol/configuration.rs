@@ -51,12 +51,8 @@ pub fn gateway_listeners(
     address: IpAddr,
     layout: &Layout,
 ) -> Vec<(&'static str, SocketAddr)> {
-    // Several test machines can share one host.
-    let (public, local) = if place.has_root() && address.is_loopback() {
-        (address, address)
-    } else {
-        (every_address(), Ipv4Addr::LOCALHOST.into())
-    };
+    let local = local_address(place, address);
+    let public = if place.has_root() && address.is_loopback() { address } else { every_address() };
     let offset = layout.offset();
     let optional = [
         ("managesieve", Port::Managesieve, layout.with_managesieve),
@@ -74,6 +70,11 @@ pub fn gateway_listeners(
         optional.into_iter().filter(|it| it.2).map(|(key, port, _)| (key, port.on(public, offset))),
     );
     listeners
+}
+
+/// Several test machines can share one host.
+fn local_address(place: &Place, address: IpAddr) -> IpAddr {
+    if place.has_root() && address.is_loopback() { address } else { Ipv4Addr::LOCALHOST.into() }
 }
 
 /// `::` includes IPv4, unless IPv6 is missing or the system keeps the two apart.
@@ -157,6 +158,9 @@ domain = {domain}
 [postfix]
 directory = {sockets}
 
+[outbox]
+smtp = "{smtp}"
+
 [quota_warnings]
 
 [drift]
@@ -170,6 +174,7 @@ name = {name}
         certificate = file("gateway.pem"),
         key = file("gateway.key"),
         domain = string(&layout.domain),
+        smtp = Port::Smtp.on(local_address(place, machine.ip()), layout.offset()),
         sockets = path(place.path(POSTFIX_SOCKETS)),
         name = string(&machine.gateway().unwrap_or_default()),
     )

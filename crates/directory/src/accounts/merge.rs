@@ -105,13 +105,13 @@ pub(crate) fn merge<V: StateView>(
         merged.has_reported |= reports && report_domain(change, old, order)?;
     }
     for old in &order.scripts {
-        merged.taken +=
-            u64::from(take_later(change, (SCRIPTS, &old.id()), old, |it| ranked(it.at))?);
-        let now: ScriptRecord = row(&*change, SCRIPTS, &old.id())?.unwrap_or_default();
+        merged.taken += u64::from(take_later(change, (SCRIPTS, &old.id), old, |it| ranked(it.at))?);
+        let now: ScriptRecord = row(&*change, SCRIPTS, &old.id)?.unwrap_or_default();
         if now.text != old.text && is_from_lost_site(order, old.at, None) {
             let entry = UnmergedChange::new(MailboxId::NIL, ChangeKind::Script);
             let number = old.text.is_some().into();
-            report::add(change, UnmergedChange { text: old.name.clone(), number, ..entry })?;
+            let text = if old.text.is_some() { old.name.clone() } else { now.name };
+            report::add(change, UnmergedChange { text, number, ..entry })?;
             merged.has_reported = true;
         }
     }

@@ -21,7 +21,7 @@ pub const SCRIPTS_MAX: usize = 64;
 /// A script, or the marker of a removed one.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ScriptRecord {
-    /// As given.
+    /// As given. Empty in a marker.
     #[prost(string, tag = "1")]
     pub name: String,
     /// None in a marker.
@@ -30,12 +30,9 @@ pub struct ScriptRecord {
     /// When it was saved or removed.
     #[prost(message, required, tag = "3")]
     pub at: Stamp,
-}
-
-impl ScriptRecord {
-    pub(super) fn id(&self) -> Bytes {
-        name_id(&self.name)
-    }
+    /// The hash of the name. An order leaves it empty.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub id: Bytes,
 }
 
 /// Saves or removes a script. The proposer has checked its name and its text.
@@ -53,7 +50,7 @@ pub(crate) fn set<V: StateView>(
     change: &mut Change<'_, V>,
     order: &SetScript,
 ) -> Verdict<V::Error> {
-    let (new, id) = (&order.script, order.script.id());
+    let (new, id) = (&order.script, name_id(&order.script.name));
     let old: ScriptRecord = row(&*change, SCRIPTS, &id)?.unwrap_or_default();
     let effect = match (&old.text, &new.text) {
         (before, after) if before == after || (before.is_some() && order.only_new) => {
@@ -65,7 +62,9 @@ pub(crate) fn set<V: StateView>(
         _ => Effect::Changed,
     };
     if !matches!(effect, Effect::Unchanged | Effect::Refused) {
-        change.put(key(SCRIPTS, &id), &ScriptRecord { at: new.at.after(old.at), ..new.clone() });
+        let (name, text) = (new.text.as_ref().map(|_| new.name.clone()), new.text.clone());
+        let (name, at) = (name.unwrap_or_default(), new.at.after(old.at));
+        change.put(key(SCRIPTS, &id), &ScriptRecord { name, text, at, id: id.clone() });
     }
     let result =
         if effect == Effect::Refused { Refusal::TooManyScripts.into() } else { effect.into() };

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn any_line_is_read_or_rejected_and_each_word_is_written_back_as_itself() {
+    fn fuzz_any_line_is_read_or_rejected_and_each_word_is_written_back_as_itself() {
         let samples =
             [r#"PUTSCRIPT "a\"b" {31+}"#, r#"HAVESPACE "ü" 99"#, "{0}"].map(Vec::from).to_vec();
         let words: [&[u8]; 6] = [b"\"", b"\\", b"{", b"+}", b"\xff", b"\r"];

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn any_line_is_a_command_or_is_rejected() {
+    fn fuzz_any_line_is_a_command_or_is_rejected() {
         let samples =
             ["TOP 1 10", "AUTH PLAIN AGEAYg==", "USER ann", "UIDL 7"].map(Vec::from).to_vec();
         let words: [&[u8]; 5] = [b"RETR ", b"PASS ", b"\0", b"\xff", b"18446744073709551616"];

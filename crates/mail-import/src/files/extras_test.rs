@@ -48,7 +48,7 @@ fn an_edited_manifest_is_rejected_with_its_cause() {
         |content: &[u8]| surveyed(&[(MANIFEST_FILE, content)]).1.extras.rejected.unwrap().1;
     for (old, new, cause) in [
         (r#""format": 1"#, r#""format": 2, "scripts": []"#, "format 2"),
-        (r#""format": 1"#, r#""format": 1, "scripts": []"#, "unknown field `scripts`"),
+        (r#""format": 1"#, r#""format": 1, "notes": []"#, "unknown field `notes`"),
         (r#""quota_bytes": 9"#, r#""quota_bytes": -1"#, "line 2"),
         (r#""quota_bytes": 9"#, r#""quota_bytes": 1e99"#, "line 2"),
         (r#""retention_ms": 5"#, r#""retention_ms": 18446744073709551615"#, "retention_ms"),

@@ -41,14 +41,19 @@ impl MailboxServer {
         caller: &Caller,
         end: Instant,
     ) -> Result<api::SetOperatorScriptResponse, Problem> {
-        let api::SetOperatorScriptRequest { name, text, only_new } = request;
+        let api::SetOperatorScriptRequest { name, text, only_new, dry_run } = request;
         self.node.check_dag_version(DagVersion::PROPERTIES)?;
         mailbox::check_script_name(&name).map_err(|it| status::mailbox(&it, DIRECTORY))?;
         if let Some(text) = &text {
             self.check_script(MailboxId::NIL, text, end).await?;
         }
         let set = SetScript {
-            script: ScriptRecord { name, text, at: self.node.account_stamp() },
+            script: ScriptRecord {
+                name,
+                text,
+                at: self.node.account_stamp(),
+                id: Default::default(),
+            },
             only_new,
         };
         let order = move |_: Vec<()>| Order::SetScript(set.clone());
@@ -56,9 +61,10 @@ impl MailboxServer {
         let evaluate =
             move |view: &View<'_>| Batch::evaluate(view, now_ms, vec![Ok(())], evaluated);
         let Seen { value: mut batch, token, .. } = self.read_directory(end, evaluate).await?;
+        let audit = (caller, "set script", "scripts");
         let applied =
-            self.apply_audited(&mut batch, order, (caller, "set script", "scripts"), end).await?;
-        batch.results("script").remove(0)?;
-        Ok(api::SetOperatorScriptResponse { changed: applied.is_some(), token: applied.or(token) })
+            if dry_run { None } else { self.apply_audited(&mut batch, order, audit, end).await? };
+        let changed = batch.results("script").remove(0)?.effect() != api::Effect::Unchanged;
+        Ok(api::SetOperatorScriptResponse { changed, token: applied.or(token) })
     }
 }

@@ -78,7 +78,7 @@ fn an_answer_of_a_newer_version_is_not_read() {
 #[test]
 fn every_reason_has_a_name_of_its_own_and_an_advice() {
     let reasons: Vec<Reason> = (0..100).filter_map(|code| Reason::try_from(code).ok()).collect();
-    assert_eq!(reasons.len(), 35);
+    assert_eq!(reasons.len(), 41);
     for reason in &reasons {
         assert_eq!(reasons.iter().filter(|other| other.name() == reason.name()).count(), 1);
         assert!(reason.advice().len() > 10, "{reason:?}");

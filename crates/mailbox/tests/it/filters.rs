@@ -60,9 +60,9 @@ fn a_repeated_delivery_gets_its_first_outcome_whatever_the_script_says_now() {
     let mut world = anna_and_ben();
     for (name, steps, codes) in [
         ("filed", &[(Store, "A/B"), (Store, "A/B"), (Store, "")][..], "Stored Duplicate"),
-        ("discarded", &[(Discard, "")], "Filtered Filtered"),
+        ("discarded", &[(Discard, "")], "Filtered Duplicate"),
         ("rejected", &[(Reject, "no")], "Refused Refused"),
-        ("passed", &[(Redirect, "far@example.net")], "Filtered Filtered"),
+        ("passed", &[(Redirect, "far@example.net")], "Filtered Duplicate"),
     ] {
         let first = world.deliver(filtered(name, steps)).remove(0);
         let again = world.deliver(filtered(name, &[(Store, "C"), (Redirect, "x@y")])).remove(0);
@@ -123,6 +123,8 @@ fn a_row_is_leased_for_ever_longer_and_an_unsent_redirect_goes_into_a_full_inbox
         world.run(settle(&rows[1], "refused"));
     }
     assert_eq!(shown(&world), ["INBOX unsent 0"]);
+    world.now_ms += DAY_MS;
+    world.sweep_all();
     assert_eq!((world.rows(table::OUTBOX), world.rows(table::BODY)), (0, 1));
 }
 

@@ -90,6 +90,19 @@ const INDEPENDENT: &[&[Case]] = &[
         ("mailbox join ivy@example.org --into nobody@example.org", false),
         ("mailbox join ivy@example.org --into ann@example.org", true),
     ],
+    &[
+        ("sieve put ann@example.org rules LIST", false),
+        ("sieve activate ann@example.org rules", false),
+        ("sieve put ann@example.org rules SCRIPT", true),
+        ("sieve activate ann@example.org rules", true),
+        ("sieve remove ann@example.org rules", false),
+        ("sieve deactivate ann@example.org", true),
+        ("sieve remove ann@example.org rules", true),
+        ("sieve put operator shared LIST", false),
+        ("sieve put operator shared SCRIPT", true),
+        ("sieve remove operator shared", true),
+        ("sieve remove operator shared", false),
+    ],
     &[("site release", true), ("site remove alpha", false), ("site remove nowhere", false)],
     &[("site add beta --server x=192.0.2.9", false)],
     &[("user sync LIST", false), ("user sync USERS", true)],
@@ -237,7 +250,10 @@ impl Trial {
         std::fs::write(&list, format!("{ANN}\r\none@example.org;DB1\r\ntwo@example.org;DB2\r\n"))?;
         let users = cluster.folder().join("users");
         std::fs::write(&users, format!("{ANN}:{{PLAIN}}secret\n"))?;
+        let script = users.with_file_name("rules.sieve");
+        std::fs::write(&script, "keep;")?;
         let values = vec![
+            ("SCRIPT", script.display().to_string()),
             ("USERS", users.display().to_string()),
             ("LIST", list.display().to_string()),
             ("MESSAGE", stage.message.display().to_string()),

@@ -72,7 +72,8 @@ async fn a_reseed_a_merge_and_a_purge() -> anyhow::Result<()> {
         let merged = merge(&mut run).await?;
         check_completeness(&mut run, &reseeded).await?;
         check_witness(&mut run)?;
-        run.expire("the reseed and the merge", &[]).await?;
+        // The trace gets a new entry when the outbox's row expires.
+        run.expire("the reseed and the merge", &[Table::Trace]).await?;
         purge_and_reuse(&mut run, merged).await?;
         check_witness(&mut run)
     };

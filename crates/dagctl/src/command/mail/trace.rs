@@ -205,7 +205,6 @@ fn show(lines: &[Line]) -> String {
         let folder = if line.folder_path.is_empty() { &line.folder } else { &line.folder_path };
         let place = format!("{folder} {}", line.uids).trim().to_owned();
         let more = match line.to.split_once(' ') {
-            _ if !line.notes.is_empty() => line.notes.join("; "),
             _ if !line.reason.is_empty() => line.reason.clone(),
             Some((_, uids)) if !line.to_folder_path.is_empty() => {
                 format!("{} {uids}", line.to_folder_path)
@@ -214,6 +213,9 @@ fn show(lines: &[Line]) -> String {
         };
         let now = match line.state {
             Some("STORED") => format!("in {}", line.present_folders.join(", ")),
+            Some("REMOVED") if !line.notes.is_empty() && line.uids.is_empty() => {
+                "in no folder".into()
+            }
             Some("MAILBOX_GONE") => "mailbox deleted or moved".to_owned(),
             state => state.unwrap_or_default().to_lowercase(),
         };
@@ -221,7 +223,7 @@ fn show(lines: &[Line]) -> String {
         [
             line.time.clone().unwrap_or_default(),
             line.event.clone(),
-            line.recipient.clone(),
+            if line.event == "SCRIPT" { &line.mailbox_id } else { &line.recipient }.clone(),
             place,
             more,
             now,
@@ -229,10 +231,15 @@ fn show(lines: &[Line]) -> String {
             line.message_id.clone(),
         ]
     });
-    table(
-        ["TIME", "EVENT", "RECIPIENT", "FOLDER, UID", "", "NOW", "DELIVERY ID", "MESSAGE ID"],
-        rows,
-    )
+    let heads =
+        ["TIME", "EVENT", "RECIPIENT", "FOLDER, UID", "", "NOW", "DELIVERY ID", "MESSAGE ID"];
+    let with_notes = |(row, line): (&str, Option<&Line>)| {
+        let notes = line.iter().flat_map(|it| &it.notes);
+        let notes = notes.map(|note| format!("\n    {}", dag_admin::text::line(note)));
+        format!("{row}{}", String::from_iter(notes))
+    };
+    let lines = [None].into_iter().chain(lines.iter().map(Some));
+    Vec::from_iter(table(heads, rows).lines().zip(lines).map(with_notes)).join("\n")
 }
 
 #[cfg(test)]

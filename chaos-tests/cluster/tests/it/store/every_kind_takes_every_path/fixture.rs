@@ -57,7 +57,9 @@ impl Case {
             Kind::Right => ["", "lr", "lrs", "lw"][usize::from(level)].into(),
             _ if level == 0 => String::new(),
             Kind::Owner | Kind::FolderName | Kind::Flags | Kind::Account | Kind::Forward => word,
-            Kind::Script | Kind::ActiveScript | Kind::OperatorScript => word,
+            Kind::Script | Kind::OperatorScript => word,
+            // The trace, which outlasts an erasure, names a mailbox's scripts.
+            Kind::ActiveScript => format!("script{level}"),
             Kind::Hold | Kind::Subscription | Kind::Deletion | Kind::Item => "yes".into(),
             Kind::Message | Kind::PrivateFolder | Kind::Bodies => "yes".into(),
             Kind::Folder | Kind::SubscribedName | Kind::Alias | Kind::Domain => self.word(1),
@@ -112,7 +114,7 @@ impl Fixture {
         }
         if case.of.kind == Kind::ActiveScript {
             for level in 1..=3 {
-                self.script(case, ScriptChange::Add, &case.word(level), "").await?;
+                self.script(case, ScriptChange::Add, &case.value(level), "").await?;
             }
         }
         case.id = new.mailbox.mailbox_id;
