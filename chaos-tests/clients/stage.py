@@ -38,6 +38,7 @@ def listens(port: int) -> bool:
 
 class Stage(unittest.TestCase):
     shape = "two-servers"
+    servers = 2
 
     def setUp(self) -> None:
         self.folder = Path(tempfile.mkdtemp(prefix="clients-"))
@@ -98,7 +99,7 @@ class Stage(unittest.TestCase):
         if self.front:
             self.front.kill()
             self.front.wait()
-        nodes = re.findall('clients = "(.*)"', (self.folder / "data/local/dag.toml").read_text())[:2]
+        nodes = re.findall('clients = "(.*)"', (self.folder / "data/local/dag.toml").read_text())[: self.servers]
         logins = ", ".join(f'{key} = "[::]:{port}"' for key, port in PORTS.items())
         settings = f"""
             nodes = {nodes}

@@ -46,7 +46,7 @@ service lmtp {\n inet_listener lmtp {\n port = 1024\n }\n}
 class Servers(Stage):
     def postfix(self, port, more=""):
         services = "cleanup qmgr rewrite:trivial-rewrite bounce defer:bounce trace:bounce lmtp error retry:error"
-        lines = ["25 inet n - n - - smtpd", "postlog unix-dgram n - n - 1 postlogd"]
+        lines = ["25 inet n - n - - smtpd", "postlog unix-dgram n - n - 1 postlogd", "pickup unix n - n 60 1 pickup"]
         for name, _, program in (it.partition(":") for it in f"{services} scache verify proxymap flush showq".split()):
             private = "n" if name in ("cleanup", "qmgr", "flush", "showq") else "-"
             lines.append(f"{name} unix {private} - n {'1 1' if name == 'qmgr' else '- 1' if name in ('scache', 'verify') else '- 0'} {program or name}")
