@@ -1,4 +1,4 @@
-"""Follows the runbook for a migration from Dovecot."""
+"""Follows the runbook for a migration from Dovecot, and the recipe for journaling."""
 
 import imaplib
 import json
@@ -14,7 +14,7 @@ from string import Template
 import test_servers
 from mail_host import HostStage, send
 from stage import ANN, documented, listens, needs
-from test_filters import BOB, PASSWORD, ZOE
+from test_filters import BOB, PASSWORD, ZOE, Relay, Sending
 from webmail import Webmail
 
 CAT = "cat@example.org"
@@ -331,3 +331,33 @@ class Migration(HostStage, Webmail):
         self.ask("")
         self.ask("_task=login", _action="login", _user=BOB, _pass=PASSWORD)
         self.assertIn(invoice, self.ask(f"_task=mail&_action=list&_remote=1&_mbox={SHARED}"))
+
+
+@needs("postfix")
+class Journaling(Sending):
+    def test_journaling_keeps_incoming_and_outgoing_mail(self):
+        journal = "journal@example.org"
+        for user in ANN, BOB:
+            self.add_user(user, PASSWORD)
+        host = Relay(self)
+        for command in documented("journaling", "mailboxes.md").splitlines():
+            (self if command.startswith("dagctl") else host).sh(command)
+        self.assertEqual(host.send(ANN, "incoming"), 250)
+        with host.connect(587) as smtp:
+            smtp.login(ANN, PASSWORD)
+            self.assertEqual([send(smtp, ANN, ZOE, "outgoing"), send(smtp, ANN, BOB, "internal")], [250, 250])
+        self.relayed(host, 1)
+
+        self.sh(f"dagctl user set {BOB} --groups audit")
+        self.sh(f"dagctl mailbox share {journal} --with '$audit' --rights write")
+        shared = f"Shared/{journal}/INBOX"
+        self.assertEqual(host.subjects(BOB, PASSWORD, shared), ["incoming", "internal", "outgoing"])
+        with host.imap(ANN, PASSWORD) as imap:
+            self.assertEqual(imap.select(shared)[0], "NO")
+        with host.imap(BOB, PASSWORD) as imap:
+            imap.select(shared)
+            imap.store("1:*", "+FLAGS", "(\\Deleted)")
+            imap.expunge()
+        self.assertEqual(host.subjects(BOB, PASSWORD, shared), [])
+        self.sh(f"dagctl mail recover {journal} --since 1d")
+        self.assertEqual(host.subjects(BOB, PASSWORD, shared), ["incoming", "internal", "outgoing"])

@@ -2,6 +2,7 @@
 
 mod dovecot;
 mod logins;
+mod shares;
 
 use std::fs;
 use std::net::SocketAddr;
@@ -56,10 +57,11 @@ enum Part {
     Idle,
     Large,
     Failover,
-    /// This and the next two start their own Dovecot, and ignore `--peer`
+    /// This and the next three start their own Dovecot, and ignore `--peer`
     Logins,
     Filters,
     Pop3,
+    Shares,
 }
 
 #[derive(Debug, Clone)]
@@ -177,6 +179,7 @@ pub async fn run(
                 bench.results = dovecot::filters(&bench.arena, &gateway, folder, seconds).await?;
             }
             Part::Pop3 => bench.results = dovecot::pop3(&bench.arena, &authority, folder).await?,
+            Part::Shares => bench.results = shares::measure(folder, &authority).await?,
             Part::Logins => {
                 bench.results = logins::measure(&bench.arena, &authority, folder, seconds).await?;
             }

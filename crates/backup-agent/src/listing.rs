@@ -31,6 +31,7 @@ fn is_restored(table: Table) -> bool {
         | Table::Stamps
         | Table::PurgedAddresses
         | Table::Histories
+        | Table::Shares
         | Table::Report => false,
     }
 }

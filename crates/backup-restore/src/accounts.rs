@@ -60,6 +60,7 @@ impl SavedAccounts {
                 | Table::Stamps
                 | Table::PurgedAddresses
                 | Table::Histories
+                | Table::Shares
                 | Table::Report => {}
             }
         }
@@ -259,6 +260,7 @@ fn change(mailbox: &Saved, account: &AccountRecord) -> AccountChange {
         disabled,
         services,
         networks,
+        groups,
         app_entries: _,
         // The restored account gets its own version and stamps.
         mailbox: _,
@@ -269,6 +271,7 @@ fn change(mailbox: &Saved, account: &AccountRecord) -> AccountChange {
         disabled_at: _,
         services_at: _,
         networks_at: _,
+        groups_at: _,
         apps_forgotten_at: _,
         deletions: _,
     } = account;
@@ -285,6 +288,7 @@ fn change(mailbox: &Saved, account: &AccountRecord) -> AccountChange {
         disabled: Some(*disabled),
         services: Some(TextList { items: services.clone() }),
         networks: Some(TextList { items: networks.clone() }),
+        groups: (!groups.is_empty()).then(|| TextList { items: groups.clone() }),
         add_app_passwords: app_passwords.collect(),
         ..AccountChange::default()
     }

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use dag_client::v1::{
-    FolderRights, GetFolderRightsRequest, RightsOperation, SetFolderRightsRequest,
+    FolderRights, GetFolderRightsRequest, ListFoldersRequest, ListFoldersResponse, RightsOperation,
+    SetFolderRightsRequest,
 };
-use dag_client::{Client, Error};
+use dag_client::{Client, Error, MailboxName};
+pub use directory::shares::DOMAIN;
 use mailbox::records::{RightsEntry, RightsTable};
 use mailbox::rights;
 use serde::{Deserialize, Serialize};
@@ -68,6 +70,30 @@ impl fmt::Display for Rights {
             self.0.iter().map(|(who, what)| format!("{who} {what}")).collect();
         f.write_str(&entries.join(", "))
     }
+}
+
+/// All folders with their paths and shares, sorted by path, and the mailbox's sharers. A node of an earlier release
+/// leaves the paths empty.
+pub async fn with_shares(client: &Client, name: MailboxName) -> Result<ListFoldersResponse, Error> {
+    let mut all = ListFoldersResponse::default();
+    loop {
+        let (page_token, with_shares, with_sharers) = (all.next_page_token, true, true);
+        let request =
+            ListFoldersRequest { page_token, with_shares, with_sharers, ..<_>::default() };
+        let mut page = client.list_folders(name.clone(), request).await?;
+        page.folders.append(&mut all.folders);
+        all = page;
+        if all.next_page_token.is_empty() {
+            all.folders.sort_by(|one, other| one.path.cmp(&other.path));
+            return Ok(all);
+        }
+    }
+}
+
+/// The request that replaces the rights of a grantee, as people write one.
+pub fn share(folder_id: &str, grantee: &str, letters: &str) -> SetFolderRightsRequest {
+    let request = change(folder_id, RightsOperation::Replace, ("", letters));
+    SetFolderRightsRequest { grantee: grantee.into(), ..request }
 }
 
 /// The request that changes the rights of one identifier.

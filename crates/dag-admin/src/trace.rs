@@ -57,8 +57,13 @@ impl Search<'_> {
             let (mailbox, read) = (Some(place.clone()), copy.options());
             let request = GetMailboxRequest { mailbox: mailbox.clone(), read: read.clone() };
             let whole = copy.call(request, async |to, it| to.get_mailbox(it).await).await?;
-            let request =
-                ListFoldersRequest { mailbox, read, page_size: PAGE, ..Default::default() };
+            let request = ListFoldersRequest {
+                mailbox,
+                read,
+                page_size: PAGE,
+                with_shares: true,
+                ..Default::default()
+            };
             let page = copy.call(request, async |to, it| to.list_folders(it).await).await?;
             Ok((whole.mailbox.unwrap_or_default(), page.folders))
         })

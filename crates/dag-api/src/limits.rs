@@ -15,6 +15,8 @@ pub const CHUNK_BYTES_MAX: usize = 256 << 10;
 pub const RECIPIENTS_MAX: usize = 1_000;
 /// Sieve scripts of one mailbox.
 pub const SCRIPTS_MAX: usize = 64;
+/// Mailboxes whose shared folders one user sees.
+pub const SHARERS_MAX: usize = 1_000;
 /// Their bytes together.
 pub const SCRIPTS_BYTES_MAX: u64 = 4 << 20;
 /// Messages that one call may change.

@@ -84,6 +84,12 @@ impl Problem {
     /// The check of [`Reason::CheckFailed`] for a message that a full outbox cannot redirect. Deliver it again later.
     pub const OUTBOX_FULL: &str = "outbox-full";
 
+    /// The check of [`Reason::CheckFailed`] for a right for somebody unknown, or of another domain.
+    pub const GRANTEE_UNKNOWN: &str = "grantee-unknown";
+
+    /// The check of [`Reason::CheckFailed`] for a right for the folder's owner.
+    pub const GRANTEE_IS_OWNER: &str = "grantee-is-owner";
+
     /// A problem without facts.
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into(), retry_after: None, facts: Box::default() }

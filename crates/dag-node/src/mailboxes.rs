@@ -10,6 +10,8 @@
 //! | [`restore`] | receives mailboxes from a backup, and holds their mail meanwhile |
 //! | [`search`] | finds the messages of a folder that match a query |
 //! | `jump` | raises UIDs and MODSEQs above those of an abandoned branch |
+//! | [`outgoing`] | hands out the outboxes |
+//! | `shares` | keeps the index of shares in step with the rights |
 //! | `sweep` | removes what has expired |
 //! | `autoexpunge` | empties Junk and Trash by age |
 //! | `accounts` | stamps changes of the directory, and removes the accounts of expired mailboxes |
@@ -34,4 +36,5 @@ pub(crate) mod register;
 pub mod relocation;
 pub mod restore;
 pub mod search;
+mod shares;
 pub(crate) mod sweep;

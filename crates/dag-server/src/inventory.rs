@@ -9,17 +9,19 @@ use dag_node::host::Surveyor;
 use dag_node::settings::{DriftSettings, Indexing};
 
 use crate::capacity::Capacity;
+use crate::host::Machine;
 use crate::logging;
 use crate::settings::{Budget, Erasure, Scrubbing, Settings};
-use crate::tls::Tls;
 
 /// Takes inventories of a node that was started with these settings.
-pub fn surveyor(settings: Arc<Settings>, tls: Option<Arc<Tls>>, commit: &'static str) -> Surveyor {
+pub fn surveyor(settings: Arc<Settings>, machine: &Arc<Machine>, commit: &'static str) -> Surveyor {
+    let (tls, machine) = (machine.tls.clone(), Arc::downgrade(machine));
     let system = System::new(&settings.drift.system_root, &settings.drift.packages);
     let at_start = Capacity::detect();
     Arc::new(move |directories: &[PathBuf]| {
         let mut inventory = Inventory::of_program(env!("CARGO_PKG_VERSION"), commit);
-        add_settings(&mut inventory, &settings, at_start);
+        let has_web = machine.upgrade().is_some_and(|it| it.web.get().is_some());
+        add_settings(&mut inventory, &settings, at_start, has_web);
         inventory.system(&system);
         inventory.hooks(settings.hooks.as_deref());
         let Capacity { cores, memory } = Capacity::detect();
@@ -34,8 +36,9 @@ pub fn surveyor(settings: Arc<Settings>, tls: Option<Arc<Tls>>, commit: &'static
     })
 }
 
-/// Every field is named, so that a new setting cannot be forgotten here.
-fn add_settings(inventory: &mut Inventory, settings: &Settings, capacity: Capacity) {
+/// Every field is named, so that a new setting cannot be forgotten here. `has_web` is true while the node has a
+/// certificate for HTTPS, which a reload can add together with its listener.
+fn add_settings(inventory: &mut Inventory, settings: &Settings, capacity: Capacity, has_web: bool) {
     let Settings {
         node_id: _,
         name: _,
@@ -81,10 +84,10 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings, capacity: Capaci
     inventory.setting("log_format", format!("{log_format:?}").to_lowercase());
     inventory.setting("journal_limit", journal_limit);
     inventory.setting("insecure", insecure);
-    inventory.presence("listen.web", listen.web.is_some());
+    inventory.presence("listen.web", listen.web.is_some() || (has_web && web.is_none()));
     inventory.presence("journal", journal.is_some());
     inventory.presence("hooks", hooks.is_some());
-    inventory.presence("web", web.is_some());
+    inventory.presence("web", has_web);
     inventory.presence("tls", tls.is_some());
     if let Some(tls) = tls {
         inventory.setting("tls.clients_anonymous", tls.clients_anonymous);

@@ -81,6 +81,7 @@ fn plant_fault() {
         Mutant::ACCESS
             .into_iter()
             .chain(Mutant::PATHS)
+            .chain([Mutant::NoActor])
             .find(|mutant| format!("{mutant:?}") == named),
     );
 }

@@ -268,8 +268,7 @@ async fn serve(
         tokio::spawn(web::serve(node.clone(), listener(web)?, door));
     }
     let settings = Arc::new(settings);
-    let surveyor =
-        || inventory::surveyor(settings.clone(), machine.tls.clone(), node.settings.commit);
+    let surveyor = || inventory::surveyor(settings.clone(), &machine, node.settings.commit);
     machine.surveyor.get_or_init(surveyor);
     let signals = Signals::listen()
         .map_err(|error| Error::System(format!("cannot install signal handlers: {error}")))?;

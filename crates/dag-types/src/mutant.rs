@@ -116,6 +116,8 @@ pub enum Mutant {
     MergeSkipsProperty,
     /// While the timeouts change, a takeover waits only for the shorter lease.
     ShorterLeaseAwaited,
+    /// A call into another user's mailbox is carried out without its actor.
+    NoActor,
 }
 
 impl Mutant {

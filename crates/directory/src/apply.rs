@@ -55,6 +55,7 @@ pub fn apply<V: StateView>(
         Order::DismissReport(order) => report::dismiss(&mut change, order)?,
         Order::SetHolds(order) => holds::set(&mut change, order)?,
         Order::ConfirmHolds(order) => holds::confirm(&mut change, order)?,
+        Order::IndexShares(order) => crate::shares::index(&mut change, order)?,
         Order::SetScript(order) => accounts::scripts::set(&mut change, order)?,
         Order::Join(order) => accounts::release::join(&mut change, order)?,
         Order::RestoreReleases(order) => accounts::release::restore(&mut change, order)?,

@@ -26,7 +26,7 @@ pub struct Command {
     /// What.
     #[prost(
         oneof = "Order",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32"
     )]
     pub order: Option<Order>,
 }
@@ -100,6 +100,9 @@ pub enum Order {
     /// One of the operator's Sieve scripts changes.
     #[prost(message, tag = "31")]
     SetScript(SetScript),
+    /// The index of shares changes.
+    #[prost(message, tag = "32")]
+    IndexShares(super::shares::IndexShares),
 }
 
 /// Enters mailboxes from a backup, or points their entries at another database. See [`super::placing`].

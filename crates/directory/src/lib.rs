@@ -40,6 +40,7 @@ pub mod query;
 pub mod record;
 pub mod report;
 pub mod response;
+pub mod shares;
 pub mod stamps;
 pub mod table;
 

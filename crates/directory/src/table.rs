@@ -6,6 +6,7 @@ use crate::accounts::scripts::ScriptRecord;
 use crate::accounts::{AccountRecord, DomainRecord, ForwardRecord};
 use crate::record::{MailboxCount, MailboxKey, MailboxRecord, MoveRecord};
 use crate::report::UnmergedChange;
+use crate::shares::ShareRecord;
 use crate::stamps::{MailboxStamps, PurgedAddress};
 
 dag_types::kinds! {
@@ -136,6 +137,15 @@ dag_types::kinds! {
             restore: Restore::AsSaved,
             export: Export::Own("`dagctl sieve get operator NAME`"),
             audit: Audit::Staff,
+        }
+        // hash of the identifier, mailbox
+        Shares as SHARES = 0x1e, "Index of shares" {
+            key: Key::Shared, record: ShareRecord, since: 4,
+            expiry: Expiry::Never,
+            merge: Merge::Derived,
+            restore: Restore::Derived,
+            export: Export::Derived,
+            audit: Audit::Internal,
         }
     }
 }

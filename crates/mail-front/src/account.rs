@@ -4,6 +4,9 @@ mod download;
 mod error;
 mod open;
 mod pages;
+mod shares;
+
+use std::sync::Arc;
 
 use dag_api::limits::MESSAGE_BYTES_MAX;
 use dag_client::v1::query::Condition;
@@ -17,18 +20,26 @@ use crate::slots::Slot;
 pub use download::Download;
 pub use error::{Error, Refusal, Result};
 pub use pages::{PageRequest, Pages, fetch_request};
+pub use shares::{Listing, Sharer, denied};
 
+/// A user's session in one mailbox: their own, or one that shares folders with them.
+#[derive(Clone)]
 pub struct Account<'a> {
     /// Its reads share one barrier until [`Account::require_barrier`] is called.
     pub client: Client,
+    /// The user's.
     pub address: String,
     pub place: Place,
+    /// The user's own mailbox.
+    home: Place,
+    /// Present if `place` is another user's mailbox.
+    sharer: Option<Sharer>,
     /// Present in the reading room, where any copy answers.
     pub read: Option<api::ReadOptions>,
     pub delivers: bool,
     /// The size of the largest message that the mailbox accepts, as last read; none if that failed.
     pub known_size_limit: Option<u64>,
-    _slot: Slot<'a, String>,
+    _slot: Arc<Slot<'a, String>>,
 }
 
 /// What a search found.
@@ -53,6 +64,10 @@ impl Account<'_> {
         self.client = self.client.with_one_barrier();
     }
 
+    pub fn sharer(&self) -> Option<&Sharer> {
+        self.sharer.as_ref()
+    }
+
     /// The client for changes.
     pub fn writer(&self) -> Result<Client> {
         self.read.is_none().then(|| self.client.clone()).ok_or_else(|| {
@@ -70,17 +85,6 @@ impl Account<'_> {
         listed.await.map_err(Error::of_read)
     }
 
-    /// The same, and one subfolder if there are any.
-    pub async fn folders_around(&self, path: &str) -> Result<Folders> {
-        let request = api::ListFoldersRequest {
-            read: self.read.clone(),
-            path: path.into(),
-            with_first_subfolder: true,
-            ..Default::default()
-        };
-        folders::list_as(&self.client, self.place, request).await.map_err(Error::of_read)
-    }
-
     pub async fn folder(&self, path: &str) -> Result<Option<Folder>> {
         Ok(folders::find(&self.folders_along(path).await?, path).map(|(_, folder)| folder.clone()))
     }
@@ -92,7 +96,7 @@ impl Account<'_> {
 
     pub async fn read_size_limit(&mut self) {
         let request = api::GetMailboxRequest { mailbox: None, read: self.read.clone() };
-        let response = self.client.get_mailbox(self.place.mailbox, request).await;
+        let response = self.own().client.get_mailbox(self.home.mailbox, request).await;
         self.known_size_limit = response.ok().and_then(|it| it.mailbox).map(|mailbox| {
             // An older node does not report its own limit.
             let own = mailbox.settings.unwrap_or_default().append_limit_bytes;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use dag_client::v1::{
-    CreateFolderRequest, Folder, ListFoldersRequest, ReadOptions, SpecialUse, UpdateFolderRequest,
+    CreateFolderRequest, Folder, ListFoldersRequest, ListFoldersResponse, ReadOptions, SpecialUse,
+    UpdateFolderRequest,
 };
 use dag_client::{Client, Error, FieldMask, Place, Reason};
 use unicode_normalization::UnicodeNormalization as _;
@@ -47,22 +48,36 @@ pub async fn list_as(
     place: Place,
     request: ListFoldersRequest,
 ) -> Result<Folders, Error> {
+    Ok(list_with_first_page(client, place, request).await?.0)
+}
+
+/// Also returns what the first page has besides its folders.
+pub async fn list_with_first_page(
+    client: &Client,
+    place: Place,
+    request: ListFoldersRequest,
+) -> Result<(Folders, ListFoldersResponse), Error> {
     let mut request = ListFoldersRequest { page_size: 1_000, ..request };
-    let mut by_id = HashMap::new();
+    let (mut by_id, mut first) = (HashMap::new(), None);
     loop {
-        let page = client.list_folders(place.mailbox, request.clone()).await?;
-        by_id.extend(page.folders.into_iter().map(|folder| (folder.folder_id.clone(), folder)));
-        request.page_token = page.next_page_token;
+        let mut page = client.list_folders(place.mailbox, request.clone()).await?;
+        by_id.extend(page.folders.drain(..).map(|folder| (folder.folder_id.clone(), folder)));
+        (request.page_token, request.with_sharers) = (page.next_page_token.clone(), false);
+        first.get_or_insert(page);
         if request.page_token.is_empty() {
             break;
         }
     }
     let path = |folder: &Folder| {
+        if !folder.path.is_empty() {
+            return Some(folder.path.clone());
+        }
         // Pages are read at different moments, so parents may seem to form a ring.
         let upwards = std::iter::successors(Some(folder), |it| by_id.get(&it.parent_id)).take(64);
         upwards.map(|it| it.display_name.clone()).reduce(|path, parent| format!("{parent}/{path}"))
     };
-    Ok(by_id.values().filter_map(|folder| Some((path(folder)?, folder.clone()))).collect())
+    let folders = by_id.values().filter_map(|folder| Some((path(folder)?, folder.clone())));
+    Ok((folders.collect(), first.unwrap_or_default()))
 }
 
 /// A name in the Unicode form that new folders are stored in (RFC 9051 5.1).

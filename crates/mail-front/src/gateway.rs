@@ -26,6 +26,9 @@ const CREATION_POLL: Duration = Duration::from_millis(100);
 
 pub struct Gateway {
     pub settings: Settings,
+    pub naming: mail_mime::naming::Naming,
+    /// One level and a slash. It is empty if no folders are shared.
+    pub shared_prefix: String,
     pub client: Client,
     pub members: Mutex<Members>,
     pub deliveries: dag_client::Session,
@@ -67,7 +70,10 @@ impl Gateway {
             Client::connect(members.all().iter().map(endpoint), options).context("nodes")?;
         let metrics = Metrics::new();
         let for_deliveries = || client.with_queue(&Queue::new(256, 128, 32));
+        let (naming, shared_prefix) = settings.imap.naming()?;
         Ok(Self {
+            naming,
+            shared_prefix,
             outages: Outages::new(client.clone(), metrics.unavailable_databases.clone()),
             deliveries: for_deliveries().session(),
             large_deliveries: for_deliveries(),

@@ -7,13 +7,14 @@
 //! | [`login`] | everything before the login |
 //! | [`session`], [`failure`], [`code`] | the state after it; NO, BAD or no answer; response codes |
 //! | [`select`], [`keywords`], [`idle`] | the selected folder, and its news |
-//! | [`list`], [`manage`] | folders |
-//! | [`fetch`], [`change`], [`upload`], [`append`] | messages |
+//! | [`namespace`], [`list`], [`manage`], [`acl`] | folders, their names and their rights |
+//! | [`fetch`], [`change`], [`transfer`], [`upload`], [`append`] | messages |
 //! | [`listing`], [`read_ahead`] | FETCH of many messages, and of one after another |
 //! | [`search`], [`sort`], [`thread`] | finding and ordering them |
 //! | [`departure`] | when a call to the nodes is cancelled |
 //! | [`write`], [`structure`], [`compress`] | from values to bytes |
 
+mod acl;
 mod append;
 mod change;
 mod code;
@@ -28,6 +29,7 @@ mod list;
 mod listing;
 mod login;
 mod manage;
+mod namespace;
 mod parse;
 mod read_ahead;
 mod reader;
@@ -37,6 +39,7 @@ mod session;
 mod sort;
 mod structure;
 mod thread;
+mod transfer;
 mod upload;
 mod write;
 
@@ -162,11 +165,13 @@ async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
 
 async fn carry_out(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
     match command {
-        Command::Capability => session
-            .connection
-            .line(format!("* CAPABILITY {}", login::capabilities_of(&session.account))),
+        Command::Capability => session.connection.line(format!(
+            "* CAPABILITY {}",
+            login::capabilities_of(session.gateway, &session.account)
+        )),
         Command::Id(_) => session.connection.line(login::ID),
-        Command::Namespace => session.connection.line(r#"* NAMESPACE (("" "/")) NIL NIL"#),
+        Command::Namespace => session.namespace(),
+        Command::Acl(name, acl) => session.acl(&name, acl).await?,
         Command::Compress if session.is_compressed => {
             return Err(Failure::no(Code::CompressionActive, "DEFLATE is already active"));
         }

@@ -162,7 +162,17 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
         nodes_tls,
         proxy_protocol: ProxyProtocol { from, listeners },
         auth,
-        imap: Imap { create_mailboxes, connections_per_user, proxies },
+        imap:
+            Imap {
+                create_mailboxes,
+                connections_per_user,
+                proxies,
+                separator,
+                prefix,
+                shared_prefix,
+                shared_by_local_part,
+                share_across_domains,
+            },
         lmtp: Lmtp { senders, create_mailboxes_in, delimiters, spam_fields },
         quota_warnings,
         postfix,
@@ -200,6 +210,12 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
     inventory.set("proxy_protocol.listeners", listeners.iter().filter(matters).map(|it| it.name()));
     inventory.setting("pop3.uidl_format", uidl_format);
     inventory.setting("outbox.rspamd", format_args!("{} listed", rspamd.len()));
+    inventory.setting("imap.separator", separator);
+    inventory.setting("imap.prefix", prefix);
+    let shared_prefix = shared_prefix.clone().unwrap_or_else(|| format!("Shared{separator}"));
+    inventory.setting("imap.shared_prefix", shared_prefix);
+    inventory.setting("imap.shared_by_local_part", shared_by_local_part);
+    inventory.setting("imap.share_across_domains", share_across_domains);
     inventory.setting("imap.create_mailboxes", create_mailboxes);
     inventory.setting("imap.connections_per_user", connections_per_user);
     inventory

@@ -101,6 +101,7 @@ pub async fn serve(gateway: &Gateway, connection: &mut Connection) -> io::Result
 async fn converse(gateway: &Gateway, connection: &mut Connection) -> io::Result<()> {
     let too_many = || io::Error::new(ErrorKind::InvalidData, sign_in::TOO_MANY_GUESTS);
     let mut slot = sign_in::admit(gateway, connection).ok_or_else(too_many)?;
+    let mut is_proxy = slot.is_none();
     let (end, mut account) = (Instant::now() + LOGIN_WITHIN, None::<Account<'_>>);
     capabilities(gateway, connection, None);
     connection.line("OK \"Holdfast\"");
@@ -151,6 +152,10 @@ async fn converse(gateway: &Gateway, connection: &mut Connection) -> io::Result<
                         }
                     }
                 }
+                ("XCLIENT", words, None) if is_proxy => {
+                    is_proxy = !sign_in::take_client(connection, words.iter().map(String::as_str));
+                    Ok(())
+                }
                 (_, _, None) => Err(no("", "log in first")),
                 (name, arguments, Some(account)) => {
                     Box::pin(manage(connection, account, name, arguments)).await
@@ -177,6 +182,9 @@ fn capabilities(gateway: &Gateway, connection: &mut Connection, account: Option<
     }));
     list.iter()
         .for_each(|(name, value)| connection.line(format_args!("\"{name}\" {}", string(value))));
+    if gateway.settings.imap.proxies.contains(connection.peer) && account.is_none() {
+        connection.line("\"XCLIENT\"");
+    }
     if gateway.certificate.is_some() && !connection.has_tls && account.is_none() {
         connection.line("\"STARTTLS\"");
     }

@@ -132,7 +132,7 @@ impl Sender {
                 Ok(Verdict::Accepted) => String::new(),
                 Ok(Verdict::Refused(why)) => why,
                 Err(error) => {
-                    let (kind, error) = (outgoing.kind().as_str_name(), format!("{error:#}"));
+                    let (kind, error) = (format!("{:?}", outgoing.kind()), format!("{error:#}"));
                     tracing::warn!(%mailbox, kind, error, "cannot send from the outbox; it is tried again later");
                     count("deferred");
                     self.has_failed.store(true, Ordering::Relaxed);

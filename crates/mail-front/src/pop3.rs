@@ -4,11 +4,9 @@
 //! | --- | --- |
 //! | [`command`] | from a line to a command |
 //! | [`maildrop`] | the INBOX as it was at the login, and its changes at the end |
-//! | [`uidl`] | how a message's unique ID is written |
 
 mod command;
 mod maildrop;
-mod uidl;
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -18,7 +16,6 @@ use tokio::time::{Instant, timeout_at};
 
 use self::command::Command;
 use self::maildrop::Maildrop;
-pub use self::uidl::UidlFormat;
 use crate::account::{self, Account};
 use crate::auth::{Attempt, Service};
 use crate::connection::{Connection, printable};
@@ -109,7 +106,8 @@ async fn log_in<'a>(
         io::Error::new(ErrorKind::InvalidData, format!("[SYS/TEMP] {}", sign_in::TOO_MANY_GUESTS))
     };
     let slot = sign_in::admit(gateway, connection).ok_or_else(too_many)?;
-    connection.line("+OK Holdfast");
+    let mut is_proxy = slot.is_none();
+    connection.line(if is_proxy { "+OK [XCLIENT] Holdfast" } else { "+OK Holdfast" });
     let (end, mut user) = (Instant::now() + LOGIN_WITHIN, None);
     loop {
         let line = timeout_at(end, connection.read_line(GUEST_BYTES)).await??;
@@ -142,6 +140,10 @@ async fn log_in<'a>(
                     }
                     Ok(Command::User(name)) => {
                         user = Some(name);
+                        connection.line("+OK");
+                    }
+                    Ok(Command::Xclient(words)) if is_proxy => {
+                        is_proxy = !sign_in::take_client(connection, words.split(' '));
                         connection.line("+OK");
                     }
                     Ok(_) => connection.line("-ERR log in first"),
@@ -240,7 +242,11 @@ async fn execute(
             }
             connection.line("+OK");
         }
-        Command::Stls | Command::User(_) | Command::Pass(_) | Command::Auth(..) => {
+        Command::Stls
+        | Command::User(_)
+        | Command::Pass(_)
+        | Command::Auth(..)
+        | Command::Xclient(_) => {
             return Err("already logged in".into());
         }
     }

@@ -11,6 +11,8 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use certificates::{ServerCertificate, Source};
 use ipnet::IpNet;
+use mail_mime::naming::Naming;
+use mail_mime::uidl::UidlFormat;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
@@ -78,7 +80,12 @@ impl Listen {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Pop3 {
-    pub uidl_format: crate::pop3::UidlFormat,
+    #[serde(deserialize_with = "uidl_format")]
+    pub uidl_format: UidlFormat,
+}
+
+fn uidl_format<'de, D: serde::Deserializer<'de>>(from: D) -> Result<UidlFormat, D::Error> {
+    String::deserialize(from)?.parse().map_err(serde::de::Error::custom)
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -172,6 +179,28 @@ pub struct Imap {
     pub create_mailboxes: bool,
     pub connections_per_user: usize,
     pub proxies: Networks,
+    pub separator: String,
+    pub prefix: String,
+    /// By default, `Shared` and the separator.
+    pub shared_prefix: Option<String>,
+    pub shared_by_local_part: bool,
+    pub share_across_domains: bool,
+}
+
+impl Imap {
+    /// Also returns the shared prefix, with a slash for its separator.
+    pub fn naming(&self) -> anyhow::Result<(Naming, String)> {
+        let naming = Naming::new(&self.separator, &self.prefix);
+        let naming =
+            naming.map_err(|why| anyhow::anyhow!("imap.separator or imap.prefix: {why}"))?;
+        let shared =
+            self.shared_prefix.as_ref().map_or(Some("Shared/".into()), |it| naming.level(it));
+        let is_free = |it: &String| it.is_empty() || (it != naming.prefix() && it != "INBOX/");
+        let shared = shared.filter(is_free).context(
+            "imap.shared_prefix must be empty, or a name of its own and the separator, such as Shared/",
+        )?;
+        Ok((naming, shared))
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -267,7 +296,16 @@ impl Default for Auth {
 
 impl Default for Imap {
     fn default() -> Self {
-        Self { create_mailboxes: false, connections_per_user: 100, proxies: Networks::default() }
+        Self {
+            create_mailboxes: false,
+            connections_per_user: 100,
+            proxies: Networks::default(),
+            separator: "/".into(),
+            prefix: String::new(),
+            shared_prefix: None,
+            shared_by_local_part: false,
+            share_across_domains: false,
+        }
     }
 }
 
@@ -312,6 +350,7 @@ impl Settings {
              with at most {SOCKET_PATH_BYTES_MAX} bytes and no colon"
         );
         ensure!(tls.is_some() || listen.imaps.is_none(), "listen.imaps requires a [tls] section");
+        settings.imap.naming()?;
         ensure!(tls.is_some() || listen.pop3s.is_none(), "listen.pop3s requires a [tls] section");
         ensure!(
             tls.is_some() || settings.insecure || !has_logins,

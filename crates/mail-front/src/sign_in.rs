@@ -51,6 +51,16 @@ pub fn admit<'a>(
     }
 }
 
+/// Takes the client's address from the arguments of a trusted proxy's XCLIENT, as Dovecot sends it. Returns whether it
+/// had one.
+pub fn take_client<'w>(
+    connection: &mut Connection,
+    mut words: impl Iterator<Item = &'w str>,
+) -> bool {
+    let address = words.find_map(|it| it.strip_prefix("ADDR=")?.parse::<std::net::IpAddr>().ok());
+    address.inspect(|it| connection.peer = it.to_canonical()).is_some()
+}
+
 pub fn takes_passwords(gateway: &Gateway, connection: &Connection) -> bool {
     connection.has_tls || gateway.settings.insecure
 }

@@ -24,9 +24,10 @@ mod patience;
 mod response;
 mod server;
 mod session;
+mod siblings;
 mod silence;
 
-pub use account::{Access, Account, Bodies, FolderList, Listing};
+pub use account::{Access, Account, Bodies, FolderList, Listing, Ports};
 pub use connect::Fingerprint;
 pub use error::{Error, Refusal};
 pub use folders::{Folder, Role};

@@ -14,7 +14,7 @@ pub(crate) mod keywords;
 pub(crate) mod known;
 pub(crate) mod mailbox;
 mod manifest;
-mod names;
+pub(crate) mod names;
 pub mod report;
 mod roles;
 pub(crate) mod subscriptions;
@@ -44,6 +44,7 @@ use self::mailbox::{Target, content};
 pub use self::report::Report;
 use self::report::{Files, Ignored, Mode};
 use self::subscriptions::{Subscriber, Subscriptions};
+use crate::belongings::{Belongings, WHOLE_USER};
 use crate::files::{Extras, FolderFacts, Item, Kind, Ledger, Mail, Numbers, Sorter, Survey, Tally};
 
 /// Mails that are read ahead.
@@ -73,6 +74,8 @@ pub struct Import<'a> {
     pub mailbox: Option<String>,
     /// Where it is noted what came.
     pub records: &'a Path,
+    /// The report gets the user's belongings.
+    pub whole_user: bool,
     /// What is taken from the manifest of an export.
     pub requested: Requested,
 }
@@ -145,14 +148,21 @@ impl Import<'_> {
         if found.extras.lists_subscriptions == Some(true) {
             work.target.subscriptions = Some(found.extras.subscriptions.clone());
         }
-        let Extras { manifest, has_export, subscriptions, not_applied, source, .. } =
+        let Extras { manifest, has_export, subscriptions, not_applied, source, belongings, .. } =
             std::mem::take(&mut found.extras);
         let excludes = &*found.scope.excludes_folder.clone();
         let (of_folders, names) =
             subscriptions.into_iter().partition(|path| folders.iter().any(|(it, _)| it == path));
-        let subscriptions =
-            Subscriptions { folders: of_folders, names, are_verified: manifest.is_some() };
+        let subscriptions = Subscriptions {
+            folders: of_folders,
+            names,
+            are_verified: manifest.is_some() || self.whole_user,
+        };
         work.report.not_applied = not_applied;
+        if self.whole_user {
+            work.report.not_applied.retain(|(_, why)| !why.ends_with(WHOLE_USER));
+            work.report.belongings = Some(Belongings { source: source.clone(), ..belongings });
+        }
         work.know(&folders);
         let changes = match has_export {
             true => work.plan_manifest(manifest, excludes).await.map_err(unreadable)?,

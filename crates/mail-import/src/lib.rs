@@ -15,6 +15,7 @@
 
 pub mod accounts;
 pub mod aliases;
+pub mod belongings;
 pub mod files;
 pub mod imap;
 pub mod import;

@@ -32,7 +32,8 @@ use self::from_files::FromFiles;
 use self::listing::Sightings;
 use self::record::Record;
 use self::verify::MovedMessages;
-use crate::imap::{Account, Error, Folder, Role, State};
+use crate::belongings::{Belongings, WHOLE_USER};
+use crate::imap::{Account, Error, Folder, Ports, Role, State};
 use crate::import::brought::record as record_of;
 use crate::import::exclusions::Exclusions;
 use crate::import::mailbox::Target;
@@ -66,6 +67,8 @@ pub struct Sync<'a> {
     pub allowed_deletions: u64,
     /// The server's sizes are only estimates.
     pub ignores_sizes: bool,
+    /// With these, the report gets the user's belongings.
+    pub whole_user: Option<Ports>,
     /// Counts the messages.
     pub progress: &'a dyn Fn(Event),
 }
@@ -176,6 +179,18 @@ impl Sync<'_> {
             report: Report::default(),
         };
         run.rounds(account).await?;
+        if let Some(ports) = self.whole_user {
+            let present =
+                run.visits.values().filter(|it| matches!(it.condition, Condition::Present(_)));
+            let folders = Vec::from_iter(present.map(|it| it.folder.clone()));
+            let placed = |folder| {
+                let number = run.number(&folder);
+                (folder, run.target.levels(number).to_vec())
+            };
+            let found = account.belongings(folders.into_iter().map(placed).collect(), ports).await;
+            run.report.belongings = Some(Belongings { source: self.source.clone(), ..found });
+            run.subscriptions.are_verified = true;
+        }
         let Run { mut target, mut record, visits, subscriptions, mut report, .. } = run;
         let mut removals = Vec::new();
         for (name, visit) in visits {
@@ -269,11 +284,14 @@ impl Run<'_> {
                 self.subscriptions.folders.insert(self.target.levels(number).to_vec());
             }
         }
-        let features = [(list.has_rights, "folder rights"), (list.has_quotas, "quotas")];
-        let skipped = features.into_iter().filter(|(is_offered, _)| *is_offered);
-        let why = "the server supports them, but they are not imported";
-        self.report.not_applied =
-            skipped.map(|(_, what)| (what.to_owned(), why.to_owned())).collect();
+        let features = [
+            (list.has_rights, "folder rights"),
+            (list.has_quotas, "quotas"),
+            (true, "Sieve scripts"),
+        ];
+        let skipped = features.into_iter().filter(|it| it.0 && self.sync.whole_user.is_none());
+        let why = format!("any that the user has are not imported; {WHOLE_USER}");
+        self.report.not_applied = skipped.map(|(_, what)| (what.to_owned(), why.clone())).collect();
         folders.sort_by_key(|folder| (folder.is_view(), folder.role == Some(Role::Flagged)));
         if folders.iter().any(Folder::is_view) {
             self.sightings.get_or_insert_default();

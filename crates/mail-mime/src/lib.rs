@@ -41,6 +41,7 @@ mod fold;
 mod header;
 mod html;
 mod lines;
+pub mod naming;
 pub mod order;
 mod parameters;
 mod preview;
@@ -51,6 +52,7 @@ mod structure;
 mod text;
 mod thread;
 mod transfer;
+pub mod uidl;
 mod utf7;
 mod words;
 

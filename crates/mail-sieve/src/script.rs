@@ -49,6 +49,10 @@ impl Value {
 impl Script {
     /// Fails with the first error.
     pub fn compile(text: &str) -> Result<Self> {
+        // With lines that end in CR alone, a comment would otherwise hide the rest of the script.
+        if text.contains('\r') && !text.contains('\n') {
+            return Self::compile(&text.replace('\r', "\n"));
+        }
         let mut checker = Checker {
             extensions: Vec::new(),
             variables: BTreeMap::new(),

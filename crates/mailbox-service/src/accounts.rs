@@ -13,7 +13,7 @@
 
 mod batch;
 mod change;
-mod input;
+pub(super) mod input;
 mod read;
 mod scripts;
 

@@ -123,6 +123,8 @@ impl MailboxServer {
                 now: (self.node.wall().0 / 1_000) as i64,
                 ..Default::default()
             },
+            naming: mail_mime::naming::Naming::new(&filter.separator, &filter.prefix)
+                .map_err(|why| Problem::new(Reason::InvalidRequest, why).check("filter"))?,
             trial: None,
         })
     }

@@ -5,6 +5,7 @@ use dag_api::{BadMessage, Problem};
 use dag_node::request::text::{PageToken, folder_id, need_folder_id, page_size, parse_folder_id};
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::DagVersion;
+use dag_types::DatabaseId;
 use mailbox::command::{
     CreateFolder, DeleteFolder, NUMBERS_ARE_GUARDED, RenameInbox, SubscribeName, UpdateFolder,
     id_bytes,
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 
 use super::settings::unknown_field;
 use super::{Carried, MailboxServer, Place, Seen, check_live, unexpected};
-use crate::names;
+use crate::{names, sharing};
 
 impl MailboxServer {
     pub(super) async fn folders(
@@ -27,6 +28,10 @@ impl MailboxServer {
         let actor = super::actor(request.mailbox.as_ref());
         let page = PageToken::of_query(&["folders", &place.mailbox.to_string()]);
         let (after, size) = (page.read(&request.page_token)?, page_size(request.page_size));
+        // A user's own folders are listed even while this node has no copy of the directory.
+        let directory = || self.node.group(DatabaseId::DIRECTORY).map(|it| it.view());
+        let names = request.with_shares.then(directory).transpose()?;
+        let sharers = request.with_sharers.then(directory).and_then(Result::ok);
         let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             if let Err(problem) = check_live(view, place)? {
                 return Ok(Err(problem));
@@ -43,21 +48,41 @@ impl MailboxServer {
                 }
             };
             let mut visible = Vec::with_capacity(folders.items.len());
-            for folder in folders.items {
-                let has = query::rights_of(&view, place.mailbox, folder.id, &actor);
-                if actor.is_empty() || has? & rights::LOOKUP != 0 {
+            for folder in folders.items.drain(..) {
+                let (id, mut folder) = (folder.id, api_folder(folder));
+                if actor.is_empty() && !request.with_shares {
                     visible.push(folder);
+                    continue;
                 }
+                let has = query::rights_of(&view, place.mailbox, id, &actor)?;
+                if has & rights::LOOKUP == 0 {
+                    continue;
+                }
+                folder.path = query::folder_path(&view, place.mailbox, id)?.unwrap_or_default();
+                folder.actor_rights = rights::letters(has);
+                if let Some(directory) = names.as_deref().filter(|_| has & rights::ADMINISTER != 0)
+                {
+                    let table = query::rights_table(&view, place.mailbox, id)?;
+                    match sharing::named(directory, place.mailbox, table) {
+                        Ok(shares) => folder.shares = shares,
+                        Err(problem) => return Ok(Err(problem)),
+                    }
+                }
+                visible.push(folder);
             }
-            folders.items = visible;
-            Ok(Ok(folders))
+            let mut response = api::ListFoldersResponse { folders: visible, ..Default::default() };
+            let added =
+                sharers.as_deref().filter(|_| actor.is_empty()).map_or(Ok(()), |directory| {
+                    sharing::add_sharers(directory, place.mailbox, &mut response)
+                });
+            Ok(added.map(|()| (response, folders.next)))
         });
-        let Seen { value, token, staleness } = read.await?;
+        let Seen { value: (response, next), token, staleness } = read.await?;
         Ok(api::ListFoldersResponse {
-            next_page_token: page.write(value.next),
-            folders: value.items.into_iter().map(api_folder).collect(),
+            next_page_token: page.write(next),
             token,
             staleness,
+            ..response
         })
     }
 
@@ -286,6 +311,9 @@ pub(super) fn api_folder(folder: query::Folder) -> api::Folder {
         subscribed: folder.subscribed,
         vanished_floor: folder.vanished_floor,
         profile_modseq: folder.profile_modseq,
+        path: String::new(),
+        actor_rights: String::new(),
+        shares: Vec::new(),
     }
 }
 

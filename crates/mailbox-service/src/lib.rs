@@ -55,6 +55,7 @@ mod scripts;
 mod search;
 mod session;
 mod settings;
+mod sharing;
 mod slow_commits;
 mod stage;
 pub mod stored;
@@ -487,6 +488,7 @@ fn check_owner(place: Place, mailbox: &query::Mailbox, actor: &[String]) -> Resu
 
 /// For whom it is done.
 fn actor(mailbox: Option<&api::MailboxRef>) -> Vec<String> {
+    let mailbox = mailbox.filter(|_| !dag_types::Mutant::NoActor.planted());
     mailbox.map(|mailbox| mailbox.actor.clone()).unwrap_or_default()
 }
 

@@ -5,7 +5,7 @@ use dag_api::{BadMessage, Problem, Reason};
 use dag_node::node::Node;
 use dag_node::request::text::need_folder_id;
 use dag_node::store::machine::View;
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::accounts::release;
 use mailbox::command::{FlagAction, SetRights, id_bytes};
 use mailbox::{Outcome, query, rights};
@@ -61,15 +61,27 @@ impl MailboxServer {
     ) -> Result<api::SetFolderRightsResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
         let action = action(request.operation())?;
-        let entry = request.entry.ok_or_else(|| super::missing("entry"))?;
+        let entry = request.entry.clone().ok_or_else(|| super::missing("entry"))?;
         let bad = BadMessage { field: "rights", wanted: "letters of lrswipkxtea" };
-        let set = SetRights {
+        let mut set = SetRights {
             mailbox_id: id_bytes(place.mailbox),
             folder: need_folder_id(&request.folder_id)?,
             identifier: entry.identifier,
             action: action.into(),
             rights: rights::parse(&entry.rights).map_err(|_| bad)?,
         };
+        let gives = set.rights != 0 && action != FlagAction::Remove;
+        if !request.grantee.is_empty() {
+            self.node.check_dag_version(DagVersion::PROPERTIES)?;
+            set.identifier = self.grantee(place.mailbox, &request, gives).await?;
+        }
+        if request.dry_run {
+            let done = self.check_change(request.mailbox.as_ref(), place, set.into(), deadline);
+            return Ok(api::SetFolderRightsResponse { token: done.await?, ..Default::default() });
+        }
+        if gives && self.node.dag_version() >= DagVersion::PROPERTIES {
+            self.index_share(place.mailbox, &set.identifier).await;
+        }
         let request_id = &request.request_id;
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, set, deadline);
         let Carried { outcome, token, replayed } = carried.await?;
@@ -91,6 +103,7 @@ pub(super) fn check_actor(
     mailbox: MailboxId,
     actor: &[String],
 ) -> Result<(), Problem> {
+    super::sharing::check_current(node, actor)?;
     let addresses = actor.iter().filter(|identifier| identifier.contains('@'));
     for forms in addresses.filter_map(|identifier| locate::forms(identifier).ok()) {
         let view = node.group(DatabaseId::DIRECTORY)?.view();

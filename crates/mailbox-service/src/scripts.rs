@@ -62,12 +62,8 @@ impl MailboxServer {
         let (mailbox_id, change, name) = (id_bytes(place.mailbox), request.change, request.name);
         let change = ChangeScript { mailbox_id, change, name, text, activates: request.activate };
         if request.dry_run {
-            let command = Command::new("dry-run", self.node.wall(), change.into());
-            let command = command.on_behalf_of(actor(request.mailbox.as_ref()));
-            return match self.outcome_of(place, command, deadline).await? {
-                Some(Outcome::Rejected(why)) => Err(status::mailbox(&why, place.database)),
-                _ => Ok(api::ChangeScriptResponse::default()),
-            };
+            let done = self.check_change(request.mailbox.as_ref(), place, change.into(), deadline);
+            return done.await.map(|token| api::ChangeScriptResponse { token, replayed: false });
         }
         let carried =
             self.carry_out_for(request.mailbox.as_ref(), &request.request_id, change, deadline);
@@ -95,17 +91,33 @@ impl MailboxServer {
         }
     }
 
+    /// Fails as an operation would, and changes nothing. A client accepts no response without the token.
+    pub(super) async fn check_change(
+        &self,
+        mailbox: Option<&api::MailboxRef>,
+        place: Place,
+        operation: mailbox::Operation,
+        deadline: Instant,
+    ) -> Result<Option<api::CommitToken>, Problem> {
+        let command = Command::new("dry-run", self.node.wall(), operation);
+        let seen = self.outcome_of(place, command.on_behalf_of(actor(mailbox)), deadline).await?;
+        match seen.value {
+            Some(Outcome::Rejected(why)) => Err(status::mailbox(&why, place.database)),
+            _ => Ok(seen.token),
+        }
+    }
+
     /// Applies a command to a snapshot, so that a dry run has the result of the real rules.
     async fn outcome_of(
         &self,
         place: Place,
         command: Command,
         deadline: Instant,
-    ) -> Result<Option<Outcome>, Problem> {
+    ) -> Result<Seen<Option<Outcome>>, Problem> {
         let applied = move |view: View<'_>| {
             Ok(Ok(mailbox::apply(&view, LogId::default(), &command)?.response.outcome))
         };
-        Ok(self.read(place, None, deadline, applied).await?.value)
+        self.read(place, None, deadline, applied).await
     }
 
     pub(super) async fn try_script(
@@ -147,7 +159,7 @@ impl MailboxServer {
         let delivery = Deliver { delivery_id, recipients, versions, content, ..Deliver::default() };
         let command = Command::new("", self.node.wall(), delivery.into());
         let Some(Outcome::Delivered(mut delivered)) =
-            self.outcome_of(place, command, deadline).await?
+            self.outcome_of(place, command, deadline).await?.value
         else {
             return Err(unexpected(place.database));
         };

@@ -84,7 +84,12 @@ fn find_and_sync(
         Err(problem) => return Ok(Err(problem)),
     };
     let source = FolderState::new(view, token, place.mailbox, &folder)?;
-    Ok(Ok(api::SyncFolderResponse { path, ..since(&source, place, request)? }))
+    let mut response = api::SyncFolderResponse { path, ..since(&source, place, request)? };
+    if let Some(folder) = response.folder.as_mut().filter(|_| !actor.is_empty()) {
+        let has = query::rights_of(&view, place.mailbox, id, &actor)?;
+        folder.actor_rights = mailbox::rights::letters(has);
+    }
+    Ok(Ok(response))
 }
 
 /// The id of the folder at a path, and the path as it is stored.

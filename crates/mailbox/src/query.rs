@@ -33,8 +33,8 @@ pub use bodies::{Body, BodyRow, body_rows, get_body, list_bodies};
 pub use changes::{Change, ChangeKind, Changes, ChangesSince, FeedPosition, changes_since};
 pub use filters::{Outgoing, active_script, get_script, has_mark, list_outgoing, list_scripts};
 pub use folders::{
-    FolderChange, FolderChanges, folder_changes_since, folder_with_use, list_subscribed_names,
-    rights_of, rights_table,
+    FolderChange, FolderChanges, folder_changes_since, folder_with_use, list_rights,
+    list_subscribed_names, rights_of, rights_table,
 };
 pub use items::{Item, get_item, list_items};
 pub use manifest::manifest_rows;

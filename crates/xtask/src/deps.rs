@@ -94,7 +94,16 @@ const EDGES: &[(&str, &[&str])] = &[
     ("mail-index", &["dag-types"]),
     (
         "mail-import",
-        &["certificates", "dag-admin", "dag-api", "dag-client", "files", "mail-mime", "units"],
+        &[
+            "certificates",
+            "dag-admin",
+            "dag-api",
+            "dag-client",
+            "files",
+            "mail-mime",
+            "mail-sieve",
+            "units",
+        ],
     ),
     ("mail-mime", &["dag-api"]),
     ("mail-sieve", &["mail-mime"]),

@@ -17,6 +17,7 @@ use crate::front_client::{PASSWORD, Wire, dial, free_addresses, user};
 use crate::scale::dovecot::{self, Dovecot};
 use crate::series::Series;
 
+const RIVALS: [&str; 2] = ["Holdfast", "Dovecot"];
 const SESSIONS: usize = 64;
 /// The users with 10,000 and with 100,000 messages.
 const DOWNLOADER: usize = 300;
@@ -37,12 +38,13 @@ fn script() -> String {
     format!("require [\"fileinto\", \"mailbox\"];\n{}", String::from_iter((1..=20).map(rule)))
 }
 
-/// Takes a figure of Holdfast and of Dovecot in each round, and their ratio.
-async fn in_turn(
+/// Takes a figure of two rivals in each round, and their ratio.
+pub(super) async fn in_turn(
+    [one, other]: [&str; 2],
     what: &str,
     take: impl AsyncFn(usize, u64) -> anyhow::Result<f64>,
 ) -> anyhow::Result<[Series; 3]> {
-    let mut all = ["Holdfast", "Dovecot", "Holdfast / Dovecot"]
+    let mut all = [one, other, &format!("{one} / {other}")]
         .map(|name| Series { name: format!("{name}, {what}"), values: Vec::new() });
     for round in 1..=ROUNDS {
         let (ours, theirs) = (take(0, round).await?, take(1, round).await?);
@@ -51,7 +53,11 @@ async fn in_turn(
     Ok(all)
 }
 
-async fn start(folder: &Path, gateway: SocketAddr, more: &str) -> anyhow::Result<Dovecot> {
+pub(super) async fn start(
+    folder: &Path,
+    gateway: SocketAddr,
+    more: &str,
+) -> anyhow::Result<Dovecot> {
     let program = dovecot::find().context("it needs Dovecot 2.3 with Sieve and POP3")?;
     let settings = |folder: &Path| {
         fs::write(folder.join("rules.sieve"), script())?;
@@ -78,7 +84,8 @@ pub async fn filters(
     let rate = async |server: usize, round| {
         lmtp_rate([gateway.lmtp, dovecot.lmtp][server], SESSIONS, 100 + round, seconds).await
     };
-    let rates = in_turn("4 KB mails a second through 20 rules by 64 LMTP sessions", rate).await?;
+    let rates =
+        in_turn(RIVALS, "4 KB mails a second through 20 rules by 64 LMTP sessions", rate).await?;
     for imap in [gateway.imap, dovecot.imap] {
         let mut wire = Wire::imap(dial(imap).await?, 0).await?;
         wire.command("SELECT \"Folder 20\"").await.context("the script has not run")?;
@@ -122,7 +129,8 @@ pub async fn pop3(arena: &Arena, by: &Authority, folder: &Path) -> anyhow::Resul
     };
     let download = async |server, _| session(server, DOWNLOADER, 10_000, 10_000).await;
     let login = async |server, _| session(server, KEEPER, 100_000, 0).await;
-    let download = in_turn("ms to download 10,000 messages by POP3", download).await?;
-    let login = in_turn("ms for a login with STAT and UIDL of 100,000 messages", login).await?;
+    let download = in_turn(RIVALS, "ms to download 10,000 messages by POP3", download).await?;
+    let login =
+        in_turn(RIVALS, "ms for a login with STAT and UIDL of 100,000 messages", login).await?;
     Ok([download, login].concat())
 }

@@ -11,6 +11,7 @@ pub mod front_pop3;
 pub mod front_reads;
 pub mod front_releases;
 pub mod front_rfc9051;
+pub mod front_sharing;
 pub mod front_sieve;
 pub mod outages;
 pub mod probe_mailboxes;

@@ -46,3 +46,4 @@ pub mod source_trees;
 pub mod sources;
 pub mod status_page;
 pub mod users;
+pub mod whole_user;

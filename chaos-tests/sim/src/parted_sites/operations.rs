@@ -278,6 +278,7 @@ impl<'a, 'w> Operator<'a, 'w> {
                     entry,
                     operation,
                     request_id,
+                    ..Default::default()
                 };
                 call!(self, database, set_folder_rights, request).map(drop)
             }

@@ -26,7 +26,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Rows expire all the time, so only every so many looks remove them. A deleted folder does not wait for that,
 /// because its messages cannot be recovered before they are swept.
 const LOOKS_PER_EXPIRY: u64 = 30;
-/// So many looks lie between two surveys of the outbox.
+/// So many looks lie between two surveys of the outbox and of the shares.
 const LOOKS_PER_SURVEY: u64 = 5;
 /// How long one sweep may take.
 const STEP: Duration = Duration::from_secs(5);
@@ -37,13 +37,16 @@ const EXPIRY_LAG_MAX_MS: u64 = 60_000;
 
 /// Sweeps the databases that are mounted here, until the node is stopped.
 pub async fn run(node: Arc<Node>) {
-    let mut looks = 0_u64;
+    let (mut looks, mut unused_shares) = (0_u64, Default::default());
     // A body is erased only after a sweep has removed it.
     let allowed = node.settings.erasure.deadline.0 / 24;
     let looks_per_expiry = (allowed.as_secs() / INTERVAL.as_secs()).clamp(1, LOOKS_PER_EXPIRY);
     while node.pause(INTERVAL).await {
         looks += 1;
         let (Ok(member), Some(control)) = (node.member(), node.control()) else { continue };
+        if looks.is_multiple_of(LOOKS_PER_SURVEY) {
+            unused_shares = super::shares::compare(&node, &unused_shares).await.unwrap_or_default();
+        }
         for database in control.databases.iter().filter(|db| db.is_mailbox_database()) {
             let group = member.registry.get(database.id()).filter(|it| it.serving().is_ok());
             if looks.is_multiple_of(LOOKS_PER_SURVEY) {

@@ -8,6 +8,7 @@ mod lifecycle;
 pub mod plan;
 mod restore;
 mod retention;
+mod share;
 mod usage;
 
 use dag_admin::addresses::domain_key;
@@ -122,6 +123,11 @@ pub enum MailboxCommand {
     /// message is added twice, so an interrupted join can be run again. Folders keep their rights,
     /// and a litigation hold applies to both mailboxes afterwards.
     Join(join::JoinArgs),
+    /// Show or change who can use the folders of a mailbox
+    ///
+    /// Without --with, this lists what the mailbox shares, and what others share with its user. A public folder is a
+    /// mailbox without an account that is shared with anyone.
+    Share(share::ShareArgs),
     /// List all mailbox addresses
     List {
         /// List only the mailboxes in this database
@@ -194,6 +200,7 @@ pub async fn run(command: MailboxCommand, admin: &Admin, form: Form) -> Result {
             lifecycle::change_addresses(request, plan, admin, form).await
         }
         M::Restore(args) => restore::run(&args, admin, form).await,
+        M::Share(args) => share::run(args, admin, form).await,
         M::Join(args) => join::run(args, admin, form).await,
         M::Move(args) => lifecycle::relocate(args, admin, form).await,
     }

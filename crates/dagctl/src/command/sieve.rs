@@ -105,6 +105,12 @@ pub struct TestArgs {
     /// Treat the message as one that the spam filter has marked
     #[arg(long)]
     spam: bool,
+    /// The gateway's imap.separator
+    #[arg(long, default_value = "/")]
+    separator: String,
+    /// The gateway's imap.prefix
+    #[arg(long, default_value = "", hide_default_value = true)]
+    prefix: String,
 }
 
 #[derive(Serialize)]
@@ -241,7 +247,13 @@ async fn test(args: TestArgs, admin: &Admin, form: Form) -> Result {
         text: args.script.as_deref().map(read_script).transpose()?,
         envelope_from: args.from.unwrap_or_else(|| sender_of(&content)),
         envelope_to: args.to.unwrap_or_else(|| args.address.clone()),
-        filter: Some(api::Filter { delimiters: "+".into(), spam: args.spam, ..Default::default() }),
+        filter: Some(api::Filter {
+            delimiters: "+".into(),
+            spam: args.spam,
+            separator: args.separator,
+            prefix: args.prefix,
+            ..Default::default()
+        }),
         content: content.into(),
     };
     let tested = connect(admin).await?.test_script(args.address.as_str(), request).await;

@@ -60,7 +60,7 @@ pub enum UserCommand {
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Restrict the services that an account may use, and the networks that it may log in from
+    /// Set the services that an account may use, the networks that it may log in from, and its groups
     Set {
         /// Address or mailbox ID of the account
         #[arg(value_parser = name)]
@@ -131,6 +131,19 @@ pub struct Restrictions {
     /// Networks from which logins are allowed, for example 192.0.2.0/24,2001:db8::/32, or all
     #[arg(long, value_name = "LIST", value_parser = list)]
     networks: Option<TextList>,
+    /// Groups of its domain, for shared folders, for example staff,sales, or none
+    #[arg(long, value_name = "LIST", value_parser = groups)]
+    groups: Option<TextList>,
+}
+
+fn groups(text: &str) -> Result<TextList, String> {
+    let items =
+        Vec::from_iter(text.split([',', ' ']).filter(|it| !it.is_empty()).map(String::from));
+    match &items[..] {
+        [] => Err("the list is empty; write `none` to leave all groups".into()),
+        [one] if one == "none" => Ok(TextList::default()),
+        _ => Ok(TextList { items }),
+    }
 }
 
 /// Accounts to which the same is done.
@@ -219,12 +232,16 @@ pub async fn run(command: UserCommand, admin: &Admin, form: Form) -> Result {
         UserCommand::Passwd { address, password, how } => {
             passwd(address, password, how, admin, form).await
         }
-        UserCommand::Set { address, restrictions: Restrictions { services, networks }, how } => {
-            if services.is_none() && networks.is_none() {
+        UserCommand::Set {
+            address,
+            restrictions: Restrictions { services, networks, groups },
+            how,
+        } => {
+            if services.is_none() && networks.is_none() && groups.is_none() {
                 return Err(Failure::new(Exit::Usage, "No change was specified.")
                     .next(format!("dagctl user set {} --services imap", quoted(&address))));
             }
-            let change = AccountChange { services, networks, ..Default::default() };
+            let change = AccountChange { services, networks, groups, ..Default::default() };
             let args = ManyArgs { addresses: vec![address], how };
             change_all(args, change, "changed", admin, form).await
         }
@@ -292,6 +309,7 @@ async fn add(args: AddArgs, admin: &Admin, form: Form) -> Result {
         disabled: args.disabled.then_some(true),
         services: restrictions.services,
         networks: restrictions.networks,
+        groups: restrictions.groups,
         database_id: database.map_or(0, |id| id.0),
         ..AccountChange::default()
     };

@@ -26,10 +26,12 @@ pub enum ExportForm {
     Mbox,
     /// A directory with cur, new and tmp. Preserves flags
     Maildir,
+    /// A home directory for Dovecot, with UIDs, subscriptions, rights and scripts
+    Dovecot,
 }
 
 /// Keywords that a Maildir has letters for.
-const MAILDIR_KEYWORDS: usize = 26;
+pub const MAILDIR_KEYWORDS: usize = 26;
 
 const FLAGS: [(SystemFlag, &str, char); 5] = [
     (SystemFlag::Answered, "\\Answered", 'R'),
@@ -78,7 +80,7 @@ impl Target {
                 Place::Files
             }
             ExportForm::Mbox => Place::Mbox(BufWriter::new(File::create_new(into)?)),
-            ExportForm::Maildir => {
+            ExportForm::Maildir | ExportForm::Dovecot => {
                 for part in ["cur", "new", "tmp"] {
                     fs::create_dir_all(into.join(part))?;
                 }

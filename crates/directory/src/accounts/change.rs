@@ -252,6 +252,10 @@ fn changed(
     set((&mut new.services, &mut new.services_at), services, stamp);
     let networks = item.networks.as_ref().map(|list| &list.items);
     set((&mut new.networks, &mut new.networks_at), networks, stamp);
+    if let Some(groups) = item.groups.as_ref().filter(|it| it.items != old.groups) {
+        new.groups.clone_from(&groups.items);
+        new.groups_at = Some(stamp.after(old.groups_at.unwrap_or(old.existence_at)));
+    }
     change_app_passwords(&mut new, item, stamp)?;
     if new != *old {
         // The time keeps a version from returning with other content after changes were lost.

@@ -76,6 +76,7 @@ impl Reader {
                 | Table::Feed
                 | Table::Report
                 | Table::Releases
+                | Table::Shares
                 | Table::Histories => {}
             }
             if next.is_none() {
@@ -316,6 +317,8 @@ fn join(current: &AccountRecord, old: &AccountRecord) -> AccountRecord {
         app_entries: _,
         apps_forgotten_at,
         deletions,
+        groups,
+        groups_at,
     } = old;
     let mut new = current.clone();
     new.existence_at = current.existence_at.max(*existence_at);
@@ -324,6 +327,9 @@ fn join(current: &AccountRecord, old: &AccountRecord) -> AccountRecord {
     take((&mut new.disabled_at, &mut new.disabled), (*disabled_at, disabled));
     take((&mut new.services_at, &mut new.services), (*services_at, services));
     take((&mut new.networks_at, &mut new.networks), (*networks_at, networks));
+    if let Some(at) = groups_at {
+        take((new.groups_at.get_or_insert_default(), &mut new.groups), (*at, groups));
+    }
     new.deletions = current.deletions.max(*deletions);
     new.apps_forgotten_at = current.apps_forgotten_at.max(*apps_forgotten_at);
     new.app_entries = join_app_entries(current, old);
@@ -407,8 +413,10 @@ fn has_given_way(
     ];
     let apps =
         old.app_entries.iter().map(|it| (Field::App(&it.name, &it.hash), it.at, is_replaced(it)));
+    let groups = old.groups_at.map(|at| (Field::Groups(&old.groups), at, old.groups != new.groups));
     fields
         .into_iter()
+        .chain(groups)
         .chain(apps)
         .any(|(field, at, differs)| differs && is_from_lost_site(order, at, is_unknown(field, at)))
 }

@@ -97,6 +97,9 @@ pub struct AccountChange {
     /// Removes the app passwords that are not added.
     #[prost(bool, tag = "17")]
     pub replace_app_passwords: bool,
+    /// See [`AccountRecord`].
+    #[prost(message, optional, tag = "18")]
+    pub groups: Option<TextList>,
 }
 
 /// A list that can be absent.

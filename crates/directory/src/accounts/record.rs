@@ -65,6 +65,12 @@ pub struct AccountRecord {
     /// Counts how often the mailbox was deleted or undeleted, so it is odd after a deletion.
     #[prost(uint64, tag = "16")]
     pub deletions: u64,
+    /// The groups of its domain that it belongs to, sorted. From DAG version 4.
+    #[prost(string, repeated, tag = "17")]
+    pub groups: Vec<String>,
+    /// When `groups` was set, if it ever was.
+    #[prost(message, optional, tag = "18")]
+    pub groups_at: Option<Stamp>,
 }
 
 impl AccountRecord {
@@ -97,7 +103,8 @@ impl AccountRecord {
         ];
         let apps = self.app_entries.iter().map(|it| (Field::App(&it.name, &it.hash), it.at));
         let existence = (Field::Exists(self.is_present()), self.existence_at);
-        fields.into_iter().chain(apps).chain([existence])
+        let groups = self.groups_at.map(|at| (Field::Groups(&self.groups), at));
+        fields.into_iter().chain(groups).chain(apps).chain([existence])
     }
 
     /// The same account with stamps that only their times order.
@@ -112,7 +119,7 @@ impl AccountRecord {
             &mut self.apps_forgotten_at,
         ];
         let apps = self.app_entries.iter_mut().map(|entry| &mut entry.at);
-        fields.into_iter().chain(apps).for_each(|stamp| stamp.era = 0);
+        fields.into_iter().chain(&mut self.groups_at).chain(apps).for_each(|stamp| stamp.era = 0);
         self
     }
 
@@ -139,6 +146,7 @@ pub(crate) enum Field<'a> {
     Disabled(bool),
     Services(&'a [String]),
     Networks(&'a [String]),
+    Groups(&'a [String]),
     /// The name and the hash of an app password.
     App(&'a str, &'a str),
     /// The ID and the targets of a forward.
@@ -176,6 +184,7 @@ impl Field<'_> {
                 (14, [primary.as_bytes()].into())
             }
             Self::Purge => (15, Vec::new()),
+            Self::Groups(items) => (16, items.iter().map(String::as_bytes).collect()),
         };
         let mut hasher = blake3::Hasher::new();
         hasher.update(&[kind]).update(&at.era.to_be_bytes()).update(&at.ms.to_be_bytes());

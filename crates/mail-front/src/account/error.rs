@@ -1,6 +1,6 @@
 //! Why an operation on a mailbox did not succeed, in terms that every protocol can translate.
 
-use dag_client::{Outcome, Reason};
+use dag_client::{Outcome, Problem, Reason};
 
 use crate::gateway::reason;
 use crate::probe;
@@ -76,6 +76,12 @@ impl Error {
             Some(Reason::InvalidRequest) => {
                 let why = format!("the command has an invalid {}", check.unwrap_or("argument"));
                 return Self::Refused(Refusal::Invalid, why.replace('_', " "));
+            }
+            Some(Reason::CheckFailed) if check == Some(Problem::GRANTEE_UNKNOWN) => {
+                (Refusal::Invalid, "there is no such user or group that you can share with")
+            }
+            Some(Reason::CheckFailed) if check == Some(Problem::GRANTEE_IS_OWNER) => {
+                (Refusal::Invalid, "the owner always has all rights")
             }
             Some(Reason::SpecialUseTaken) => {
                 (Refusal::SpecialUseTaken, "another folder already has this special use")

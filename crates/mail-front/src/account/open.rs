@@ -74,10 +74,12 @@ impl<'a> Account<'a> {
             client: client.with_one_barrier().teaching(teaches),
             address,
             place,
+            home: place,
+            sharer: None,
             read,
             delivers: identity.delivers,
             known_size_limit: None,
-            _slot: slot,
+            _slot: slot.into(),
         };
         if identity.is_probe {
             // Outside the reading room, this creates a probe mailbox that has not been used yet.

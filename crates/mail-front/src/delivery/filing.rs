@@ -68,6 +68,8 @@ pub async fn deliver(
                 envelope_to,
                 delimiters: gateway.settings.lmtp.delimiters.clone(),
                 spam,
+                separator: gateway.settings.imap.separator.clone(),
+                prefix: gateway.settings.imap.prefix.clone(),
             }),
             folder_id: share.destination.folder_id.clone(),
             prefix_bytes: Some(varying_bytes as u32),
@@ -99,7 +101,7 @@ async fn destinations(
         let folder = if is_spam && !recipient.is_probe() {
             Some(Wanted::Junk(true))
         } else {
-            recipient.detail.clone().map(Wanted::Path)
+            recipient.detail.as_ref().map(|it| Wanted::Path(gateway.naming.path(it)))
         };
         lookups.push(Box::pin(destination(gateway, recipient, folder)));
     }

@@ -9,11 +9,11 @@ use super::code::Code;
 use super::command::{Set, Store};
 use super::failure::{Failure, Result};
 use super::session::Session;
-use crate::account::{ranges, uid_set};
+use crate::account::{Account, ranges, uid_set};
 
 const BATCH: usize = 1_000;
 
-impl Session<'_> {
+impl<'a> Session<'a> {
     pub async fn store(&mut self, store: Store) -> Result {
         let (uids, mut modified) = (self.resolve(&store.set)?, Ranges::default());
         if store.unchanged_since.is_some() {
@@ -93,7 +93,9 @@ impl Session<'_> {
     }
 
     pub async fn close(&mut self, expunges: bool) -> Result<()> {
-        if !self.selected()?.read_only && expunges {
+        let (read_only, folder) = self.selected().map(|it| (it.read_only, it.folder.clone()))?;
+        // RFC 4314 4: without the right, the folder is closed all the same.
+        if !read_only && expunges && self.account.may(&folder, 'e') {
             self.expunge(None).await?;
         }
         self.selected = None;
@@ -102,6 +104,7 @@ impl Session<'_> {
 
     pub async fn expunge(&mut self, set: Option<&Set>) -> Result {
         let folder = self.writable()?;
+        self.account.demand(&folder, "e")?;
         let mut uids = match set {
             Some(set) => self.resolve(set)?,
             None => self.selected()?.view.uids().clone(),
@@ -115,57 +118,63 @@ impl Session<'_> {
                     .uids,
             );
         }
-        self.remove(&folder, &uids, true).await?;
+        self.remove(&self.account.clone(), &folder, &uids, true).await?;
         Ok(self.code_after_expunges())
     }
 
     /// All or none: where a later batch is refused, the earlier copies are taken back.
     pub async fn copy(&mut self, set: &Set, name: &str) -> Result {
         let (uids, from) = (self.resolve(set)?, self.selected()?.folder.clone());
-        let (client, to) =
-            (self.account.writer()?, self.folder(&self.path(name), Code::TryCreate).await?);
+        let (client, (account, to)) = (self.account.writer()?, self.target(name).await?);
         let (mut source, mut target) = (Ranges::default(), Ranges::default());
         for batch in uids.batches(BATCH) {
-            let request = api::CopyMessagesRequest {
-                folder_id: from.folder_id.clone(),
-                expected_uid_validity: from.uid_validity,
-                uids: Some(uid_set(&batch)),
-                to_folder_id: to.folder_id.clone(),
-                to_expected_uid_validity: to.uid_validity,
-                ..Default::default()
+            let copied = if account.place.mailbox == self.account.place.mailbox {
+                let request = api::CopyMessagesRequest {
+                    folder_id: from.folder_id.clone(),
+                    expected_uid_validity: from.uid_validity,
+                    uids: Some(uid_set(&batch)),
+                    to_folder_id: to.folder_id.clone(),
+                    to_expected_uid_validity: to.uid_validity,
+                    ..Default::default()
+                };
+                client.copy(account.place.mailbox, request).await.map_err(Failure::from).map(|it| {
+                    source = source.union(&ranges(&it.source));
+                    target = target.union(&ranges(&it.target));
+                })
+            } else {
+                self.copy_across(batch.clone(), (&account, &to), (&mut source, &mut target)).await
             };
-            let copied = client
-                .copy(self.account.place.mailbox, request)
-                .await
-                .map_err(Failure::from)
-                .and_then(|copied| {
-                    (source, target) = (
-                        source.union(&ranges(&copied.source)),
-                        target.union(&ranges(&copied.target)),
-                    );
-                    let is_whole = set.by_uid || ranges(&copied.source) == batch;
-                    is_whole.then_some(()).ok_or_else(|| {
-                        Failure::no(Code::ExpungeIssued, "some of these messages no longer exist")
-                    })
-                });
+            let copied = copied.and_then(|()| {
+                (set.by_uid || batch.difference(&source).is_empty()).then_some(()).ok_or_else(
+                    || Failure::no(Code::ExpungeIssued, "some of these messages no longer exist"),
+                )
+            });
             if let Err(Failure::No(..)) = &copied {
-                self.take_back(&to, &target).await?;
+                self.take_back(&account, &to, &target).await?;
             }
             copied?;
         }
-        Ok((!source.is_empty()).then_some(Code::CopyUid {
-            uid_validity: to.uid_validity,
-            source,
-            target,
-        }))
+        let is_told = !source.is_empty() && account.may(&to, 'r');
+        Ok(is_told.then_some(Code::CopyUid { uid_validity: to.uid_validity, source, target }))
     }
 
     pub async fn move_to(&mut self, set: &Set, name: &str) -> Result {
         let (uids, from) = (self.resolve(set)?, self.writable()?);
-        let (client, to) =
-            (self.account.writer()?, self.folder(&self.path(name), Code::TryCreate).await?);
+        let (client, (account, to)) = (self.account.writer()?, self.target(name).await?);
         let (mut source, mut target) = (Ranges::default(), Ranges::default());
         for batch in uids.batches(BATCH) {
+            if account.place.mailbox != self.account.place.mailbox {
+                // RFC 6851 4.3. A right that was withdrawn since the last command must leave no copies behind.
+                let now = self.account.sync(&from, from.highest_modseq).await?.folder;
+                self.account.demand(&now.unwrap_or_default(), "te")?;
+                let places = (&mut source, &mut target);
+                let copied = self.copy_across(batch.clone(), (&account, &to), places).await;
+                self.has_changed |= !source.is_empty();
+                let stored = batch.intersection(&source);
+                self.remove(&self.account.clone(), &from, &stored, false).await?;
+                copied?;
+                continue;
+            }
             let request = api::MoveMessagesRequest {
                 folder_id: from.folder_id.clone(),
                 expected_uid_validity: from.uid_validity,
@@ -179,12 +188,12 @@ impl Session<'_> {
                 (source.union(&ranges(&moved.source)), target.union(&ranges(&moved.target)));
             self.has_changed = true;
         }
-        if !source.is_empty() {
+        if !source.is_empty() && account.may(&to, 'r') {
             let vanished = source.clone();
             let code = Code::CopyUid { uid_validity: to.uid_validity, source, target };
             self.connection.line(format_args!("* OK [{code}] moved"));
             // Within one folder the messages leave before they arrive, so that the client never has them twice.
-            if to.folder_id == from.folder_id {
+            if self.is_selected(&account, &to) {
                 self.selected()?
                     .view
                     .update(&Update::Changes { present: Ranges::default(), vanished });
@@ -194,15 +203,33 @@ impl Session<'_> {
         Ok(self.code_after_expunges())
     }
 
+    /// The folder that is to get messages.
+    async fn target(&self, name: &str) -> Result<(Account<'a>, Folder)> {
+        let (account, folder) = self.folder(&self.path(name), Code::TryCreate).await?;
+        account.demand(&folder, "i")?;
+        Ok((account, folder))
+    }
+
     /// Removes the messages that this command has added, so that it may end with NO.
-    async fn take_back(&mut self, folder: &Folder, uids: &Ranges) -> Result<()> {
+    async fn take_back(
+        &mut self,
+        account: &Account<'_>,
+        folder: &Folder,
+        uids: &Ranges,
+    ) -> Result<()> {
         self.has_changed = true;
-        self.remove(folder, uids, false).await?;
+        self.remove(account, folder, uids, false).await?;
         self.has_changed = false;
         Ok(())
     }
 
-    async fn remove(&mut self, folder: &Folder, uids: &Ranges, only_deleted: bool) -> Result<()> {
+    async fn remove(
+        &mut self,
+        account: &Account<'_>,
+        folder: &Folder,
+        uids: &Ranges,
+        only_deleted: bool,
+    ) -> Result<()> {
         for batch in uids.batches(BATCH) {
             let expunge = Expunge {
                 folder_id: folder.folder_id.clone(),
@@ -211,7 +238,7 @@ impl Session<'_> {
                 only_deleted,
                 ..Expunge::default()
             };
-            self.account.writer()?.expunge(self.account.place.mailbox, expunge).await?;
+            account.writer()?.expunge(account.place.mailbox, expunge).await?;
             self.has_changed = true;
         }
         Ok(())

@@ -32,6 +32,7 @@ pub enum Command {
     GetQuota(String),
     GetQuotaRoot(String),
     SetQuota,
+    Acl(String, Acl),
     Append(Append),
     Idle,
     Expunge(Option<Set>),
@@ -64,6 +65,7 @@ impl Command {
                 | Self::GetQuotaRoot(_)
                 | Self::Fetch(_)
                 | Self::Search(_)
+                | Self::Acl(_, Acl::Get | Acl::ListRights(_) | Acl::MyRights)
         )
     }
 
@@ -77,6 +79,16 @@ impl Command {
             _ => false,
         }
     }
+}
+
+/// RFC 4314 3.
+#[derive(Debug)]
+pub enum Acl {
+    /// With the grantee and the rights. DELETEACL sets none.
+    Set(String, String),
+    Get,
+    ListRights(String),
+    MyRights,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -43,14 +43,18 @@ impl Session<'_> {
         fetch.items.extend(fetch.set.by_uid.then_some(Item::Uid));
         fetch.items.sort_unstable();
         fetch.items.dedup();
-        let selected = self.selected()?;
-        let marks_seen = fetch.sections.iter().any(|it| it.marks_seen) && !selected.read_only;
+        let (account, Some(selected)) = (&self.account, &self.selected) else { return Ok(()) };
+        let marks_seen = fetch.sections.iter().any(|it| it.marks_seen)
+            && !selected.read_only
+            && account.may(&selected.folder, 's');
+        // What was read ahead could be served after its right has been withdrawn.
+        let reads_ahead = is_immutable_content(&fetch) && account.sharer().is_none();
         if marks_seen {
             return self.fetch_pages(&fetch, uids, true).await;
         }
         let single = uids.iter().next().filter(|_| uids.len() == 1);
         match (single, listing::request(&selected.folder, &fetch)) {
-            (Some(uid), _) if is_immutable_content(&fetch) => self.fetch_one(&fetch, uid).await,
+            (Some(uid), _) if reads_ahead => self.fetch_one(&fetch, uid).await,
             (None, Some(request)) => self.fetch_listing(&fetch, request, uids).await,
             _ => self.fetch_pages(&fetch, uids, false).await,
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 
 use super::failure::{Failure, Result};
 use super::session::Session;
@@ -13,6 +13,8 @@ const KEEPALIVE: Duration = Duration::from_secs(120);
 const TURN: Duration = Duration::from_secs(5);
 /// After an update that failed. No further notification may come for the changes that it missed.
 const RETRY: Duration = Duration::from_secs(5);
+/// Between two checks of the rights on a shared folder. No notification comes when the user leaves a group.
+const RIGHTS: Duration = Duration::from_secs(10);
 
 impl Session<'_> {
     pub async fn idle(&mut self) -> Result {
@@ -20,6 +22,8 @@ impl Session<'_> {
         let mut subscription = gateway.notifications.subscribe(self.account.place);
         self.connection.line("+ idling");
         self.is_current = false;
+        let mut keepalive = interval_at(Instant::now() + KEEPALIVE, KEEPALIVE);
+        keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             if !self.is_current {
                 self.connection.flush().await?;
@@ -38,7 +42,8 @@ impl Session<'_> {
                 }
                 () = subscription.changed() => self.is_current = false,
                 () = sleep(RETRY), if !self.is_current && self.selected.is_some() => {}
-                () = sleep(KEEPALIVE) => self.connection.line("* OK still here"),
+                () = sleep(RIGHTS), if self.account.sharer().is_some() => self.is_current = false,
+                _ = keepalive.tick() => self.connection.line("* OK still here"),
                 () = gateway.stopping.cancelled() => return Err(Failure::stopping()),
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dag_client::v1::{MessageView, SyncFolderResponse};
+use dag_client::v1::{MessageView, SyncFolderResponse, SystemFlag};
 use imap_state::Ranges;
 
 use super::failure::Result;
@@ -85,8 +85,16 @@ impl Session<'_> {
     fn tell_keywords(&mut self) {
         let Some(selected) = &self.selected else { return };
         let all = write::flags(u32::MAX, &selected.keywords.reported);
+        let may = |right| self.account.may(&selected.folder, right);
         let permanent = match (selected.read_only, selected.keywords.is_full) {
             (true, _) => String::new(),
+            // RFC 4314 5.1.1.
+            _ if !"stw".chars().all(may) => {
+                let (seen, deleted) = (SystemFlag::Seen as u32, SystemFlag::Deleted as u32);
+                let rights = [('s', seen), ('t', deleted), ('w', !(seen | deleted))];
+                let bits = rights.iter().filter(|it| may(it.0)).map(|it| it.1).sum();
+                write::flags(bits, &Vec::from_iter(may('w').then(|| "\\*".into())))
+            }
             (false, true) => all.clone(),
             (false, false) => format!("{all} \\*"),
         };

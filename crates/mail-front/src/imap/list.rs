@@ -1,18 +1,21 @@
 //! What is told of folders: LIST, LSUB, STATUS and the quota.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dag_client::v1::query::Condition;
 use dag_client::v1::{
-    Folder, GetQuotaRequest, ListSubscriptionsRequest, QuotaResource, SpecialUse, SystemFlag,
+    Folder, GetQuotaRequest, ListFoldersRequest, ListSubscriptionsRequest, QuotaResource,
+    SpecialUse, SystemFlag,
 };
+use futures::future::join_all;
 
 use super::code::Code;
 use super::command::List;
-use super::failure::Result;
+use super::failure::{Failure, Result};
+use super::namespace::mailbox_id;
 use super::session::Session;
-use crate::account;
-use crate::folders::{Folders, composed};
+use crate::account::{self, Account, Listing};
+use crate::folders::{self, composed};
 
 /// RFC 6154, RFC 8457.
 pub const USES: [(SpecialUse, &str); 8] = [
@@ -26,25 +29,25 @@ pub const USES: [(SpecialUse, &str); 8] = [
     (SpecialUse::Flagged, "\\Flagged"),
 ];
 
-impl Session<'_> {
+/// The folders that a LIST can show, by their paths with the prefix. Each has the position of its account.
+type Visible = BTreeMap<String, (usize, Folder)>;
+
+impl<'a> Session<'a> {
     pub async fn list(&mut self, list: List) -> Result<()> {
+        let separator = self.naming().separator();
         if list.patterns == [""] && !list.only_subscribed {
-            self.connection.line(r#"* LIST (\Noselect) "/" """#);
+            self.connection.line(format_args!(r#"* LIST (\Noselect) "{separator}" """#));
             return Ok(());
         }
-        let patterns: Vec<String> = list
-            .patterns
-            .iter()
-            .map(|it| composed(&self.path(&format!("{}{it}", list.reference))))
-            .collect();
-        let folders = match &patterns[..] {
-            [path] if !list.only_subscribed && !path.contains(['*', '%']) => {
-                self.account.folders_around(path).await?
-            }
-            _ => self.account.folders().await?,
-        };
-        folders.values().for_each(|folder| self.note_listed(folder));
-        let subscribed = self.subscribed(&folders, list.only_subscribed).await?;
+        let pattern = |it| self.naming().unify(&self.decoded(&format!("{}{it}", list.reference)));
+        let patterns = Vec::from_iter(list.patterns.iter().map(|it| composed(&pattern(it))));
+        let (accounts, folders) = self.visible(&patterns, !list.only_subscribed).await?;
+        let with_names = list.only_subscribed || (list.shows_subscribed && accounts.len() > 1);
+        let subscribed = self.subscribed(&folders, with_names).await?;
+        let is_shared = |(_, (account, _)): &(&String, &(usize, Folder))| *account > 0;
+        let above_shared = folders.iter().filter(is_shared).flat_map(|(path, _)| ancestors(path));
+        let prefix = self.naming().prefix().strip_suffix('/');
+        let levels = BTreeSet::from_iter(above_shared.chain(prefix));
         let with_children: BTreeSet<&str> =
             folders.keys().flat_map(|path| ancestors(path)).collect();
         // LSUB shows a parent for what `%` does not reach (RFC 3501 6.3.9).
@@ -65,11 +68,12 @@ impl Session<'_> {
         }
         let chosen: BTreeSet<&str> = match list.only_subscribed {
             true => subscribed.iter().map(String::as_str).chain(needed).collect(),
-            false => folders.keys().map(String::as_str).collect(),
+            false => folders.keys().map(String::as_str).chain(levels.iter().copied()).collect(),
         };
         for path in chosen {
             tokio::task::consume_budget().await;
-            let (folder, is_subscribed) = (folders.get(path), subscribed.contains(path));
+            let (found, is_subscribed) = (folders.get(path), subscribed.contains(path));
+            let folder = found.map(|(_, folder)| folder);
             let special = USES
                 .iter()
                 .find(|it| folder.is_some_and(|folder| folder.special_use() == it.0))
@@ -79,7 +83,12 @@ impl Session<'_> {
             }
             let attributes = [
                 (list.is_lsub && (folder.is_none() || !is_subscribed)).then_some("\\Noselect"),
-                (!list.is_lsub && folder.is_none()).then_some("\\NonExistent"),
+                // Clients without LIST-EXTENDED know only the first.
+                (!list.is_lsub && folder.is_none()).then_some(if levels.contains(path) {
+                    "\\Noselect"
+                } else {
+                    "\\NonExistent"
+                }),
                 (list.shows_subscribed && is_subscribed).then_some("\\Subscribed"),
                 (!list.is_lsub).then_some(if with_children.contains(path) {
                     "\\HasChildren"
@@ -97,61 +106,126 @@ impl Session<'_> {
             } else {
                 ""
             };
-            self.connection
-                .line(format!("* {verb} ({attributes}) \"/\" {}{more}", self.name(path)));
-            if let Some(folder) = folder
+            let name = self.quoted(path);
+            self.connection.line(format!("* {verb} ({attributes}) \"{separator}\" {name}{more}"));
+            if let Some((account, folder)) = found
                 .filter(|_| !list.status.is_empty() && (is_subscribed || !list.only_subscribed))
+                && accounts[*account].may(folder, 'r')
             {
-                self.tell_status(path, folder, &list.status).await?;
+                match self.tell_status(&accounts[*account], &name, folder, &list.status).await {
+                    // RFC 5819 2.
+                    Err(Failure::No(..)) if *account > 0 => {}
+                    told => told?,
+                }
             }
             self.connection.flush_if_full().await?;
         }
         Ok(())
     }
 
+    /// The user's own folders, and those of the sharers that the patterns can reach.
+    async fn visible(
+        &mut self,
+        patterns: &[String],
+        may_narrow: bool,
+    ) -> Result<(Vec<Account<'a>>, Visible)> {
+        let (gateway, own) = (self.gateway, self.account.own());
+        let reaches = |root: &str| {
+            patterns.iter().any(|pattern| {
+                let fixed = pattern.split(['*', '%']).next().unwrap_or_default();
+                !root.is_empty() && (root.starts_with(fixed) || fixed.starts_with(root))
+            })
+        };
+        let mut request = ListFoldersRequest { read: own.read.clone(), ..Default::default() };
+        if let [path] = patterns
+            && may_narrow
+            && !path.contains(['*', '%'])
+            && self.naming().prefix().is_empty()
+        {
+            (request.path, request.with_first_subfolder) = (path.clone(), true);
+        }
+        let Listing { folders, mut sharers, has_more_sharers: mut is_partial } =
+            if reaches(&gateway.shared_prefix) {
+                own.with_sharers(ListFoldersRequest::default(), self.by_local_part()).await?
+            } else {
+                let listed = folders::list_as(&own.client, own.place, request).await;
+                let folders = listed.map_err(account::Error::of_read)?;
+                Listing { folders, sharers: Vec::new(), has_more_sharers: false }
+            };
+        sharers.retain(|it| {
+            let root = format!("{}{}", gateway.shared_prefix, it.name);
+            reaches(&root) && !folders.contains_key(&root)
+        });
+        let mut visible = Visible::new();
+        for (path, folder) in folders {
+            self.note_listed(&own, &folder);
+            visible.insert(self.prefixed(&path), (0, folder));
+        }
+        let visits = Vec::from_iter(sharers.iter().map(|it| own.visit(it)));
+        let listings = visits.iter().map(|it| gateway.outages.read(it.place, it.folders()));
+        for (at, listed) in join_all(listings).await.into_iter().enumerate() {
+            let folders = match listed {
+                Ok(Ok(folders)) => folders,
+                Ok(Err(account::Error::Refused(account::Refusal::NotFound, _))) => continue,
+                _ => {
+                    is_partial = true;
+                    continue;
+                }
+            };
+            for (path, folder) in folders {
+                // These two are the owner's.
+                let folder = Folder { special_use: 0, subscribed: false, ..folder };
+                visible.insert(self.path_in(&visits[at], &path), (at + 1, folder));
+            }
+        }
+        if is_partial {
+            // An untagged NO is a warning (RFC 9051 7.1.2).
+            self.connection.line("* NO [UNAVAILABLE] some shared folders cannot be listed");
+        }
+        Ok(([vec![own], visits].concat(), visible))
+    }
+
     /// The LIST response that tells the name of a folder which the client has written differently (RFC 9051 6.3.9.7).
     pub fn listed(&self, stored: &str, given: &str) -> String {
-        let line = format!("* LIST () \"/\" {}", self.name(stored));
+        let line = format!("* LIST () \"{}\" {}", self.naming().separator(), self.name(stored));
         if stored == given { line } else { format!("{line} (\"OLDNAME\" ({}))", self.name(given)) }
     }
 
-    async fn subscribed(&self, folders: &Folders, with_gone: bool) -> Result<BTreeSet<String>> {
-        let mut all: BTreeSet<String> =
-            folders.iter().filter(|(_, it)| it.subscribed).map(|(path, _)| path.clone()).collect();
-        if with_gone {
-            let request =
-                ListSubscriptionsRequest { mailbox: None, read: self.account.read.clone() };
-            all.extend(
-                self.account
-                    .client
-                    .subscriptions(self.account.place.mailbox, request)
-                    .await
-                    .map_err(account::Error::of_read)?
-                    .paths,
-            );
+    /// `with_names` adds the names that are none of the user's own folders.
+    async fn subscribed(&self, folders: &Visible, with_names: bool) -> Result<BTreeSet<String>> {
+        let own = folders.iter().filter(|(_, (_, folder))| folder.subscribed);
+        let mut all = BTreeSet::from_iter(own.map(|(path, _)| path.clone()));
+        if with_names {
+            let own = self.account.own();
+            let request = ListSubscriptionsRequest { mailbox: None, read: own.read.clone() };
+            let names = own.client.subscriptions(own.place.mailbox, request).await;
+            let names = names.map_err(account::Error::of_read)?.paths;
+            all.extend(names.iter().map(|path| self.prefixed(path)));
         }
         Ok(all)
     }
 
     pub async fn status(&mut self, name: &str, items: &[&'static str]) -> Result<()> {
         let path = self.path(name);
-        let folder = self.folder(&path, Code::NonExistent).await?;
-        self.note_listed(&folder);
+        let (account, folder) = self.folder(&path, Code::NonExistent).await?;
+        account.demand(&folder, "r")?;
+        self.note_listed(&account, &folder);
         if items.contains(&"APPENDLIMIT") {
             self.account.read_size_limit().await;
         }
-        self.tell_status(&path, &folder, items).await
+        self.tell_status(&account, &self.name(&path), &folder, items).await
     }
 
     async fn tell_status(
         &mut self,
-        path: &str,
+        account: &Account<'_>,
+        name: &str,
         folder: &Folder,
         items: &[&'static str],
     ) -> Result<()> {
         // No message may arrive below a UIDNEXT that a client knows. Synchronising ensures that.
         let synchronised = match folder.adopts_uids && items.contains(&"UIDNEXT") {
-            true => self.account.sync(folder, folder.highest_modseq).await?.folder,
+            true => account.sync(folder, folder.highest_modseq).await?.folder,
             false => None,
         };
         let (folder, mut told) = (synchronised.as_ref().unwrap_or(folder), Vec::new());
@@ -168,8 +242,7 @@ impl Session<'_> {
                     self.use_condstore();
                     folder.highest_modseq.max(1)
                 }
-                "DELETED-STORAGE" if folder.deleted > 0 => self
-                    .account
+                "DELETED-STORAGE" if folder.deleted > 0 => account
                     .query(folder, Condition::Flags(SystemFlag::Deleted as u32))
                     .await?
                     .size_bytes
@@ -177,25 +250,26 @@ impl Session<'_> {
                 _ => 0,
             };
             told.push(if item == "MAILBOXID" {
-                format!("{item} ({})", folder.folder_id)
+                format!("{item} ({})", mailbox_id(account, &folder.folder_id))
             } else {
                 format!("{item} {value}")
             });
         }
-        self.connection.line(format!("* STATUS {} ({})", self.name(path), told.join(" ")));
+        self.connection.line(format!("* STATUS {name} ({})", told.join(" ")));
         Ok(())
     }
 
-    /// RFC 9208. All folders have the root `""`, or none where nothing is limited.
+    /// RFC 9208. The user's own folders have the root `""`, or none where nothing is limited.
     pub async fn quota(&mut self, of_folder: Option<&str>) -> Result<()> {
-        let request = GetQuotaRequest { mailbox: None, read: self.account.read.clone() };
-        let quotas = self
-            .account
-            .client
-            .quota(self.account.place.mailbox, request)
-            .await
-            .map_err(account::Error::of_read)?
-            .quotas;
+        let own = self.account.own();
+        let request = GetQuotaRequest { mailbox: None, read: own.read.clone() };
+        let quotas = match of_folder {
+            Some(name) if self.locate(&self.path(name)).await?.is_shared() => Vec::new(),
+            _ => {
+                let read = own.client.quota(own.place.mailbox, request).await;
+                read.map_err(account::Error::of_read)?.quotas
+            }
+        };
         let limits = quotas.iter().filter(|it| it.limit > 0).filter_map(|it| match it.resource() {
             QuotaResource::Storage => {
                 Some(format!("STORAGE {} {}", it.used.div_ceil(1_024), it.limit / 1_024))

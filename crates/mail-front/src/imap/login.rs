@@ -74,9 +74,9 @@ pub async fn run<'a>(
                     slot = None;
                     Ok(Account::open(gateway, identity, is_reading_room).await?)
                 };
-                result = opened
-                    .await
-                    .map(|opened| Some(Code::Capability(capabilities_of(account.insert(opened)))));
+                result = opened.await.map(|opened| {
+                    Some(Code::Capability(capabilities_of(gateway, account.insert(opened))))
+                });
             }
             _ => result = Err(Failure::bad("log in first")),
         }
@@ -94,9 +94,10 @@ pub fn log_out(connection: &mut Connection, tag: &str) -> Result<()> {
 }
 
 /// After the login. Without a value, APPENDLIMIT refers the client to STATUS (RFC 7889 2).
-pub fn capabilities_of(account: &Account<'_>) -> String {
+pub fn capabilities_of(gateway: &Gateway, account: &Account<'_>) -> String {
+    let acl = if gateway.shared_prefix.is_empty() { "" } else { " ACL RIGHTS=texk" };
     let limit = account.known_size_limit.map(|bytes| format!("={bytes}")).unwrap_or_default();
-    format!("{CAPABILITIES}{limit}")
+    format!("{CAPABILITIES}{limit}{acl}")
 }
 
 fn capabilities(gateway: &Gateway, connection: &Connection) -> String {

@@ -9,7 +9,7 @@ mod url;
 use base64::prelude::*;
 use dag_client::v1::FlagOperation;
 
-use super::command::{AppendLine, Command, Enable, List, Resync, Select, Store};
+use super::command::{Acl, AppendLine, Command, Enable, List, Resync, Select, Store};
 use scanner::{Result, Scanner};
 pub use url::url;
 
@@ -95,6 +95,11 @@ fn any(input: &mut Scanner<'_>) -> Result<Command> {
         "GETQUOTA" => Command::GetQuota(text(input)?),
         "GETQUOTAROOT" => Command::GetQuotaRoot(text(input)?),
         "SETQUOTA" => text(input).and(input.options(Scanner::word)).map(|_| Command::SetQuota)?,
+        "SETACL" => Command::Acl(text(input)?, Acl::Set(text(input)?, text(input)?)),
+        "DELETEACL" => Command::Acl(text(input)?, Acl::Set(text(input)?, String::new())),
+        "GETACL" => Command::Acl(text(input)?, Acl::Get),
+        "LISTRIGHTS" => Command::Acl(text(input)?, Acl::ListRights(text(input)?)),
+        "MYRIGHTS" => Command::Acl(text(input)?, Acl::MyRights),
         "APPEND" => Command::Append(append::append(input)?),
         _ => return Err("a known command"),
     })

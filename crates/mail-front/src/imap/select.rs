@@ -6,6 +6,7 @@ use imap_state::{LAST, Ranges, Update};
 use super::code::Code;
 use super::command::Select;
 use super::failure::{Failure, Result};
+use super::namespace::mailbox_id;
 use super::session::{Selected, Session};
 use super::write;
 use crate::account::{Opened, Pages, ranges};
@@ -26,13 +27,15 @@ impl Session<'_> {
 
     async fn open(&mut self, select: Select) -> Result {
         let path = self.path(&select.name);
-        let opened = self.account.open_folder(&path, !self.is_rev2).await?;
+        let location = self.locate(&path).await?;
+        let opened = location.account.open_folder(&location.path, !self.is_rev2).await?;
         let Opened { state, has_first_unseen } =
             opened.ok_or_else(|| Failure::no(Code::NonExistent, "there is no such folder"))?;
-        let (folder, read_only) = (
-            state.folder.clone().unwrap_or_default(),
-            select.read_only || self.account.read.is_some(),
-        );
+        self.account = location.account;
+        let folder = state.folder.clone().unwrap_or_default();
+        // RFC 4314 5.2.
+        let may_change = "ieswt".chars().any(|right| self.account.may(&folder, right));
+        let read_only = select.read_only || self.account.read.is_some() || !may_change;
         let told_modseq = folder.highest_modseq.max(1);
         let mut selected = Selected {
             folder: folder.clone(),
@@ -51,7 +54,7 @@ impl Session<'_> {
         self.follow_keywords(&state).await?;
         self.connection.line(format!("* {exists} EXISTS"));
         self.connection.line(if self.is_rev2 {
-            self.listed(&state.path, &path)
+            self.listed(&self.path_in(&self.account, &state.path), &path)
         } else {
             "* 0 RECENT".into()
         });
@@ -64,7 +67,7 @@ impl Session<'_> {
         ));
         self.connection.line(format!(
             "* OK [HIGHESTMODSEQ {told_modseq}] known\r\n* OK [MAILBOXID ({})] ok",
-            folder.folder_id
+            mailbox_id(&self.account, &folder.folder_id)
         ));
         if let Some(known) = select.resync.filter(|known| known.uid_validity == folder.uid_validity)
         {
@@ -138,6 +141,9 @@ impl Session<'_> {
         match caught_up {
             Err(Failure::No(Code::NonExistent, _)) => {
                 return Err(Failure::Bye("the selected folder is gone".into()));
+            }
+            Err(Failure::No(Code::NoPerm, _)) if self.account.sharer().is_some() => {
+                return Err(Failure::Bye("your rights on the selected folder have changed".into()));
             }
             Ok(()) | Err(Failure::No(..)) => {}
             Err(end) => return Err(end),

@@ -8,16 +8,15 @@ use super::command::Set;
 use super::failure::{Failure, Result};
 use super::keywords::Keywords;
 use super::read_ahead::ReadAhead;
-use super::write;
 use crate::account::Account;
 use crate::connection::Connection;
-use crate::folders::INBOX;
 use crate::gateway::Gateway;
 use crate::probe;
 
 pub struct Session<'a> {
     pub gateway: &'a Gateway,
     pub connection: &'a mut Connection,
+    /// In the mailbox of the selected folder. A command that names a folder locates its own.
     pub account: Account<'a>,
     pub selected: Option<Selected>,
     pub is_rev2: bool,
@@ -108,12 +107,11 @@ impl<'a> Session<'a> {
     }
 
     /// Saves the call for news if a listing shows that the selected folder has not changed.
-    pub fn note_listed(&mut self, folder: &Folder) {
+    pub fn note_listed(&mut self, account: &Account<'_>, folder: &Folder) {
         let state = |it: &Folder| (it.uid_validity, it.highest_modseq);
-        self.is_current |= self.selected.as_ref().is_some_and(|selected| {
-            selected.folder.folder_id == folder.folder_id
-                && state(&selected.folder) == state(folder)
-        });
+        self.is_current |= account.sharer().is_none()
+            && self.is_selected(account, folder)
+            && self.selected.as_ref().is_some_and(|it| state(&it.folder) == state(folder));
     }
 
     pub fn selected(&mut self) -> Result<&mut Selected> {
@@ -149,46 +147,6 @@ impl<'a> Session<'a> {
             self.connection
                 .line(format_args!("* OK [HIGHESTMODSEQ {}] known", selected.told_modseq));
         }
-    }
-
-    /// The folder at a path, or NO with this code.
-    pub async fn folder(&self, path: &str, code: Code) -> Result<Folder> {
-        self.account.folder(path).await?.ok_or_else(|| Failure::no(code, "there is no such folder"))
-    }
-
-    /// A folder's path from the name that the client gave.
-    pub fn path(&self, name: &str) -> String {
-        with_inbox(if self.is_rev2 { name.to_owned() } else { mail_mime::from_utf7(name) })
-    }
-
-    /// The same for a folder that is to get this name. LIST would show a name with a stray `&` differently
-    /// (RFC 3501 5.1.3).
-    pub fn new_path(&self, name: &str) -> Result<String> {
-        if !self.is_rev2
-            && name.contains('&')
-            && mail_mime::utf7(&mail_mime::from_utf7(name)) != name
-        {
-            let why = "the name is not in modified UTF-7; write an ampersand as &-";
-            return Err(Failure::no(Code::Cannot, why));
-        }
-        Ok(self.path(name))
-    }
-
-    /// A folder's name as the client reads it.
-    pub fn name(&self, path: &str) -> String {
-        match path {
-            INBOX => INBOX.into(),
-            _ if self.is_rev2 => write::quoted(path),
-            _ => write::quoted(&mail_mime::utf7(path)),
-        }
-    }
-}
-
-/// A path whose first level is INBOX in upper case, if it is that in any case.
-pub fn with_inbox(path: String) -> String {
-    match path.split('/').next() {
-        Some(top) if top.eq_ignore_ascii_case(INBOX) => format!("{INBOX}{}", &path[top.len()..]),
-        _ => path,
     }
 }
 

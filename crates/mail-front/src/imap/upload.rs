@@ -12,9 +12,10 @@ use imap_state::Ranges;
 use super::code::Code;
 use super::command::{AppendLine, Flags, Literal, Step};
 use super::failure::{Failure, Result};
+use super::namespace::Location;
 use super::parse;
 use super::reader::USER_BYTES;
-use super::session::{Session, with_inbox};
+use super::session::Session;
 use crate::account::{self, Download, Pages, Refusal};
 
 /// The most that the store appends atomically.
@@ -205,9 +206,14 @@ impl Session<'_> {
             other => other.into(),
         };
         let url = parse::url(text).map_err(|what| bad(&format!("expected in the URL: {what}")))?;
-        let folder = match url.folder {
-            Some(path) => self.account.folder(&with_inbox(path)).await?,
-            None => self.selected.as_ref().map(|it| it.folder.clone()),
+        let (account, folder) = match url.folder {
+            Some(name) => {
+                let Location { account, path, .. } =
+                    self.locate(&self.naming().path(&name)).await?;
+                let folder = account.folder(&path).await?;
+                (account, folder)
+            }
+            None => (self.account.clone(), self.selected.as_ref().map(|it| it.folder.clone())),
         };
         let folder = folder.ok_or_else(|| bad("there is no such folder"))?;
         if url.uid_validity.is_some_and(|it| it != folder.uid_validity) {
@@ -215,7 +221,7 @@ impl Session<'_> {
         }
         let uids = Ranges::new([(url.uid, url.uid)]);
         let mut pages = Pages::new(&folder, uids, MessageView::Flags, vec![url.section.clone()]);
-        let page = self.account.next_page(&mut pages).await.map_err(gone_is_bad)?;
+        let page = account.next_page(&mut pages).await.map_err(gone_is_bad)?;
         let message = page.and_then(|mut page| page.messages.pop());
         let mut message = message.ok_or_else(|| bad("there is no such message"))?;
         let found = message.sections.pop().filter(|it| it.size.is_some());
@@ -223,7 +229,7 @@ impl Session<'_> {
         let source = (&folder, url.uid, &message.content_token);
         let mut download = Download::new(source, &url.section, found);
         self.admit(upload, download.left()).await?;
-        while let Some(piece) = download.next(&self.account).await.map_err(gone_is_bad)? {
+        while let Some(piece) = download.next(&account).await.map_err(gone_is_bad)? {
             upload.write(&piece).await?;
         }
         Ok(())
@@ -238,7 +244,7 @@ fn too_many(limit: usize, what: &str) -> Failure {
     Failure::No(Code::Limit, format!("one APPEND takes at most {limit} {what}"))
 }
 
-fn cannot_spool(error: std::io::Error) -> Failure {
+pub fn cannot_spool(error: std::io::Error) -> Failure {
     tracing::error!(%error, "cannot spool a large message in TMPDIR");
     Failure::no(Code::Unavailable, "the gateway has insufficient storage for the message")
 }

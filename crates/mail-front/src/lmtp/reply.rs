@@ -3,9 +3,6 @@
 use std::borrow::Cow;
 use std::fmt::{self, Display};
 
-use unicode_normalization::UnicodeNormalization as _;
-use unicode_normalization::char::is_combining_mark;
-
 use crate::connection::printable;
 use crate::delivery::{Error, Refusal};
 
@@ -70,14 +67,11 @@ impl From<Error> for Reply {
                 Self::fixed(550, (1, 1), "there is no such mailbox")
             }
             Error::Refused(Refusal::OverQuota) => Self::fixed(552, (2, 2), "the mailbox is full"),
-            // A reply is ASCII (RFC 5429 2.1.1). Latin letters lose their accents, and any other reason is replaced.
-            Error::Refused(Refusal::Rejected(why)) => {
-                let why = why.trim().replace('ß', "ss");
-                match String::from_iter(why.nfkd().filter(|it| !is_combining_mark(*it))) {
-                    why if why.is_ascii() && !why.is_empty() => Self::new(550, (7, 1), why),
-                    _ => Self::fixed(550, (7, 1), "the recipient has rejected the message"),
-                }
-            }
+            // A reply is ASCII (RFC 5429 2.1.1).
+            Error::Refused(Refusal::Rejected(why)) => match deunicode::deunicode(&why).trim() {
+                "" => Self::fixed(550, (7, 1), "the recipient has rejected the message"),
+                why => Self::new(550, (7, 1), why),
+            },
             Error::Refused(Refusal::TooLarge) => Self::TOO_LARGE,
             Error::Refused(Refusal::AboveLimit { limit }) => {
                 let limit = limit.map(|bytes| format!(" of {bytes} bytes")).unwrap_or_default();

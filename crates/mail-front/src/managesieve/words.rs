@@ -6,7 +6,7 @@ use crate::connection::Connection;
 use crate::sign_in::GUEST_BYTES;
 
 /// No command has more, with its name.
-const WORDS_MAX: usize = 3;
+const WORDS_MAX: usize = 8;
 /// A larger literal ends the connection, instead of being skipped.
 const SKIPPED_BYTES_MAX: u64 = 16 << 20;
 

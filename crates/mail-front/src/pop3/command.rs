@@ -9,6 +9,8 @@ pub enum Command {
     Pass(Vec<u8>),
     /// The mechanism in upper case, and any initial response in base64.
     Auth(String, Option<String>),
+    /// With its arguments.
+    Xclient(String),
     Stat,
     List(Option<usize>),
     Uidl(Option<usize>),
@@ -38,6 +40,7 @@ pub fn parse(line: &[u8]) -> Result<Command, &'static str> {
         (b"AUTH", [mechanism, response @ ..]) if response.len() < 2 => {
             Command::Auth(mechanism.to_ascii_uppercase(), response.first().map(|it| (*it).into()))
         }
+        (b"XCLIENT", _) => Command::Xclient(text.to_string()),
         (b"CAPA", []) => Command::Capa,
         (b"STLS", []) => Command::Stls,
         (b"STAT", []) => Command::Stat,

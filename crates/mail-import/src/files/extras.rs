@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use dag_admin::manifest::{MANIFEST_FILE, Manifest};
 
+use crate::belongings::{Belongings, Item};
 use crate::files::index::{self, FolderFacts};
 use crate::files::layout::{Layout, Spot};
 use crate::files::names::from_stored;
@@ -12,8 +13,8 @@ use crate::files::{maildir, metadata};
 
 /// Files of Dovecot that are not imported, and what they contain.
 const SKIPPED: [(&str, &str); 3] = [
-    ("dovecot-acl", "folder rights of another server are not imported"),
-    ("maildirsize", QUOTAS),
+    ("dovecot-acl", "folder rights of another server are not imported; use --whole-user"),
+    ("maildirsize", "quotas of another server are not imported; use --whole-user"),
     ("dovecot-quota", QUOTAS),
 ];
 const QUOTAS: &str = "quotas of another server are not imported; use `dagctl mailbox set-quota`";
@@ -40,6 +41,8 @@ pub struct Extras {
     pub not_applied: Vec<(String, String)>,
     /// The paths of the source, which identify it in later runs.
     pub source: String,
+    /// What only an import of whole users takes.
+    pub belongings: Belongings,
 }
 
 /// The directories below one path of the source.
@@ -51,6 +54,7 @@ pub(crate) struct Directories<'a> {
     pub all: Vec<(&'a Path, &'a [String])>,
     pub layout: &'a Layout,
     pub excludes: &'a dyn Fn(&Path) -> bool,
+    pub excludes_folder: &'a dyn Fn(&[String]) -> bool,
 }
 
 impl Extras {
@@ -62,7 +66,15 @@ impl Extras {
     ) {
         self.source += &format!("{:?}", std::path::absolute(tree.root).unwrap_or_default());
         let (mut subscribed, mut has_list) = (BTreeSet::new(), false);
+        self.belongings.add_home(tree.root);
+        if self.belongings.values.keys().any(|it| matches!(it, Item::Script(_))) {
+            self.skip(tree.root, "Sieve scripts are not imported; use --whole-user");
+        }
         for (directory, levels) in &tree.all {
+            let folder = tree.layout.folder(&Spot::Folder(levels.to_vec()));
+            if !(tree.excludes_folder)(&folder) {
+                self.belongings.add_directory(directory, folder);
+            }
             self.export(tree, directory, folders);
             let file = |name: &str, least: u64| {
                 let path = directory.join(name);

@@ -242,7 +242,11 @@ impl Walk {
         let all = tree.places.iter().filter(|place| matches!(place.kind, PlaceKind::Files { .. }));
         let all = all.map(|place| (place.path.as_path(), place.levels.as_slice())).collect();
         let (layout, excludes) = (&tree.layout, &*scope.excludes_path);
-        extras.gather(&Directories { root, is_alone, all, layout, excludes }, &mut folders);
+        let excludes_folder = &*scope.excludes_folder;
+        extras.gather(
+            &Directories { root, is_alone, all, layout, excludes, excludes_folder },
+            &mut folders,
+        );
         folders.retain(|(folder, _)| !(scope.excludes_folder)(folder));
         of_all.append(&mut folders);
         trees.push(tree);

@@ -4,13 +4,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::belongings::{Belongings, Item};
+use crate::files::INBOX;
 use crate::imap::connect::Fingerprint;
 use crate::imap::error::{Cause, Error};
 use crate::imap::folders::{Folder, personal_and_other};
 use crate::imap::login::Login;
 use crate::imap::patience::Attempts;
+use crate::imap::response::Value;
 use crate::imap::server::Server;
 use crate::imap::session::{Detail, Listed, Message, Names, Session, State};
+use crate::imap::siblings;
 
 /// Folders that are examined in one round trip.
 const EXAMINED_TOGETHER: usize = 50;
@@ -34,6 +38,15 @@ pub struct Access<'a> {
     pub on_pause: &'a dyn Fn(&Error, Duration),
 }
 
+/// Where the server's host has other protocols, or 0.
+#[derive(Debug, Clone, Copy)]
+pub struct Ports {
+    /// ManageSieve.
+    pub sieve: u16,
+    /// POP3.
+    pub pop3: u16,
+}
+
 /// The folders of an account.
 #[derive(Debug)]
 pub struct FolderList {
@@ -43,9 +56,9 @@ pub struct FolderList {
     pub other: Vec<Folder>,
     /// The user's subscribed names that are not folders. It is `None` if the subscriptions are unknown.
     pub subscribed_names: Option<Vec<Vec<String>>>,
-    /// The server has folder rights, which are not imported.
+    /// The server has folder rights.
     pub has_rights: bool,
-    /// The server has quotas, which are not imported.
+    /// The server has quotas.
     pub has_quotas: bool,
     /// Why folders may be missing. Only a list without an error proves that a folder is absent.
     pub error: Option<Error>,
@@ -191,6 +204,65 @@ impl<'a> Account<'a> {
         }
     }
 
+    /// Reads what the user has besides mail. Each folder comes with its levels in the mailbox.
+    pub async fn belongings(
+        &mut self,
+        folders: Vec<(Folder, Vec<String>)>,
+        ports: Ports,
+    ) -> Belongings {
+        let (list, mut all) = (self.folders().await, Belongings::default());
+        let shared =
+            list.other.iter().filter(|it| it.subscribed && list.subscribed_names.is_some());
+        all.values.extend(shared.map(|it| (Item::Subscription(it.path.join("/")), String::new())));
+        let mut errors =
+            Vec::from_iter(list.error.map(|it| ("the list of folders".to_owned(), it)));
+        for (folder, levels) in folders.into_iter().filter(|_| list.has_rights) {
+            match self.persist(async |session| session.ask(("GETACL", "ACL"), &folder).await).await
+            {
+                Ok(responses) => {
+                    let text = |value: &Value| value.text().unwrap_or("#").to_owned();
+                    let pairs = responses.iter().flat_map(|values| values.chunks_exact(2));
+                    all.rights
+                        .insert(levels, pairs.map(|it| (text(&it[0]), text(&it[1]))).collect());
+                }
+                Err(error) => errors.push((format!("the rights on {}", levels.join("/")), error)),
+            }
+        }
+        let inbox = Folder::remembered(INBOX, Vec::new());
+        let quotas =
+            async |session: &mut Session| session.ask(("GETQUOTAROOT", "QUOTA"), &inbox).await;
+        match if list.has_quotas { self.persist(quotas).await } else { Ok(Vec::new()) } {
+            // The first root is the user's own, and others are those of a domain.
+            Ok(roots) => all.values.extend(
+                roots
+                    .iter()
+                    .take(1)
+                    .flatten()
+                    .flat_map(|it| it.items().chunks_exact(3))
+                    .filter_map(quota),
+            ),
+            Err(error) => errors.push(("the quota".into(), error)),
+        }
+        match if ports.sieve > 0 {
+            siblings::scripts(self.access, ports.sieve).await
+        } else {
+            Ok(vec![])
+        } {
+            Ok(scripts) => all.values.extend(scripts),
+            Err(error) => errors.push(("the Sieve scripts (see --sieve-port)".into(), error)),
+        }
+        match if ports.pop3 > 0 {
+            siblings::uidls(self.access, ports.pop3).await
+        } else {
+            Ok(vec![])
+        } {
+            Ok(uidls) => all.uidls = uidls,
+            Err(error) => errors.push(("the POP3 IDs (see --pop3-port)".into(), error)),
+        }
+        all.unread = errors.into_iter().map(|(what, error)| (what, error.to_string())).collect();
+        all
+    }
+
     /// The state of one folder.
     pub async fn examine(&mut self, folder: &Folder) -> Result<State, Error> {
         self.persist(async |session| session.examine(folder).await).await
@@ -306,4 +378,12 @@ impl<'a> Account<'a> {
         }
         bodies
     }
+}
+
+/// From a resource with its usage and its limit (RFC 9208 4.2.1).
+fn quota(resource: &[Value]) -> Option<(Item, String)> {
+    let units = [("STORAGE", "quota_bytes", 1_024), ("MESSAGE", "quota_messages", 1)];
+    let (_, field, unit) = units.into_iter().find(|it| resource[0].is(it.0))?;
+    let limit = resource[2].text()?.parse::<u64>().ok().filter(|it| *it > 0)?;
+    Some((Item::Quota(field.into()), limit.saturating_mul(unit).to_string()))
 }

@@ -84,6 +84,18 @@ pub(crate) async fn connect(
     if !server.tls {
         return Ok(Box::new(stream));
     }
+    secure(Box::new(stream), server, known).await
+}
+
+/// Starts TLS on a connection.
+pub(crate) async fn secure(
+    stream: Box<dyn Wire>,
+    server: &Server,
+    known: Option<Fingerprint>,
+) -> Result<Box<dyn Wire>, Error> {
+    let unreachable =
+        |why: io::Error| Error::Unreachable { server: server.to_string(), why: why.to_string() };
+    let late = || unreachable(io::ErrorKind::TimedOut.into());
     let shown = Arc::new(OnceLock::new());
     let config =
         config(known, shown.clone()).map_err(|error| unreachable(io::Error::other(error)))?;

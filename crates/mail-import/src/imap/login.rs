@@ -39,31 +39,44 @@ pub enum Secret {
 
 impl Login {
     pub(crate) async fn command(&self) -> Result<Command, Error> {
+        if let (Secret::Password(password), None) = (&self.secret, &self.master) {
+            let login = Command::new("LOGIN").string(self.user.as_bytes());
+            let escaped = password.replace('\\', "\\\\").replace('"', "\\\"");
+            return Ok(login.string(password.as_bytes()).hiding(&escaped).hiding(password));
+        }
+        let (mechanism, response, secret) = self.response().await?;
+        let command = Command::new(format!("AUTHENTICATE {mechanism}"));
+        Ok(command.then(response.as_bytes()).hiding(&response).hiding(&secret))
+    }
+
+    /// A mechanism, and its only response in base64.
+    pub(crate) async fn sasl(&self) -> Result<(&'static str, String), Error> {
+        self.response().await.map(|(mechanism, response, _)| (mechanism, response))
+    }
+
+    /// Also returns the secret.
+    async fn response(&self) -> Result<(&'static str, String, String), Error> {
         let user = &self.user;
-        let text = match (&self.secret, &self.master) {
-            (Secret::Password(password), None) => {
-                let login = Command::new("LOGIN").string(user.as_bytes());
-                let escaped = password.replace('\\', "\\\\").replace('"', "\\\"");
-                return Ok(login.string(password.as_bytes()).hiding(&escaped).hiding(password));
-            }
+        let text = match &self.secret {
             // RFC 4616: whose mail, who logs in, the password.
-            (Secret::Password(password), Some(master)) => {
-                return Ok(sasl("PLAIN", &format!("{user}\0{master}\0{password}"), password));
+            Secret::Password(password) => {
+                let names =
+                    self.master.as_ref().map_or(format!("\0{user}"), |it| format!("{user}\0{it}"));
+                return Ok((
+                    "PLAIN",
+                    STANDARD.encode(format!("{names}\0{password}")),
+                    password.clone(),
+                ));
             }
-            (Secret::TokenFile(file), _) => crate::files::read_list(file).map_err(|error| {
+            Secret::TokenFile(file) => crate::files::read_list(file).map_err(|error| {
                 Error::Token(format!("{}: {error}", files::secret_file_name(file)))
             })?,
-            (Secret::TokenCommand(command), _) => run(command, user).await.map_err(Error::Token)?,
+            Secret::TokenCommand(command) => run(command, user).await.map_err(Error::Token)?,
         };
         let token = token(&text).map_err(|why| Error::Token(why.to_owned()))?;
-        Ok(sasl("XOAUTH2", &format!("user={user}\x01auth=Bearer {token}\x01\x01"), token))
+        let response = STANDARD.encode(format!("user={user}\x01auth=Bearer {token}\x01\x01"));
+        Ok(("XOAUTH2", response, token.into()))
     }
-}
-
-fn sasl(mechanism: &str, response: &str, secret: &str) -> Command {
-    let encoded = STANDARD.encode(response);
-    let command = Command::new(format!("AUTHENTICATE {mechanism}"));
-    command.then(encoded.as_bytes()).hiding(&encoded).hiding(secret)
 }
 
 async fn run(command: &str, user: &str) -> Result<String, String> {

@@ -203,6 +203,25 @@ impl Session {
         }
     }
 
+    /// The values of each response of a kind to a command about a folder.
+    pub async fn ask(
+        &mut self,
+        (verb, kind): (&str, &str),
+        folder: &Folder,
+    ) -> Result<Vec<Vec<Value>>, Error> {
+        let (command, mut all) = (Command::new(verb).string(&folder.wire_name), Vec::new());
+        let mut unreadable = None;
+        let answer = self.connection.run(&command, |response| match response {
+            Response::Data(mut values) if values.len() > 1 && values[0].is(kind) => {
+                all.push(values.split_off(2));
+            }
+            Response::Garbled(start) => unreadable = Some(start),
+            _ => {}
+        });
+        answer.await?;
+        unreadable.map_or(Ok(all), |start| Err(garbled(&start)))
+    }
+
     /// Opens a folder for reading.
     pub async fn examine(&mut self, folder: &Folder) -> Result<State, Error> {
         self.connection.send(&[examine(folder)]).await?;

@@ -62,7 +62,8 @@ impl Requested {
     }
 
     fn missing_for(self, identifier: &str) -> Option<&'static str> {
-        match PUBLIC.iter().any(|public| identifier.eq_ignore_ascii_case(public)) {
+        let is_domain = identifier.starts_with(dag_admin::rights::DOMAIN);
+        match is_domain || PUBLIC.iter().any(|public| identifier.eq_ignore_ascii_case(public)) {
             true => (!(self.rights && self.public_rights))
                 .then_some("--with-rights --with-public-rights"),
             false => (!self.rights).then_some("--with-rights"),

@@ -127,6 +127,15 @@ pub struct Report {
     pub planned_subscriptions: usize,
     /// Name and reason of each of those that the source has and the mailbox does not get.
     pub not_applied: Vec<(String, String)>,
+    /// How many of `failed` are belongings of a whole user.
+    #[serde(skip)]
+    pub left_behind: u64,
+    /// Who has rights on the folders of a whole user.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub shared_with: BTreeSet<String>,
+    /// What is still to be applied for a whole user.
+    #[serde(skip)]
+    pub belongings: Option<crate::belongings::Belongings>,
 }
 
 impl Report {
@@ -222,6 +231,12 @@ impl Report {
     pub fn has_changes(&self) -> bool {
         self.stored + self.changed + self.removed > 0
             || self.applied.len() > self.planned_subscriptions
+    }
+
+    /// Notes that something other than mail stays behind, which fails the run.
+    pub fn leave(&mut self, what: String, why: String) {
+        self.left_behind += 1;
+        self.fail(what, why);
     }
 
     /// Describes each sum that does not add up.
@@ -345,6 +360,9 @@ impl Report {
             (Exit::Unhealthy, what.to_owned(), next.to_owned())
         } else if self.failed > 0 {
             let what = match self.failed {
+                all if all == self.left_behind => {
+                    "Not everything of the user is imported.".to_owned()
+                }
                 1 => "1 message or file was skipped.".to_owned(),
                 many => format!("{many} messages or files were skipped."),
             };

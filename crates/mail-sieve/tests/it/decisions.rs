@@ -9,7 +9,12 @@ fn decide(text: &str, message: &str, envelope: &Envelope) -> Vec<String> {
 #[test]
 fn a_script_with_a_byte_order_mark_or_any_line_ends_runs_alike() {
     let text = "require \"reject\";\n# A comment\nreject text:\nNo,\nthanks.\n.\n;";
-    for text in [text.into(), text.replace('\n', "\r\n"), format!("\u{feff}{text}")] {
+    for text in [
+        text.into(),
+        text.replace('\n', "\r\n"),
+        text.replace('\n', "\r"),
+        format!("\u{feff}{text}"),
+    ] {
         let plan = run(&text, MESSAGE, &envelope());
         assert_eq!((summary(&plan), plan.steps[0].line), (vec!["reject No, thanks.".into()], 3));
     }

@@ -42,6 +42,9 @@ impl MailboxServer {
         self.check_batch(request.changes.len())?;
         let parse = |change: &api::AccountChange| -> Result<_, Problem> {
             probe::check_not_reserved(&change.user)?;
+            if change.groups.is_some() {
+                self.node.check_dag_version(DagVersion::PROPERTIES)?;
+            }
             Ok((User::parse(&change.user)?, input::account(change)?))
         };
         let items = request.changes.iter().map(parse).collect();
@@ -428,6 +431,7 @@ fn describe(batch: &Batch<AccountChange>) -> (String, String) {
         (item.disabled == Some(false), "enabled"),
         (item.services.is_some(), "services"),
         (item.networks.is_some(), "networks"),
+        (item.groups.is_some(), "groups"),
         (changes_apps, "app passwords"),
     ];
     let parts: Vec<_> = parts.iter().filter(|(applies, _)| *applies).map(|(_, it)| *it).collect();

@@ -55,12 +55,12 @@ pub(super) fn address(text: &str) -> Result<Target, Problem> {
 }
 
 /// The folded domain of an address that a mailbox has.
-pub(super) fn domain_of(address: &str) -> String {
+pub(crate) fn domain_of(address: &str) -> String {
     names::address(address).rsplit_once('@').unwrap_or_default().1.to_ascii_lowercase()
 }
 
 /// A domain in lower case and in Unicode form.
-pub(super) fn domain(text: &str) -> Result<String, Problem> {
+pub(crate) fn domain(text: &str) -> Result<String, Problem> {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && !label.starts_with('-')
@@ -177,6 +177,7 @@ pub(super) fn account(change: &api::AccountChange) -> Result<AccountChange, Prob
         disabled: change.disabled,
         services: change.services.as_ref().map(|list| services(&list.items)).transpose()?,
         networks: change.networks.as_ref().map(|list| networks(&list.items)).transpose()?,
+        groups: change.groups.as_ref().map(|list| groups(&list.items)).transpose()?,
         add_app_passwords: added,
         remove_app_passwords: change.remove_app_passwords.clone(),
         replace_app_passwords: change.replace_app_passwords,
@@ -250,6 +251,27 @@ fn networks(texts: &[String]) -> Result<TextList, Problem> {
         return Err(invalid("networks", text));
     }
     Ok(TextList { items: texts.iter().map(|text| text.trim().to_owned()).collect() })
+}
+
+/// The name of a group, in lower case.
+pub(crate) fn group(text: &str) -> Result<String, Problem> {
+    let name = text.trim().trim_start_matches('$').to_lowercase();
+    let is_allowed = |it: char| it.is_alphanumeric() || ".-_".contains(it);
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed) {
+        return Ok(name);
+    }
+    let text = format!("a group's name needs 1 to {NAME_BYTES_MAX} letters, digits or . - _");
+    Err(invalid("group", text))
+}
+
+fn groups(texts: &[String]) -> Result<TextList, Problem> {
+    // An actor also has its mailbox and its domain.
+    let most = mailbox::limits::IDENTIFIERS_PER_ACTOR.max as usize - 2;
+    if texts.len() > most {
+        return Err(invalid("groups", format!("an account may have {most} groups")));
+    }
+    let names: Result<BTreeSet<_>, _> = texts.iter().map(|it| group(it)).collect();
+    Ok(TextList { items: names?.into_iter().collect() })
 }
 
 fn is_network(text: &str) -> bool {

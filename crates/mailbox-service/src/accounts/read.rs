@@ -320,5 +320,6 @@ fn api_account(mailbox: MailboxRecord, account: AccountRecord, hashes: Hashes) -
         disabled: account.disabled,
         services: account.services,
         networks: account.networks,
+        groups: account.groups,
     }
 }

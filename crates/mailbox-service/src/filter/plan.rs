@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::MailboxId;
+use mail_mime::naming::Naming;
 use mail_sieve::{Action, Folder, Mail, Mark, Owner, Plan, Step};
 use mailbox::command::{FilterPlan, FilterStep, NewMark};
 use mailbox::records::{FilterAction, FilterNote};
@@ -47,7 +48,7 @@ pub struct Decision {
 pub(super) fn of(
     mut plan: Plan,
     view: View<'_>,
-    mailbox: MailboxId,
+    mailbox: (MailboxId, &Naming),
     size: usize,
 ) -> Result<Option<Decision>, ReadFault> {
     let keep = Step {
@@ -75,7 +76,7 @@ pub(super) fn of(
 fn step(
     step: Step,
     view: View<'_>,
-    mailbox: MailboxId,
+    mailbox: (MailboxId, &Naming),
     versions: usize,
 ) -> Result<FilterStep, ReadFault> {
     let mut done = FilterStep::default();
@@ -142,17 +143,17 @@ fn number_of(table: &[(&str, u32)], name: &str) -> Option<u32> {
 fn destination(
     folder: &Folder,
     view: View<'_>,
-    mailbox: MailboxId,
+    (mailbox, naming): (MailboxId, &Naming),
 ) -> Result<(u32, Vec<String>), ReadFault> {
+    let path = naming.path(&folder.path);
     let with_use =
         folder.special_use.as_ref().map(|it| folder_with_use(view, mailbox, it)).transpose()?;
-    if let Some(found) = with_use
-        .flatten()
-        .map_or_else(|| folder_at(view, mailbox, &folder.path), |it| Ok(Some(it)))?
+    if let Some(found) =
+        with_use.flatten().map_or_else(|| folder_at(view, mailbox, &path), |it| Ok(Some(it)))?
     {
         return Ok((found, Vec::new()));
     }
-    let path = names::folder(&decoded(&folder.path).unwrap_or_else(|| folder.path.clone()));
+    let path = names::folder(&decoded(&path).unwrap_or(path));
     let fits = folder.creates
         && path.split('/').count() as u64 <= limits::FOLDER_DEPTH.max
         && path.len() <= 1_000;

@@ -12,6 +12,7 @@ use dag_types::DatabaseId;
 use directory::accounts::routing::{self, Spelling};
 use directory::accounts::{self, Target, scripts};
 use mail_mime::fields;
+use mail_mime::naming::Naming;
 use mail_sieve::{Action, Envelope, Environment, Error, Owner, Plan, Script, Step};
 use mailbox::query;
 use storage::state::{StateError, StateRead};
@@ -52,6 +53,7 @@ pub struct Run {
     pub message: Bytes,
     /// What the mailbox and the directory know is filled in.
     pub envelope: Envelope,
+    pub naming: Naming,
     /// Takes the place of the active script.
     pub trial: Option<String>,
 }
@@ -88,7 +90,9 @@ impl Run {
         plan.is_exhausted |= surroundings.is_exhausted;
         match surroundings.problem {
             Some(problem) => Err(problem),
-            None => plan::of(plan, view, mailbox, self.message.len()).map_err(fault),
+            None => {
+                plan::of(plan, view, (mailbox, &self.naming), self.message.len()).map_err(fault)
+            }
         }
     }
 
@@ -172,9 +176,9 @@ impl Environment for Surroundings<'_> {
     }
 
     fn has_folder(&mut self, path: Option<&str>, special_use: Option<&str>) -> bool {
-        let mailbox = self.run.place.mailbox;
+        let (mailbox, path) = (self.run.place.mailbox, path.map(|it| self.run.naming.path(it)));
         self.of_mailbox(|view| {
-            let at_path = path.map(|it| plan::folder_at(view, mailbox, it)).transpose()?;
+            let at_path = path.map(|it| plan::folder_at(view, mailbox, &it)).transpose()?;
             let with_use =
                 special_use.map(|it| plan::folder_with_use(view, mailbox, it)).transpose()?;
             Ok(match (at_path, with_use) {

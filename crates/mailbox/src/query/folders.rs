@@ -4,9 +4,10 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
 use dag_types::MailboxId;
 
-use super::{list_folders, read};
+use super::{Page, list_folders, read};
 use crate::keys::{self, table};
 use crate::limits;
 use crate::lost_numbers;
@@ -113,6 +114,20 @@ pub fn rights_table<V: MailboxView>(
     folder: u32,
 ) -> Result<RightsTable, V::Error> {
     Ok(read(view, &keys::rights(mailbox, folder))?.unwrap_or_default())
+}
+
+/// A page of the rights of all folders of all mailboxes, after a key that is empty at first.
+pub fn list_rights<V: MailboxView>(
+    view: &V,
+    after: &[u8],
+) -> Result<Page<(MailboxId, RightsTable), Bytes>, V::Error> {
+    const ROWS: usize = 1_000;
+    let from = if after.is_empty() { [table::RIGHTS].into() } else { [after, &[0]].concat() };
+    let (rows, mut items) = (view.scan(&from, &[table::RIGHTS + 1], ROWS)?, Vec::new());
+    for (key, value) in &rows {
+        items.extend(crate::backup::mailbox_of(key).zip(Some(decode(key, value)?)));
+    }
+    Ok(Page { items, next: rows.last().filter(|_| rows.len() == ROWS).map(|(key, _)| key.clone()) })
 }
 
 /// Subscribed names that are no folders of the mailbox, sorted; there are never more than 1,000.

@@ -86,6 +86,12 @@ const INDEPENDENT: &[&[Case]] = &[
         ("domain remove example.info", true),
     ],
     &[
+        ("mailbox share ann@example.org --with nobody@example.org --rights read", false),
+        ("mailbox share ann@example.org --with anyone --rights read --folder Missing", false),
+        ("mailbox share ann@example.org --with anyone --rights read", true),
+        ("mailbox share ann@example.org --with anyone --rights none", true),
+    ],
+    &[
         ("mailbox join ivy@example.org --into ivy@example.org", false),
         ("mailbox join ivy@example.org --into nobody@example.org", false),
         ("mailbox join ivy@example.org --into ann@example.org", true),

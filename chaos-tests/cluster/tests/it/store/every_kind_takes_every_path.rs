@@ -329,6 +329,8 @@ async fn check_completeness(run: &mut Run, cases: &[Case]) -> anyhow::Result<()>
     let of = |kind| cases.iter().filter(move |case| case.of.kind == kind);
     run.fixture.purge(of(Kind::Flags).next().context("a case")?).await?;
     let folder = of(Kind::Folder).next_back().context("a case")?;
+    let sharer = of(Kind::Owner).next().context("a case")?;
+    insist(&run.cluster, &format!("mailbox share {} --with $staff --rights read", sharer.address))?;
     queue_mail(run, of(Kind::Script).next().context("a case")?).await?;
     let (mut rows, to) = (Rows::default(), database(run, "DB2")?.0);
     // The rows of a deleted folder and of a move last only for a moment.

@@ -492,6 +492,7 @@ impl Asker {
                     entry: Some(entry),
                     operation: set.action,
                     request_id,
+                    ..Default::default()
                 };
                 let name = self.name(&set.mailbox_id);
                 let done = self.client.set_folder_rights(name, asked).await?;

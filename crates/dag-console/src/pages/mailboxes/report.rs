@@ -62,6 +62,8 @@ pub struct Quota {
 
 pub struct FolderRow {
     pub path: UserText,
+    /// Each grantee with its rights.
+    pub shares: UserText,
     pub messages: String,
     pub unread: String,
     pub size: String,
@@ -305,6 +307,15 @@ fn folder_rows(folders: &[Folder]) -> Vec<FolderRow> {
     });
     let row = |(path, folder): (Vec<String>, &Folder)| FolderRow {
         path: UserText::new(path.join("/")),
+        shares: UserText::new(match folder.path.is_empty() {
+            // An earlier release does not say.
+            true => "unknown".into(),
+            false => {
+                let shares =
+                    folder.shares.iter().map(|it| format!("{} ({})", it.grantee, it.rights));
+                Vec::from_iter(shares).join(", ")
+            }
+        }),
         messages: words::count(folder.exists),
         unread: words::count(folder.unseen),
         size: bytes(folder.size_bytes),

@@ -1,5 +1,6 @@
 //! `dagctl mail export`: a folder or a whole mailbox into files, as it is now or as it was.
 
+mod dovecot;
 mod manifest;
 pub mod offline;
 pub mod saved;
@@ -42,7 +43,7 @@ pub struct ExportArgs {
     folder: Option<String>,
     /// Export every folder, each to its own path under INTO, with the addresses, settings, rights
     /// and recoverable items of the mailbox
-    #[arg(long)]
+    #[arg(long, required_if_eq("form", "dovecot"))]
     all_folders: bool,
     /// Export format
     #[arg(long, value_enum, default_value_t)]
@@ -232,6 +233,9 @@ impl Source<'_> {
         top: &Path,
         kind: ExportForm,
     ) -> Result<Count> {
+        if kind == ExportForm::Dovecot {
+            return self.export_home(address, top).await;
+        }
         let manifest = self.manifest(address).await?;
         fs::create_dir_all(top)?;
         let index = top.join(format!("folders{INDEX_ENDING}"));

@@ -5,6 +5,7 @@ mod files;
 mod map;
 mod outcome;
 mod server;
+mod whole;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -71,6 +72,8 @@ pub struct ImportArgs {
     files: FileArgs,
     #[command(flatten)]
     server: ServerArgs,
+    #[command(flatten)]
+    whole: whole::WholeArgs,
 }
 
 /// The least time that an import waits for a node to take over.

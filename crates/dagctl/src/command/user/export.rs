@@ -19,6 +19,7 @@ struct Exported<'a> {
     disabled: bool,
     services: &'a [String],
     networks: &'a [String],
+    groups: &'a [String],
     app_passwords: Vec<ExportedAppPassword<'a>>,
 }
 
@@ -39,6 +40,7 @@ impl<'a> Exported<'a> {
             disabled: account.disabled,
             services: &account.services,
             networks: &account.networks,
+            groups: &account.groups,
             app_passwords: app_passwords
                 .map(|it| ExportedAppPassword { name: &it.name, hash: &it.hash })
                 .collect(),
@@ -85,6 +87,9 @@ fn line(account: &Account) -> Option<String> {
     }
     if !account.networks.is_empty() {
         extras.push(format!("allow_nets={}", account.networks.join(",")));
+    }
+    if !account.groups.is_empty() {
+        extras.push(format!("userdb_acl_groups={}", account.groups.join(",")));
     }
     Some(format!("{address}:{password_hash}::::::{}", extras.join(" ")))
 }

@@ -37,6 +37,7 @@ struct AccountLine {
     services: Vec<String>,
     /// Empty allows all.
     networks: Vec<String>,
+    groups: Vec<String>,
     app_passwords: Vec<AppPasswordLine>,
     changed: Option<String>,
 }
@@ -75,6 +76,7 @@ impl AccountLine {
             has_password: account.has_password,
             services: account.services,
             networks: account.networks,
+            groups: account.groups,
             app_passwords: account.app_passwords.into_iter().map(AppPasswordLine::of).collect(),
             changed: account.change_time.and_then(|it| at(it.seconds)),
         }
@@ -105,6 +107,9 @@ impl AccountLine {
             self.database,
             self.changed.as_deref().unwrap_or("unknown"),
         );
+        if !self.groups.is_empty() {
+            page += &format!("Groups:       {}\n", self.groups.join(","));
+        }
         if !self.app_passwords.is_empty() {
             page += &format!("\n{}", AppPasswordLine::table(&self.app_passwords));
         }

@@ -29,7 +29,7 @@ async fn extensions_work_and_refuse_bad_input() -> anyhow::Result<()> {
     client.update_mailbox("bob@example.org", request).await?;
     earlier.expect("APPEND INBOX {11+}\r\n01234567890", "NO [TOOBIG]")?;
     let mut bob = front.login("bob")?;
-    bob.expect("CAPABILITY", " APPENDLIMIT=10\n")?;
+    bob.expect("CAPABILITY", " APPENDLIMIT=10 ")?;
     bob.expect("APPEND INBOX {11}", "NO [TOOBIG]")?;
     bob.ok("APPEND INBOX {10+}\r\n0123456789").map(drop)
 }

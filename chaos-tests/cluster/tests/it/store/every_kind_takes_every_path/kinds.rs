@@ -118,6 +118,7 @@ fn of_directory(table: directory::table::Table) -> Source {
         Table::Domains => Source::Owned(&[Kind::Domain]),
         Table::Forwards => Source::Owned(&[Kind::Forward]),
         Table::Scripts => Source::Owned(&[Kind::OperatorScript]),
+        Table::Shares => Source::RowsOf(Kind::Right),
         Table::Addresses | Table::Stamps | Table::Releases => Source::RowsOf(Kind::Alias),
         Table::Counts => Source::RowsOf(Kind::Deletion),
         Table::Feed | Table::Histories => Source::RowsOf(Kind::Account),

@@ -13,7 +13,7 @@ use mail_import::import::exclusions::Exclusions;
 use mail_import::import::{Event, Import, Report, Requested, report_of};
 
 use super::outcome::{self, OfUser};
-use super::{ImportArgs, PATIENCE, mailbox, map};
+use super::{ImportArgs, PATIENCE, mailbox, map, whole};
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -91,7 +91,9 @@ pub async fn run(args: &ImportArgs, admin: &Admin, form: Form) -> Result {
     if let Some(address) = &args.to {
         let client = connect(&admin.at_least(PATIENCE)).await?;
         let user = User { address: address.clone(), paths: args.paths.clone() };
-        let report = one(args, &user, &scope, admin, &client, form).await?;
+        let mut report = one(args, &user, &scope, admin, &client, form).await?;
+        whole::complete(vec![(address, &mut report)], &<_>::default(), (args, admin, &client))
+            .await?;
         return outcome::of_one(address, &report, args.mode(), form);
     }
     let (paths, assignments) = (args.paths.clone(), map::read(&args.files.map, &args.paths)?);
@@ -115,6 +117,8 @@ pub async fn run(args: &ImportArgs, admin: &Admin, form: Form) -> Result {
             result => all.push(OfUser::new(user.address, result)),
         }
     }
+    let reports = all.iter_mut().map(OfUser::parts).collect();
+    whole::complete(reports, &<_>::default(), (args, admin, &client)).await?;
     outcome::of_many(&all, &outside, args.mode(), form)
 }
 
@@ -208,6 +212,7 @@ async fn one(
         mode: args.mode(),
         mailbox,
         records: &args.records(admin),
+        whole_user: args.whole.whole_user,
         requested: Requested {
             aliases: args.files.with_aliases,
             quotas: args.files.with_quotas,

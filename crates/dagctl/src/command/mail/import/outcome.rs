@@ -33,6 +33,11 @@ impl OfUser {
         }
     }
 
+    /// The address and the report, to complete it.
+    pub fn parts(&mut self) -> (&str, &mut Report) {
+        (&self.address, &mut self.report)
+    }
+
     /// Succeeds only if this user's import is complete.
     pub fn check(&self, mode: Mode) -> Result {
         match &self.error {
@@ -100,6 +105,11 @@ fn check(users: &[OfUser], outside: &Report, mode: Mode) -> Result {
         Failure::new(Exit::Refused, "Nothing was deleted in some mailboxes.").next(format!(
             "to delete them here as well, run the same command with --allow-deletions {most}"
         ))
+    } else if users.iter().all(|it| it.error.is_none() && it.report.failed == it.report.left_behind)
+        && outside.failed == 0
+        && users.iter().any(|it| it.report.left_behind > 0)
+    {
+        Failure::new(Exit::Failed, "Not everything of these users is imported.").next(RUN_AGAIN)
     } else {
         Failure::new(Exit::Failed, "Some messages were skipped.").next(RUN_AGAIN)
     };

@@ -16,7 +16,7 @@ use mail_import::import::report::{RUN_AGAIN, Report};
 use mail_import::sync::{Event, Sync};
 
 use super::outcome::{self, OfUser};
-use super::{ImportArgs, PATIENCE, mailbox};
+use super::{ImportArgs, PATIENCE, mailbox, whole};
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -163,14 +163,20 @@ pub async fn run(args: &ImportArgs, server: &Server, admin: &Admin, form: Form) 
     let style = "{bar:30} {pos}/{len} messages  {msg}  {elapsed}";
     let progress = Progress::new(style, 0, form).in_parts(accounts.len(), "accounts");
     let migration = Migration { args, server, admin, client: &client, progress: &progress };
+    let addresses = accounts.iter().map(|it| (it.login.user.clone(), it.address.clone())).collect();
     if let (Some(address), [account]) = (&args.to, accounts.as_slice()) {
         let report = migration.one(account).await;
         progress.end();
-        return outcome::of_one(address, &report?, args.mode(), form);
+        let mut report = report?;
+        whole::complete(vec![(address, &mut report)], &addresses, (args, admin, &client)).await?;
+        return outcome::of_one(address, &report, args.mode(), form);
     }
     let all = migration.all(&accounts).await;
     progress.end();
-    outcome::of_many(&all?, &Report::default(), args.mode(), form)
+    let mut all = all?;
+    let reports = all.iter_mut().map(OfUser::parts).collect();
+    whole::complete(reports, &addresses, (args, admin, &client)).await?;
+    outcome::of_many(&all, &Report::default(), args.mode(), form)
 }
 
 /// What the accounts of one command have in common.
@@ -252,6 +258,7 @@ impl Migration<'_> {
             exclusions: &args.exclusions(),
             allowed_deletions: args.server.allow_deletions,
             ignores_sizes: args.server.ignore_sizes,
+            whole_user: args.whole.ports(server.tls),
             progress: &|event| match event {
                 Event::Expected(messages) => progress.expect(messages),
                 Event::Processed(messages) => {

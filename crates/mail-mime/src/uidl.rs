@@ -2,13 +2,11 @@
 
 use std::fmt::{self, Display};
 
-use serde::Deserialize;
-
 /// RFC 1939 7.
 const LENGTH_MAX: usize = 70;
 
-#[derive(Debug, Clone, Deserialize)]
-#[serde(try_from = "String")]
+/// A value of `pop3.uidl_format`.
+#[derive(Debug, Clone)]
 pub struct UidlFormat {
     text: String,
     parts: Vec<Part>,
@@ -21,6 +19,7 @@ enum Part {
 }
 
 impl UidlFormat {
+    /// The unique ID of a message.
     pub fn of(&self, uid: u32, uid_validity: u32) -> impl Display {
         fmt::from_fn(move |out| {
             self.parts.iter().try_for_each(|part| match *part {
@@ -40,7 +39,7 @@ impl UidlFormat {
 
 impl Default for UidlFormat {
     fn default() -> Self {
-        "%08Xu%08Xv".to_owned().try_into().expect("the default is valid")
+        "%08Xu%08Xv".parse().expect("the default is valid")
     }
 }
 
@@ -50,10 +49,10 @@ impl Display for UidlFormat {
     }
 }
 
-impl TryFrom<String> for UidlFormat {
-    type Error = &'static str;
+impl std::str::FromStr for UidlFormat {
+    type Err = &'static str;
 
-    fn try_from(text: String) -> Result<Self, Self::Error> {
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         const WANTED: &str = "use %u for the UID and %v for the UIDVALIDITY, or forms such as %08Xu, \
                               for at most 70 visible ASCII characters";
         let mut pieces = text.split('%');
@@ -74,7 +73,7 @@ impl TryFrom<String> for UidlFormat {
             ]);
         }
         let has_uid = parts.iter().any(|it| matches!(it, Part::Number { is_uid: true, .. }));
-        let format = Self { text, parts };
+        let format = Self { text: text.into(), parts };
         let longest = format.of(u32::MAX, u32::MAX).to_string();
         let fits = longest.len() <= LENGTH_MAX && longest.bytes().all(|it| it.is_ascii_graphic());
         if has_uid && fits { Ok(format) } else { Err(WANTED) }
@@ -87,9 +86,7 @@ mod tests {
 
     #[test]
     fn the_formats_of_dovecot_give_the_same_ids() {
-        let of = |text: &str| {
-            UidlFormat::try_from(text.to_owned()).ok().map(|it| it.of(26, 255).to_string())
-        };
+        let of = |text: &str| text.parse::<UidlFormat>().ok().map(|it| it.of(26, 255).to_string());
         assert_eq!(UidlFormat::default().of(26, 255).to_string(), "0000001a000000ff");
         assert_eq!(
             [of("%v.%u"), of("UID%u-%v")],

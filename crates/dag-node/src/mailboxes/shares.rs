@@ -1,0 +1,96 @@
+//! Keeps the directory's index of shares in step with the rights of the databases that are active here.
+//!
+//! A call that grants a right writes its entry first. This comparison covers every other way in which rights come and
+//! go, such as a merge, a restore, a purge, or a grant while the directory was down.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dag_api::Problem;
+use dag_types::{DagVersion, DatabaseId};
+use directory::Order;
+use directory::shares::{self, Entry, IndexShares};
+use mailbox::keys::table;
+use mailbox::query;
+use storage::state::StateRead;
+use tokio::time::Instant;
+
+use super::anywhere::Anywhere;
+use crate::node::Node;
+use crate::request::status;
+use crate::store::machine::View;
+
+/// How long the proposal may take.
+const STEP: Duration = Duration::from_secs(2);
+/// Entries that one comparison adds, and that it removes.
+const CHANGED: usize = 5_000;
+
+type Views = Vec<(DatabaseId, Arc<dyn StateRead>)>;
+
+/// Returns the entries without a right. They are removed if they are in `doubtful`, because the right of a new entry
+/// may still be on its way.
+pub(super) async fn compare(
+    node: &Arc<Node>,
+    doubtful: &BTreeSet<Entry>,
+) -> Result<BTreeSet<Entry>, Problem> {
+    let control = node.control().filter(|it| it.dag.version() >= DagVersion::PROPERTIES);
+    let databases = control.iter().flat_map(|it| &it.databases);
+    let groups = databases.filter(|it| it.is_mailbox_database()).flat_map(|it| node.group(it.id()));
+    let active = groups.filter(|it| it.serving().is_ok());
+    let views: Views = active.map(|it| (it.spec().database, it.view())).collect();
+    let directory = node.group(DatabaseId::DIRECTORY)?.view();
+    let is_empty = |view: &dyn StateRead, table: u8| {
+        view.scan(&[table], &[table + 1], 1).is_ok_and(|rows| rows.is_empty())
+    };
+    if views.is_empty()
+        || (is_empty(&*directory, directory::table::SHARES)
+            && views.iter().all(|(_, view)| is_empty(&**view, table::RIGHTS)))
+    {
+        return Ok(BTreeSet::new());
+    }
+    let found = node.blocking(move || differences(&views, View(&*directory)));
+    let [missing, unused] = found.await.ok_or_else(status::shutting_down)??;
+    let bytes = |entry: &Entry| Bytes::copy_from_slice(entry);
+    let order = IndexShares {
+        add: missing.iter().take(CHANGED).map(bytes).collect(),
+        remove: unused.intersection(doubtful).take(CHANGED).map(bytes).collect(),
+    };
+    if order != IndexShares::default() {
+        let anywhere = Anywhere::new(node.clone());
+        anywhere.directory(Order::IndexShares(order), Instant::now() + STEP).await?;
+    }
+    Ok(unused)
+}
+
+/// The entries that are missing, and those without a right.
+fn differences(views: &Views, directory: View<'_>) -> Result<[BTreeSet<Entry>; 2], Problem> {
+    let mut wanted = BTreeSet::new();
+    for (database, view) in views {
+        let mut next = Some(Bytes::new());
+        while let Some(after) = next {
+            let page = query::list_rights(&View(&**view), &after);
+            let page = page.map_err(|fault| status::fault(&fault, *database))?;
+            for (owner, rights) in page.items {
+                let entries = rights.entries.iter();
+                wanted.extend(entries.filter_map(|it| shares::entry(&it.identifier, owner)));
+            }
+            next = page.next;
+        }
+    }
+    let fault = |fault| status::directory_fault(&fault);
+    let indexed = shares::starting_with(&directory, &[], usize::MAX).map_err(fault)?;
+    let (indexed, mut unused) = (BTreeSet::from_iter(indexed), BTreeSet::new());
+    for entry in indexed.difference(&wanted) {
+        let owner = directory::query::by_id(&directory, shares::owner(entry)).map_err(fault)?;
+        if owner.is_none_or(|it| views.iter().any(|(here, _)| *here == it.database())) {
+            unused.insert(*entry);
+        }
+    }
+    // A purged mailbox keeps its rights until it has been swept.
+    let is_listed = |entry: &Entry| directory::query::by_id(&directory, shares::owner(entry));
+    let mut missing = &wanted - &indexed;
+    missing.retain(|entry| matches!(is_listed(entry), Ok(Some(_))));
+    Ok([missing, unused])
+}

@@ -1,0 +1,91 @@
+//! The index of shares: which mailboxes have given rights to a user, a group or a domain. From DAG version 4.
+//!
+//! It is only a hint of where to look. The rights in the mailbox's database decide.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use dag_types::change::{Change, Fault};
+use dag_types::{MailboxId, StateView};
+
+use crate::accounts::name_id;
+use crate::apply::Verdict;
+use crate::response::{Altered, Outcome};
+use crate::table::SHARES;
+
+/// Followed by a domain, it identifies all users whose primary address is in that domain.
+pub const DOMAIN: &str = "holdfast:domain:";
+/// Followed by a domain, a slash and a name, it identifies a group.
+pub const GROUP: &str = "holdfast:group:";
+
+/// An entry: the hash of an identifier, and the mailbox that has given it a right.
+pub type Entry = [u8; 32];
+
+/// An entry has no content besides its key.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ShareRecord {}
+
+/// Adds and removes entries.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct IndexShares {
+    /// Each is an [`Entry`].
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub add: Vec<Bytes>,
+    /// The same.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub remove: Vec<Bytes>,
+}
+
+/// None for a negative right, and for an identifier that only another front end knows.
+pub fn entry(identifier: &str, owner: MailboxId) -> Option<Entry> {
+    let is_known = identifier.starts_with(DOMAIN)
+        || identifier.starts_with(GROUP)
+        || identifier.parse::<MailboxId>().is_ok();
+    [&name_id(identifier)[..], &owner.0].concat().try_into().ok().filter(|_| is_known)
+}
+
+/// The mailbox that an entry leads to.
+pub fn owner(entry: &Entry) -> MailboxId {
+    MailboxId(core::array::from_fn(|at| entry[16 + at]))
+}
+
+fn key(entry: &[u8]) -> Vec<u8> {
+    [&[SHARES], entry].concat()
+}
+
+pub(crate) fn index<V: StateView>(
+    change: &mut Change<'_, V>,
+    order: &IndexShares,
+) -> Verdict<V::Error> {
+    let is_entry = |it: &&Bytes| it.len() == size_of::<Entry>();
+    order.remove.iter().filter(is_entry).for_each(|it| change.delete(key(it)));
+    order.add.iter().filter(is_entry).for_each(|it| change.put(key(it), &ShareRecord {}));
+    Ok(Ok(Outcome::Altered(Altered::default())))
+}
+
+/// The first entries that start with these bytes.
+pub fn starting_with<V: StateView>(
+    view: &V,
+    start: &[u8],
+    limit: usize,
+) -> Result<Vec<Entry>, Fault<V::Error>> {
+    let end = [&key(start)[..], &[0xff; 33]].concat();
+    let rows = view.scan(&key(start), &end, limit).map_err(Fault::Store)?;
+    Ok(rows.iter().filter_map(|(key, _)| key.last_chunk().copied()).collect())
+}
+
+/// The mailboxes that may have given rights to one of these identifiers: at most `limit` for each.
+pub fn owners<V: StateView>(
+    view: &V,
+    identifiers: &[String],
+    limit: usize,
+) -> Result<Vec<MailboxId>, Fault<V::Error>> {
+    let mut owners = Vec::new();
+    for identifier in identifiers {
+        owners.extend(starting_with(view, &name_id(identifier), limit)?.iter().map(owner));
+    }
+    owners.sort_unstable();
+    owners.dedup();
+    Ok(owners)
+}
