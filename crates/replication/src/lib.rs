@@ -88,7 +88,6 @@ mod pulse;
 pub mod reform;
 mod registry;
 mod replay;
-mod requests;
 mod rows;
 mod runtime;
 mod seeds;

@@ -6,7 +6,6 @@
 use std::future::ready;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use dag_api::peer::v1 as pb;
 use dag_api::peer::v1::control_answer::Answer;
@@ -36,7 +35,6 @@ use crate::mux::append::{Credit, Results};
 use crate::mux::{Peer, Peers};
 use crate::offload::Offload;
 use crate::peer::Refusal;
-use crate::requests::{self, Requests};
 use crate::snapshot::{self, Shipment, Snapshot, SnapshotContent};
 use crate::standing::Standing;
 use crate::state_machine::CopyState;
@@ -239,13 +237,14 @@ impl<R: AsyncRuntime> Connection<R> {
         let credit = Credit { bytes: link.credit.bytes.div_ceil(share), ..link.credit };
         let session = self.peer().append.open(header, credit, deadline).await;
         let session = session.map_err(rpc_error)?;
-        let log = link.log.clone();
-        let last = move || log.bounds().last.map_or(0, |last| last.index);
-        let patience = match link.database {
-            DatabaseId::CONTROL => Duration::ZERO,
-            _ => requests::PAUSE,
-        };
-        let calls = Requests::new(self.calls(requests), last, patience);
+        // In a mailbox database, a commit travels with the next entry or heartbeat. A request of its own would cost as
+        // much as the entry's, and nothing that the leader promises waits for it. All nodes act on their copies of the
+        // other groups.
+        let (tells_commits, mut is_first) =
+            (link.database < DatabaseId::FIRST_MAILBOX_DATABASE, true);
+        let calls = self.calls(requests.filter(move |request| {
+            ready(std::mem::take(&mut is_first) || tells_commits || !request.entries.is_empty())
+        }));
         let results = Results::new(session, calls).map(|result| {
             let result = result.map_err(rpc_error)?;
             wire::result_from_wire(result).map_err(|refusal| rpc_error(refusal.into()))

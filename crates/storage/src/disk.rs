@@ -11,9 +11,11 @@ mod guarded;
 mod presence;
 mod real;
 mod sim;
+mod together;
 
 use std::any::Any;
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
@@ -26,6 +28,7 @@ pub use guarded::{DirectoryGuard, GuardedDisk};
 pub use presence::{FileFacts, FileId, FileLoss, LossKind, expect_file};
 pub use real::RealDisk;
 pub use sim::{SimDisk, SimDiskImage, SimDiskOptions, SyncStall};
+pub use together::{BlockWrite, WRITES_MAX, WriteQueue};
 
 /// Alignment, in bytes, of every offset, length and buffer of a file opened with `direct`.
 pub const BLOCK: usize = 4096;
@@ -165,6 +168,10 @@ pub trait DiskFile: Send + Sync + 'static {
         self.write_at(buffer.padded(), offset)?;
         buffer.reset(0);
         Ok(buffer)
+    }
+    /// The descriptor through which a [`WriteQueue`] may write instead of [`DiskFile::write_at`].
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        None
     }
     /// Makes what was written durable. After an error nothing is known, and it is never retried.
     fn sync(&self) -> io::Result<()>;

@@ -24,6 +24,7 @@ mod recover;
 pub mod remains;
 pub mod scheduler;
 mod segment;
+mod shorten;
 mod types;
 mod writer;
 
@@ -51,9 +52,10 @@ pub use self::segment::SegmentSizes;
 pub use self::types::{
     Done, LogBounds, LogEntry, LogFault, LogOpenFault, Position, StoredEntry, VoteRecord,
 };
-use self::writer::{Next, Summary, Writer, Written};
+pub(crate) use self::writer::Written;
+use self::writer::{Next, Summary, Writer};
 use crate::body_file::BodyFolder;
-use crate::disk::{AlignedBuffer, Disk, DiskFile};
+use crate::disk::{AlignedBuffer, Disk};
 use crate::volume::{Chore, Volume};
 
 /// Who must know what becomes of a log: its copy's META and the node's root.
@@ -316,6 +318,7 @@ impl CopyLog {
     /// Closes the log when everything asked for so far is durable; later requests get
     /// [`LogFault::Closed`].
     pub fn close(&self, done: Done) {
+        self.purge_expendable();
         let Shared { volume, key, cache, shelf, .. } = &*self.shared;
         let (volume, key, cache, shelf) = (volume.clone(), *key, cache.clone(), *shelf);
         let close: Done = Box::new(move |result| {
@@ -463,6 +466,9 @@ fn write_first(writer: &mut Writer) -> Result<(), LogOpenFault> {
     let written = writer
         .write(Millis(0), VecDeque::new(), None, None, &mut buffer)
         .map_err(|fault| open_fault("write the log", fault))?;
+    let (file, position) = written.batch.expect("a batch without jobs is still a claim");
+    file.write_at(buffer.padded(), position)
+        .map_err(|fault| LogOpenFault::from_io("write the log", &fault))?;
     for file in written.files {
         file.sync().map_err(|fault| LogOpenFault::from_io("sync the log", &fault))?;
     }
@@ -493,6 +499,8 @@ fn new_memory(
         committed: summary.committed.filter(|id| last.is_some_and(|last| id.index <= last.index)),
         committed_changed: false,
         flushed,
+        shortened_after: None,
+        expendable: None,
         waiting: Default::default(),
         jobs: VecDeque::new(),
         segments,
@@ -616,24 +624,27 @@ impl Shared {
         self.key
     }
 
-    /// Writes the next jobs as one batch; gives the files that the sync must cover.
-    pub(crate) fn write(
+    /// Puts the next jobs into the buffer as one batch. The driver writes it, and then calls [`Self::wrote`].
+    pub(crate) fn gather(
         &self,
         now: Millis,
         jobs: usize,
         buffer: &mut AlignedBuffer,
-    ) -> Result<Vec<Arc<dyn DiskFile>>, LogFault> {
+    ) -> Result<Written, LogFault> {
         let (taken, committed) = self.take(jobs)?;
         let splits = self.volume.dag_version() >= DagVersion::BODY_FILES;
         let consumer = self.memory().consumer.clone().filter(|_| splits);
+        self.writer().write(now, taken, committed, consumer.as_deref(), buffer)
+    }
+
+    /// The batch is in its segment.
+    pub(crate) fn wrote(&self, written: &Written) {
         let mut writer = self.writer();
-        let written = writer.write(now, taken, committed, consumer.as_deref(), buffer)?;
-        self.note(&writer, &written);
+        self.note(&writer, written);
         if let Some(bytes) = writer.wants() {
             let folder = self.folder.clone();
             self.volume.chore(Chore::Prepare { log: self.key, folder, bytes });
         }
-        Ok(written.files)
     }
 
     fn take(&self, jobs: usize) -> Result<(VecDeque<Job>, Option<Option<LogId>>), LogFault> {
@@ -680,8 +691,8 @@ impl Shared {
         self.writer().synced();
     }
 
-    /// The oldest jobs are done.
-    pub(crate) fn complete(self: &Arc<Self>, jobs: usize) {
+    /// The oldest jobs are done. Returns those who have to be told.
+    pub(crate) fn complete(self: &Arc<Self>, jobs: usize) -> impl Iterator<Item = Done> + use<> {
         let done: Vec<Job> = self.writer().in_flight.drain(..jobs).collect();
         let mut memory = self.memory();
         done.iter().for_each(|job| memory.completed(&job.work));
@@ -693,12 +704,10 @@ impl Shared {
                 self.observer.vote_saved(vote);
             }
         }
-        for finished in done.into_iter().filter_map(|job| job.done) {
-            finished(Ok(()));
-        }
         if let Some(point) = purge {
             self.retire(point);
         }
+        done.into_iter().filter_map(|job| job.done)
     }
 
     /// Gives up the segments before that of the first entry behind the purge point.

@@ -1,8 +1,8 @@
 //! A volume: one log thread that writes for all logs on it and syncs once for all of them. Logs on another device
 //! get a thread of their own, so that a slow disk delays only its own databases.
 //!
-//! [`VolumeDriver`] carries out what the [`Scheduler`](crate::log::scheduler::Scheduler) says, one
-//! action at a time. In production a thread drives it, and a second thread makes and gives up
+//! [`VolumeDriver`] carries out what the [`Scheduler`](crate::log::scheduler::Scheduler) says. It
+//! submits the writes of a round together. In production a thread drives it, and a second thread makes and gives up
 //! segments ([`Volume::start`]). In a simulation a task drives it on virtual time
 //! ([`Volume::simulated`], [`VolumeDriver::pump`]): the disk says what an action would have cost,
 //! and its result counts only when that time has passed, so a crash finds work under way.
@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use dag_types::{DagVersion, Millis, Mutant};
 
 use crate::body_file::BodyRules;
-use crate::disk::{AlignedBuffer, Disk, DiskFile};
+use crate::disk::{AlignedBuffer, BlockWrite, Disk, DiskFile, WRITES_MAX, WriteQueue};
 use crate::durations::Durations;
 use crate::log::scheduler::{Action, Input, LogKey, Rules, Scheduler};
 use crate::log::{LogFault, Position, SegmentSizes, Shared};
@@ -418,12 +418,14 @@ pub struct VolumeDriver {
     logs: BTreeMap<LogKey, Arc<Shared>>,
     actions: VecDeque<Action>,
     /// What the last action brought; it counts from the next pump on.
-    returned: Option<Input>,
+    returned: Vec<Input>,
     /// Files that the next sync must cover.
     dirty: BTreeMap<LogKey, Vec<Arc<dyn DiskFile>>>,
     /// Why a log's write or sync failed.
     faults: BTreeMap<LogKey, LogFault>,
-    buffer: AlignedBuffer,
+    /// One for each batch that is submitted with others.
+    buffers: Vec<AlignedBuffer>,
+    queue: WriteQueue,
     does_chores: bool,
 }
 
@@ -432,23 +434,23 @@ impl VolumeDriver {
         let options = volume.options();
         let rules =
             Rules { write_bytes_max: options.write_bytes_max, claim_after: options.claim_after };
-        let buffer = AlignedBuffer::new(options.write_bytes_max);
         Self {
             scheduler: Scheduler::new(rules),
             volume,
             logs: BTreeMap::new(),
             actions: VecDeque::new(),
-            returned: None,
+            returned: Vec::new(),
             dirty: BTreeMap::new(),
             faults: BTreeMap::new(),
-            buffer,
+            buffers: Vec::new(),
+            queue: WriteQueue::default(),
             does_chores,
         }
     }
 
     /// Does one thing, if there is one to do.
     pub fn pump(&mut self, now: Millis) -> Pumped {
-        if let Some(input) = self.returned.take() {
+        for input in std::mem::take(&mut self.returned) {
             self.step(now, input);
         }
         let messages = std::mem::take(&mut self.volume.inner.inbox().messages);
@@ -500,12 +502,14 @@ impl VolumeDriver {
 
     fn perform(&mut self, now: Millis, action: Action) {
         match action {
-            Action::Write { log, jobs } => self.write(now, log, jobs),
+            Action::Write { .. } => {
+                self.actions.push_front(action);
+                self.write(now);
+            }
             Action::Sync { logs } => self.sync(&logs),
-            Action::Complete { log, jobs } => {
-                if let Some(shared) = self.logs.get(&log) {
-                    shared.complete(jobs);
-                }
+            Action::Complete { .. } => {
+                self.actions.push_front(action);
+                self.complete();
             }
             Action::Fail { log } => {
                 let fault = self.faults.remove(&log).unwrap_or(LogFault::Closed);
@@ -517,24 +521,63 @@ impl VolumeDriver {
         }
     }
 
-    fn write(&mut self, now: Millis, log: LogKey, jobs: usize) {
-        let Some(shared) = self.logs.get(&log) else { return };
-        let result = shared.write(now, jobs, &mut self.buffer);
-        let ok = result.is_ok();
+    /// Carries out the writes that come next, as far as one submission and the memory for it reach.
+    fn write(&mut self, now: Millis) {
+        let (mut gathered, mut bytes) = (Vec::new(), 0);
+        let bytes_max = self.volume.options().write_bytes_max;
+        while let Some(&Action::Write { log, jobs }) = self.actions.front()
+            && bytes < bytes_max
+            && gathered.len() < WRITES_MAX
+        {
+            self.actions.pop_front();
+            let Some(shared) = self.logs.get(&log).cloned() else { continue };
+            if self.buffers.len() == gathered.len() {
+                self.buffers.push(AlignedBuffer::new(0));
+            }
+            let buffer = &mut self.buffers[gathered.len()];
+            match shared.gather(now, jobs, buffer) {
+                Ok(written) => {
+                    bytes += written.batch.as_ref().map_or(0, |_| buffer.len());
+                    gathered.push((shared, written));
+                }
+                Err(fault) => self.note_write(log, Err(fault)),
+            }
+        }
+        let batches = gathered.iter().zip(&mut self.buffers).filter_map(|((_, it), buffer)| {
+            let (file, offset) = it.batch.as_ref()?;
+            Some(BlockWrite { file: &**file, data: buffer.padded(), offset: *offset })
+        });
+        let mut results = self.queue.write_all(&Vec::from_iter(batches)).into_iter();
+        for (shared, written) in gathered {
+            let result = written.batch.as_ref().and_then(|_| results.next()).unwrap_or(Ok(()));
+            let result = result.inspect(|()| shared.wrote(&written));
+            let result = result.map_err(|fault| LogFault::from_io("write the log", &fault));
+            self.note_write(shared.key(), result.map(|()| written.files));
+        }
+        // A single huge entry must not hold its memory for ever.
+        let mut kept = 0;
+        self.buffers.retain(|buffer| {
+            kept += buffer.capacity();
+            kept <= 4 * bytes_max
+        });
+    }
+
+    fn note_write(&mut self, log: LogKey, result: Result<Vec<Arc<dyn DiskFile>>, LogFault>) {
+        self.returned.push(Input::Wrote { log, ok: result.is_ok() });
         match result {
             Ok(files) => drop(self.dirty.insert(log, files)),
             Err(fault) => drop(self.faults.insert(log, fault)),
         }
-        self.shrink_buffer();
-        self.returned = Some(Input::Wrote { log, ok });
     }
 
-    /// A single huge entry must not hold its memory for ever.
-    fn shrink_buffer(&mut self) {
-        let usual = self.volume.options().write_bytes_max;
-        if self.buffer.capacity() > 2 * usual {
-            self.buffer = AlignedBuffer::new(usual);
+    /// Finishes the jobs of all logs before it tells anybody, so that those who wait are woken once.
+    fn complete(&mut self) {
+        let mut waiting = Vec::new();
+        while let Some(&Action::Complete { log, jobs }) = self.actions.front() {
+            self.actions.pop_front();
+            waiting.extend(self.logs.get(&log).into_iter().flat_map(|it| it.complete(jobs)));
         }
+        waiting.into_iter().for_each(|done| done(Ok(())));
     }
 
     /// One sync for all files that share a cache, one for each of the others.
@@ -574,7 +617,7 @@ impl VolumeDriver {
             }
         }
         self.volume.syncs().note(began.elapsed());
-        self.returned = Some(Input::Synced { failed });
+        self.returned.push(Input::Synced { failed });
     }
 
     /// Nobody will drive the volume any more: whoever waits or comes later hears so.

@@ -23,6 +23,9 @@ const AT_A_TIME: usize = 8;
 /// voters elect another leader, and no gate closes for that.
 pub async fn hand_over(node: &Node) {
     let Ok(member) = node.member() else { return };
+    // The entries of the hand-over are too new to be purged, and would keep a large segment.
+    let groups = member.registry.groups();
+    let _ = tokio::time::timeout(PATIENCE, begin_small_segments(node, &groups)).await;
     let served =
         member.registry.groups().into_iter().filter(|group| {
             group.spec().database != DatabaseId::CONTROL && group.serving().is_ok()
@@ -30,6 +33,29 @@ pub async fn hand_over(node: &Node) {
     let handing = stream::iter(served).for_each_concurrent(AT_A_TIME, hand_over_one);
     if tokio::time::timeout(PATIENCE, handing).await.is_err() {
         tracing::warn!("not every database was handed over before shutdown");
+    }
+    let _ = tokio::time::timeout(PATIENCE, release_tails(node, groups)).await;
+}
+
+/// Waits for the next reports of the other copies, unless one of them is away.
+async fn release_tails(node: &Node, mut groups: Vec<Group>) {
+    loop {
+        groups.retain(|it| !it.release_tail() && !super::retention::is_awaited(node, &it.status()));
+        if groups.is_empty() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// One after the other, because deliveries wait for each.
+async fn begin_small_segments(node: &Node, groups: &[Group]) {
+    let databases =
+        groups.iter().map(|it| it.spec().database).filter(|it| *it != DatabaseId::CONTROL);
+    for copy in databases.filter_map(|database| node.store.copy(database)) {
+        let (done, begun) = tokio::sync::oneshot::channel();
+        copy.log().begin_small_segment(Box::new(move |result| drop(done.send(result))));
+        drop(begun.await);
     }
 }
 
@@ -53,7 +79,10 @@ async fn hand_over_one(group: Group) {
 /// The other voters, the one with the longest log first.
 fn targets(status: &GroupStatus) -> Vec<ReplicaId> {
     let votes = |replica: ReplicaId| {
-        status.members.iter().any(|member| member.replica == replica && member.voter)
+        status
+            .members
+            .iter()
+            .any(|member| member.replica == replica && member.voter && !member.log_only)
     };
     let mut others: Vec<_> = status
         .followers

@@ -135,6 +135,12 @@ impl Group {
         self.0.retain(retention);
     }
 
+    /// Call it before the last stop, so that the next start has little log to read. Returns false if another
+    /// call may release more, once the other copies have reported their positions.
+    pub fn release_tail(&self) -> bool {
+        self.0.release_tail()
+    }
+
     /// Has the log purged through this entry as soon as the state has flushed it, whichever copy still needs it. A
     /// witness still keeps what the servers have not released. `None` withdraws the request.
     pub fn purge_through(&self, index: Option<u64>) {
@@ -334,6 +340,7 @@ trait Calls: Send + Sync {
     fn note_disk(&self, disk: DiskCondition);
     fn allow_mount(&self, allowed: bool);
     fn retain(&self, retention: super::Retention);
+    fn release_tail(&self) -> bool;
     fn purge_through(&self, index: Option<u64>);
     fn discard_unfinished_state(&self) -> Result<bool, storage::state::StateError>;
     fn owe(&self, entry: LogId);
@@ -429,6 +436,10 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
 
     fn retain(&self, retention: super::Retention) {
         Self::retain(self, retention);
+    }
+
+    fn release_tail(&self) -> bool {
+        Self::release_tail(self)
     }
 
     fn purge_through(&self, index: Option<u64>) {

@@ -52,6 +52,17 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         self.wake();
     }
 
+    /// Lets the close of the log purge what no other copy needs, including the tail that is otherwise kept.
+    /// Returns false while the other copies are not known to have what precedes its small segment.
+    pub fn release_tail(&self) -> bool {
+        let retention = *self.inner.retention.lock().expect("no panic while held");
+        let Some(retention) = retention.filter(|it| it.needed_after.is_some()) else { return true };
+        let purged = self.inner.log.bounds().purged.map_or(0, |at| at.index);
+        let needed_after = self.needs(&retention, purged).into_iter().map(|(after, _)| after).min();
+        let through = needed_after.filter(|_| !self.spec().log_only);
+        through.is_none_or(|through| self.inner.log.purge_at_close(through))
+    }
+
     /// The entry through which the log must be purged regardless of other copies, until it has been.
     pub(super) fn must_purge(&self) -> Option<u64> {
         let asked = *self.inner.must_purge.lock().expect("no panic while held");

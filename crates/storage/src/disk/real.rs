@@ -3,11 +3,11 @@
 use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU64;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use rustix::fs::{Advice, AtFlags, FlockOperation, Mode, OFlags, StatxAttributes, StatxFlags};
 use rustix::io::Errno;
@@ -45,7 +45,7 @@ impl RealDisk {
         }
         let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
         forget_cached(&file);
-        Ok(RealFile { file, aligned: true, streamed: false, device: None })
+        Ok(RealFile { aligned: true, ..RealFile::plain(file) })
     }
 }
 
@@ -105,7 +105,7 @@ impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let plain = |flags: OFlags, mode: Mode| -> io::Result<RealFile> {
             let fd = rustix::fs::open(path, flags | OFlags::CLOEXEC, mode)?;
-            Ok(RealFile { file: File::from(fd), aligned: false, streamed: false, device: None })
+            Ok(RealFile::plain(File::from(fd)))
         };
         let file = match mode {
             OpenMode::Read => {
@@ -200,13 +200,18 @@ struct RealFile {
     streamed: bool,
     /// See [`shared_cache`].
     device: Option<u64>,
+    id: OnceLock<FileId>,
 }
 
 impl RealFile {
+    fn plain(file: File) -> Self {
+        Self { file, aligned: false, streamed: false, device: None, id: OnceLock::new() }
+    }
+
     fn direct(file: File) -> io::Result<Self> {
         forget_cached(&file);
         let device = shared_cache(&file)?;
-        Ok(Self { file, aligned: true, streamed: false, device })
+        Ok(Self { aligned: true, device, ..Self::plain(file) })
     }
 
     /// Has the page cache begin to write what it holds of a stream, and let go of what is written; it
@@ -262,6 +267,10 @@ impl DiskFile for RealFile {
         Ok(())
     }
 
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.aligned.then(|| self.file.as_fd())
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.file.sync_data()?;
         self.pass_on(0, None);
@@ -277,7 +286,11 @@ impl DiskFile for RealFile {
     }
 
     fn id(&self) -> Option<FileId> {
-        facts_of(&self.file, Path::new(""), AtFlags::EMPTY_PATH).ok().map(|facts| facts.id)
+        if let Some(id) = self.id.get() {
+            return Some(*id);
+        }
+        let facts = facts_of(&self.file, Path::new(""), AtFlags::EMPTY_PATH).ok()?;
+        Some(*self.id.get_or_init(|| facts.id))
     }
 
     fn change_stamp(&self) -> Option<(i64, i64)> {

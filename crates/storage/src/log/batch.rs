@@ -15,7 +15,11 @@ pub(super) const FRAME_BYTES: usize = 1024;
 pub(super) fn job_bytes(work: &Work) -> usize {
     match work {
         Work::Append(entries) => entries.iter().map(Stamped::record_bytes).sum(),
-        Work::Truncate(_) | Work::Vote(_) | Work::Purge { .. } | Work::Roll => 64,
+        Work::Truncate(_)
+        | Work::Vote(_)
+        | Work::Purge { .. }
+        | Work::Roll
+        | Work::SmallSegment => 64,
         Work::Sync => 0,
     }
 }
@@ -84,7 +88,7 @@ impl<'a> Batch<'a> {
             Work::Purge { point, begins_anew } => {
                 self.push(&LogRecord::Purge { point: *point, begins_anew: *begins_anew });
             }
-            Work::Roll | Work::Sync => {}
+            Work::Roll | Work::SmallSegment | Work::Sync => {}
         }
     }
 

@@ -26,6 +26,8 @@ pub(super) enum Work {
     },
     /// No record: its batch starts a new segment, and the next bodies a new file.
     Roll,
+    /// No record: its batch starts a segment of the smallest size.
+    SmallSegment,
     /// Nothing: it is done when everything before it is durable.
     Sync,
 }

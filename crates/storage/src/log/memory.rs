@@ -25,6 +25,10 @@ pub(super) struct Memory {
     pub(super) committed_changed: bool,
     /// What the state has flushed; purge goes up to here.
     pub(super) flushed: Option<Position>,
+    /// The last entry before the small segment for the next opening, once that has been begun.
+    pub(super) shortened_after: Option<u64>,
+    /// The last entry that may be purged when the log is closed.
+    pub(super) expendable: Option<u64>,
     /// Entries that are in no segment yet.
     pub(super) waiting: BTreeMap<u64, LogEntry>,
     pub(super) jobs: VecDeque<Job>,
@@ -135,7 +139,9 @@ impl Memory {
         let reached = match work {
             Work::Append(entries) => entries.last().map(Stamped::position),
             Work::Truncate(kept) => *kept,
-            Work::Vote(_) | Work::Purge { .. } | Work::Roll | Work::Sync => return,
+            Work::Vote(_) | Work::Purge { .. } | Work::Roll | Work::SmallSegment | Work::Sync => {
+                return;
+            }
         };
         let Some((id, chain)) = reached else { return };
         if self.position(id.index) == Some((id, chain)) {

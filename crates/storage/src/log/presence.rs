@@ -81,7 +81,9 @@ impl Shared {
     /// after each sync, so a write to a deleted file is never acknowledged.
     pub(crate) fn check_tail(&self) -> Result<(), FileLoss> {
         let (disk, writer) = (&**self.volume.disk(), self.writer());
-        let Some(id) = writer.segment.file.id() else { return Ok(()) };
+        // A claim alone acknowledges nothing.
+        let id = writer.segment.file.id().filter(|_| !writer.in_flight.is_empty());
+        let Some(id) = id else { return Ok(()) };
         expect_file(disk, &segment::path(&self.folder, writer.number), Some(id), 0)?;
         writer.bodies.current.as_ref().map_or(Ok(()), |file| file.check_name(disk))
     }

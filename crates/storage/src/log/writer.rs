@@ -75,9 +75,11 @@ pub(super) struct Writer {
 }
 
 /// What a write did.
-pub(super) struct Written {
+pub(crate) struct Written {
+    /// Where the caller has to write the buffer, if it holds a batch.
+    pub(crate) batch: Option<(Arc<dyn DiskFile>, u64)>,
     /// Files that a sync must cover.
-    pub(super) files: Vec<Arc<dyn DiskFile>>,
+    pub(crate) files: Vec<Arc<dyn DiskFile>>,
     /// A segment that was begun.
     pub(super) begun: Option<(u64, Segment)>,
     /// The segment written to, and where each entry's record begins, in the order of the jobs.
@@ -93,7 +95,8 @@ fn fault(operation: &'static str) -> impl Fn(io::Error) -> LogFault {
 }
 
 impl Writer {
-    /// Writes jobs as one batch, and a claim even where there are none. `committed` rides along.
+    /// Puts jobs into the buffer as one batch, and a claim even where there are none. `committed` rides along.
+    /// Whatever has to precede the batch is written here. If the batch cannot be written, the log has failed.
     pub(super) fn write(
         &mut self,
         now: Millis,
@@ -116,6 +119,7 @@ impl Writer {
         let bytes = self.in_flight.iter().map(|job| job_bytes(&job.work)).sum::<usize>();
         let only_waits = !self.in_flight.is_empty() && bytes == 0;
         let mut written = Written {
+            batch: None,
             files: Vec::new(),
             begun: None,
             segment: self.number,
@@ -127,14 +131,15 @@ impl Writer {
         }
         self.seal(buffer, &mut written)?;
         let room = (bytes + FRAME_BYTES).next_multiple_of(BLOCK);
-        if must_roll || self.position + room as u64 > self.segment.seal_position() {
-            self.roll(now, room as u64, &mut written)?;
+        let is_small = self.in_flight.iter().any(|job| matches!(job.work, Work::SmallSegment));
+        if must_roll || is_small || self.position + room as u64 > self.segment.seal_position() {
+            self.roll(now, room as u64, is_small && !must_roll, &mut written)?;
         }
         if must_roll {
             // It may have been recycled, with old records in the part that is not written yet.
             segment::clear(&self.segment).map_err(fault("clear a segment"))?;
         }
-        self.write_batch(room, committed, buffer, &mut written)?;
+        self.gather_batch(room, committed, buffer, &mut written);
         Ok(written)
     }
 
@@ -147,13 +152,13 @@ impl Writer {
         self.bodies.split(folder, consumer, entries.collect()).map_err(fault("write a body file"))
     }
 
-    fn write_batch(
+    fn gather_batch(
         &mut self,
         room: usize,
         committed: Option<Option<LogId>>,
         buffer: &mut AlignedBuffer,
         written: &mut Written,
-    ) -> Result<(), LogFault> {
+    ) {
         let place = Place { segment: self.number, position: self.position, session: self.session };
         let mut batch = Batch::begin(buffer, place, room);
         if self.position == 0 {
@@ -171,13 +176,12 @@ impl Writer {
             self.position + blocks.len() as u64 <= self.segment.seal_position(),
             "a batch ends before the seal's block"
         );
-        self.segment.file.write_at(blocks, self.position).map_err(fault("write the log"))?;
+        written.batch = Some((self.segment.file.clone(), self.position));
         written.sample = Sample::of(blocks, self.position);
         self.position += blocks.len() as u64;
         self.batch += 1;
         self.in_flight.iter().for_each(|job| self.summary.take(&job.work));
         written.files.push(self.segment.file.clone());
-        Ok(())
     }
 
     fn segment_start(&self) -> SegmentStart {
@@ -192,17 +196,22 @@ impl Writer {
     }
 
     /// Goes on in the next segment, which holds at least `room` and the seal's block.
-    fn roll(&mut self, now: Millis, room: u64, written: &mut Written) -> Result<(), LogFault> {
+    fn roll(
+        &mut self,
+        now: Millis,
+        room: u64,
+        is_small: bool,
+        written: &mut Written,
+    ) -> Result<(), LogFault> {
         let needed = room + BLOCK as u64;
         let number = self.number + 1;
         let mut next = match std::mem::replace(&mut self.next, Next::Wanted) {
             Next::Numbered(segment) => segment,
-            Next::Spare { bytes } => self.adopt(SPARE, number, bytes)?,
+            Next::Spare { bytes } if !is_small => self.adopt(SPARE, number, bytes)?,
             Next::Wanted | Next::Unavailable => self.hasty(number, needed)?,
-            Next::Asked => {
-                let segment = self.hasty(number, needed)?;
-                self.next = Next::Asked;
-                segment
+            later @ (Next::Asked | Next::Spare { .. }) => {
+                self.next = later;
+                self.hasty(number, needed)?
             }
         };
         if next.bytes < needed {
@@ -286,7 +295,7 @@ impl Summary {
                     self.last = Some(*point);
                 }
             }
-            Work::Roll | Work::Sync => {}
+            Work::Roll | Work::SmallSegment | Work::Sync => {}
         }
     }
 }

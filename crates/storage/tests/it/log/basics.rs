@@ -3,7 +3,7 @@
 use dag_types::LogId;
 use storage::log::{LogBounds, LogExpectations, LogFault};
 
-use super::rig::{Rig, all, entry, flushed, position, small_segments};
+use super::rig::{Outcome, Rig, all, entry, flushed, position, small_segments};
 
 fn id(term: u64, index: u64) -> LogId {
     LogId { term, index }
@@ -119,6 +119,26 @@ fn purged_segments_are_given_up_and_recycled_with_their_old_records_in_them() {
     assert!(rig.disk.used_bytes() < 3 << 20, "{} bytes", rig.disk.used_bytes());
     let gone = rig.log().read(3, 5, 10);
     assert_eq!(gone, Err(LogFault::Gone { index: 3 }));
+}
+
+#[test]
+fn a_log_that_is_closed_for_a_stop_keeps_only_what_is_needed_wherever_the_power_fails() {
+    for steps in 0..30 {
+        let mut rig = Rig::new(steps, small_segments());
+        rig.fill(1, 200, 9000);
+        rig.log().begin_small_segment(Outcome::default().done());
+        rig.fill(1, 3, 100);
+        let last = rig.log().bounds().last.unwrap().index;
+        let point = rig.flush_through(last);
+        rig.log().purge_at_close(last - 2);
+        rig.log().close(Outcome::default().done());
+        let is_finished = (0..steps).any(|_| !rig.pump());
+        rig.crash();
+        rig.open(flushed(point)).unwrap();
+        assert!(all(rig.log()).ends_with(&[entry(1, last - 1, 100), entry(1, last, 100)]));
+        assert!(is_finished || steps < 29, "the close has ended");
+        assert!(!is_finished || rig.segments().len() == 1, "{:?}", rig.segments());
+    }
 }
 
 #[test]
