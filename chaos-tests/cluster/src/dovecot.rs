@@ -134,6 +134,11 @@ passdb {{
         Ok(dovecot)
     }
 
+    /// The ID of its master process.
+    pub fn pid(&self) -> i32 {
+        self.process.id() as i32
+    }
+
     /// Its log, to explain a failure.
     pub fn log(&self) -> String {
         let log = fs::read_to_string(self.folder.join("log")).unwrap_or_default();

@@ -260,7 +260,7 @@ fn change(mailbox: &Saved, account: &AccountRecord) -> AccountChange {
         disabled,
         services,
         networks,
-        groups,
+        groups: _,
         app_entries: _,
         // The restored account gets its own version and stamps.
         mailbox: _,
@@ -275,6 +275,7 @@ fn change(mailbox: &Saved, account: &AccountRecord) -> AccountChange {
         apps_forgotten_at: _,
         deletions: _,
     } = account;
+    let groups = account.groups_at_home(mailbox.addresses.first().map_or("", |it| it));
     let app_passwords = account.app_passwords().map(|it| AppPassword {
         name: it.name.clone(),
         hash: it.hash.clone(),
@@ -288,7 +289,7 @@ fn change(mailbox: &Saved, account: &AccountRecord) -> AccountChange {
         disabled: Some(*disabled),
         services: Some(TextList { items: services.clone() }),
         networks: Some(TextList { items: networks.clone() }),
-        groups: (!groups.is_empty()).then(|| TextList { items: groups.clone() }),
+        groups: (!groups.is_empty()).then_some(TextList { items: groups }),
         add_app_passwords: app_passwords.collect(),
         ..AccountChange::default()
     }

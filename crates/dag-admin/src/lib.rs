@@ -60,6 +60,7 @@ pub mod names;
 pub mod obstacles;
 pub mod operation;
 pub mod plan;
+pub mod pop3;
 pub mod reader;
 pub mod recorded;
 pub mod recoveries;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_api::mailbox::v1::{
-    CreateFolderRequest, CreateMailboxRequest, Filing, Folder, ListFoldersRequest,
+    CreateFolderRequest, CreateMailboxRequest, Filing, Folder, FolderPosition, ListFoldersRequest,
     LocateMailboxRequest, LocateMailboxResponse, Mailbox, MailboxRef, SpecialUse,
 };
 use dag_api::{Problem, Reason, convert};
@@ -79,6 +79,7 @@ pub struct Client {
     pub(crate) shared: Arc<Shared>,
     actor: Arc<[String]>,
     teaches: bool,
+    news_since: Option<Arc<FolderPosition>>,
     reason: Option<Arc<str>>,
     awaits_restore: bool,
     scope: Option<Arc<Scope>>,
@@ -113,6 +114,7 @@ impl Client {
             }),
             actor: Arc::default(),
             teaches: false,
+            news_since: None,
             reason: None,
             awaits_restore: true,
             scope: None,
@@ -130,6 +132,11 @@ impl Client {
     /// [`MailboxRef::teaches`].
     pub fn teaching(self, teaches: bool) -> Self {
         Self { teaches, ..self }
+    }
+
+    /// Makes the responses to its changes carry the news of a folder. See [`MailboxRef::news_since`].
+    pub fn with_news(self, since: FolderPosition) -> Self {
+        Self { news_since: Some(Arc::new(since)), ..self }
     }
 
     /// A clone whose calls say why they are made; the audit keeps it with what operators, support and provisioners do.
@@ -198,9 +205,12 @@ impl Client {
 
     /// Where the mailbox is, for whom the request or this client names.
     pub(crate) fn reference(&self, given: Option<&MailboxRef>, place: Place) -> Option<MailboxRef> {
+        let news_since = given.and_then(|it| it.news_since.as_ref()).or(self.news_since.as_deref());
+        let news_since = news_since.cloned();
         let teaches = self.teaches || given.is_some_and(|given| given.teaches);
         let given = given.map(|given| &given.actor[..]).filter(|actor| !actor.is_empty());
-        Some(MailboxRef { actor: given.unwrap_or(&self.actor).to_vec(), teaches, ..place.to_ref() })
+        let actor = given.unwrap_or(&self.actor).to_vec();
+        Some(MailboxRef { actor, teaches, news_since, ..place.to_ref() })
     }
 
     /// Makes a mailbox for an address, in a database of the directory's choice.

@@ -304,6 +304,7 @@ impl Client {
                 keywords: change.keywords.clone(),
                 unchanged_since: change.unchanged_since,
                 with_flags: false,
+                pop3_ids: Vec::new(),
                 request_id: request_id.clone(),
             };
             let request = attempt.request(message);

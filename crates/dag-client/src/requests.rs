@@ -174,6 +174,8 @@ changes! {
     set_folder_rights => set_folder_rights(SetFolderRightsRequest) -> SetFolderRightsResponse;
     /// Changes flags; [`Client::store_flags`] with all its fields.
     change_flags => store_flags(StoreFlagsRequest) -> StoreFlagsResponse;
+    /// Like [`Client::fetch_messages`], and sets the Seen flag on the messages of the page.
+    fetch_and_mark => fetch_messages(FetchMessagesRequest) -> FetchMessagesResponse;
     /// Copies messages, all or none.
     copy => copy_messages(CopyMessagesRequest) -> CopyMessagesResponse;
     /// Moves messages, all or none.

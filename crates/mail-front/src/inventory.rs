@@ -171,6 +171,7 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
                 prefix,
                 shared_prefix,
                 shared_by_local_part,
+                shared_explicit_inbox,
                 share_across_domains,
             },
         lmtp: Lmtp { senders, create_mailboxes_in, delimiters, spam_fields },
@@ -215,6 +216,7 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
     let shared_prefix = shared_prefix.clone().unwrap_or_else(|| format!("Shared{separator}"));
     inventory.setting("imap.shared_prefix", shared_prefix);
     inventory.setting("imap.shared_by_local_part", shared_by_local_part);
+    inventory.setting("imap.shared_explicit_inbox", shared_explicit_inbox);
     inventory.setting("imap.share_across_domains", share_across_domains);
     inventory.setting("imap.create_mailboxes", create_mailboxes);
     inventory.setting("imap.connections_per_user", connections_per_user);

@@ -202,14 +202,16 @@ async fn execute(
     maildrop: &mut Maildrop<'_>,
     command: Command,
 ) -> Result {
-    let (format, uid_validity) = (&gateway.settings.pop3.uidl_format, maildrop.uid_validity());
-    let is_uidl = matches!(command, Command::Uidl(_));
-    let describe =
-        |connection: &mut Connection, start, number, message: &maildrop::Message| match is_uidl {
-            true => connection
-                .line(format_args!("{start}{number} {}", format.of(message.uid, uid_validity))),
-            false => connection.line(format_args!("{start}{number} {}", message.size)),
-        };
+    let (format, is_uidl) =
+        (&gateway.settings.pop3.uidl_format, matches!(command, Command::Uidl(_)));
+    let describe = |connection: &mut Connection,
+                    maildrop: &Maildrop<'_>,
+                    start,
+                    number,
+                    (uid, size)| match is_uidl {
+        true => connection.line(format_args!("{start}{number} {}", maildrop.id_of(uid, format))),
+        false => connection.line(format_args!("{start}{number} {size}")),
+    };
     match command {
         Command::Capa => capabilities(gateway, connection),
         Command::Stat => {
@@ -217,12 +219,13 @@ async fn execute(
             connection.line(format_args!("+OK {} {bytes}", maildrop.messages().count()));
         }
         Command::List(Some(number)) | Command::Uidl(Some(number)) => {
-            describe(connection, "+OK ", number, maildrop.message(number)?);
+            let message: (u32, u64) = maildrop.message(number).map(|it| (it.uid, it.size))?;
+            describe(connection, maildrop, "+OK ", number, message);
         }
         Command::List(None) | Command::Uidl(None) => {
             connection.line("+OK");
             for (number, message) in maildrop.messages() {
-                describe(connection, "", number, message);
+                describe(connection, maildrop, "", number, (message.uid, message.size));
                 connection.flush_if_full().await?;
             }
             connection.line(".");

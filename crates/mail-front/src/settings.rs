@@ -184,6 +184,7 @@ pub struct Imap {
     /// By default, `Shared` and the separator.
     pub shared_prefix: Option<String>,
     pub shared_by_local_part: bool,
+    pub shared_explicit_inbox: bool,
     pub share_across_domains: bool,
 }
 
@@ -304,6 +305,7 @@ impl Default for Imap {
             prefix: String::new(),
             shared_prefix: None,
             shared_by_local_part: false,
+            shared_explicit_inbox: true,
             share_across_domains: false,
         }
     }

@@ -7,9 +7,11 @@
 //! | --- | --- |
 //! | [`dovecot`] | reads them from Dovecot's files |
 //! | [`rights`] | from another server's access control lists to ours |
+//! | [`uidls`] | the IDs that POP3 clients know |
 
 pub(crate) mod dovecot;
 pub mod rights;
+pub mod uidls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -30,8 +32,6 @@ use crate::import::report::{Mode, Report};
 
 /// The end of the reason for something that an import leaves behind without the option.
 pub(crate) const WHOLE_USER: &str = "use --whole-user";
-/// UIDs after the last one here that mail may have got at the source since it was read.
-const ARRIVALS: u32 = 10_000;
 
 /// Something that has a value. They are set in this order, and removed in the opposite one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ pub struct Belongings {
     /// The access control list of each folder, by its levels.
     pub rights: BTreeMap<Vec<String>, rights::Entries>,
     /// The IDs by which POP3 clients know messages.
-    pub uidls: Vec<String>,
+    pub uidls: Vec<uidls::Uidl>,
     /// What could not be read, and why. Nothing is removed then.
     pub unread: Vec<(String, String)>,
 }
@@ -159,7 +159,11 @@ impl Heir<'_> {
         {
             report.leave(file.display().to_string(), error.to_string());
         }
-        self.check_uidls(&folders, uidls, report).await
+        let inbox = folders.find(&[crate::files::INBOX.to_owned()]);
+        match inbox.filter(|_| !uidls.is_empty() && self.mode != Mode::Plan) {
+            Some(inbox) => self.keep_uidls(inbox, &uidls, report).await,
+            None => Ok(()),
+        }
     }
 
     async fn present(&self, mailbox: &api::Mailbox) -> Result<Values, Error> {
@@ -238,33 +242,6 @@ impl Heir<'_> {
                 client.set_folder_rights(address, request).await.map(drop)
             }
         }
-    }
-
-    async fn check_uidls(
-        &self,
-        folders: &Folders<'_>,
-        uidls: Vec<String>,
-        report: &mut Report,
-    ) -> Result<(), Error> {
-        let inbox = folders.find(&[crate::files::INBOX.to_owned()]);
-        let Some(inbox) = inbox.filter(|_| !uidls.is_empty() && self.mode != Mode::Plan) else {
-            return Ok(());
-        };
-        let messages = self.client.list_all(self.address, &inbox.folder_id).await?;
-        let (mut unknown, last) =
-            (BTreeSet::from_iter(uidls), messages.last().map_or(0, |it| it.uid));
-        let arrivals = (last..last.saturating_add(ARRIVALS)).filter(|_| self.mode == Mode::Import);
-        for uid in messages.iter().map(|it| it.uid).chain(arrivals) {
-            unknown.remove(&self.uidl_format.of(uid, inbox.uid_validity).to_string());
-        }
-        if let Some(first) = unknown.first() {
-            let why = format!(
-                "clients would download them again; give the source's pop3_uidl_format to \
-                 --uidl-format and to the gateways, if it fits IDs such as {first:.80}"
-            );
-            report.leave(format!("the POP3 IDs of {} messages", unknown.len()), why);
-        }
-        Ok(())
     }
 }
 

@@ -68,6 +68,7 @@ impl MailboxServer {
             modseq: appended.first.modseq,
             token: Some(token.into()),
             replayed,
+            news: None,
         })
     }
 

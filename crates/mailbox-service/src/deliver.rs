@@ -163,7 +163,9 @@ impl MailboxServer {
         let deadline = self.stage(place, &content.stage(), deadline).await?;
         let append = Append {
             mailbox_id: mailbox::command::id_bytes(place.mailbox),
-            folder: need_folder_id(&header.folder_id)?,
+            folder: self
+                .target_folder(header.mailbox.as_ref(), &header.folder_id, deadline)
+                .await?,
             expected_uid_validity: header.expected_uid_validity,
             system_flags: header.system_flags,
             keywords: header.keywords,
@@ -178,12 +180,15 @@ impl MailboxServer {
         let Outcome::Appended(stored) = outcome else {
             return Err(unexpected(place.database));
         };
+        let token = Some(token.into());
+        let news = self.news(header.mailbox.as_ref(), token.as_ref(), deadline).await;
         Ok(api::Appended {
             uid_validity: stored.uid_validity,
             uid: stored.uid,
             email_id: email_id(place.mailbox, stored.email_id),
             modseq: stored.modseq,
-            token: Some(token.into()),
+            token,
+            news,
             replayed,
         })
     }
@@ -222,7 +227,9 @@ impl MailboxServer {
         }
         let append = AppendMany {
             mailbox_id: mailbox::command::id_bytes(place.mailbox),
-            folder: need_folder_id(&request.folder_id)?,
+            folder: self
+                .target_folder(request.mailbox.as_ref(), &request.folder_id, deadline)
+                .await?,
             expected_uid_validity: request.expected_uid_validity,
             messages,
         };
@@ -232,6 +239,8 @@ impl MailboxServer {
         let Outcome::AppendedMany(appended) = outcome else {
             return Err(unexpected(place.database));
         };
+        let token = Some(token.into());
+        let news = self.news(request.mailbox.as_ref(), token.as_ref(), deadline).await;
         Ok(api::AppendBatchResponse {
             uid_validity: appended.first.uid_validity,
             first_uid: appended.first.uid,
@@ -244,7 +253,8 @@ impl MailboxServer {
                 uids => uid_set(uids),
             }),
             modseq: appended.first.modseq,
-            token: Some(token.into()),
+            token,
+            news,
             replayed,
         })
     }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::list::{ranges, uid_set};
 use super::meta::{flags_of, visible};
+use super::news::HERE;
 use super::{Carried, MailboxServer, unexpected};
 
 impl MailboxServer {
@@ -20,6 +21,9 @@ impl MailboxServer {
     ) -> Result<api::StoreFlagsResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
         let action = action(request.operation())?;
+        if !request.pop3_ids.is_empty() {
+            self.node.check_dag_version(dag_types::DagVersion::PROPERTIES)?;
+        }
         let store = StoreFlags {
             mailbox_id: id_bytes(place.mailbox),
             folder: need_folder_id(&request.folder_id)?,
@@ -29,6 +33,7 @@ impl MailboxServer {
             system_flags: request.system_flags,
             keywords: request.keywords,
             unchanged_since: request.unchanged_since,
+            pop3_ids: request.pop3_ids.into_iter().map(|it| (it.uid, it.id)).collect(),
         };
         let request_id = &request.request_id;
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, store, deadline);
@@ -43,11 +48,7 @@ impl MailboxServer {
             let (folder, actor) =
                 (need_folder_id(&request.folder_id)?, super::actor(request.mailbox.as_ref()));
             // This copy has applied the change.
-            let here = api::ReadOptions {
-                consistency: api::ReadConsistency::Stale.into(),
-                min_token: None,
-            };
-            let read = self.read(place, Some(&here), deadline, move |view| {
+            let read = self.read(place, Some(&HERE), deadline, move |view| {
                 // A move may have sealed the mailbox since. Its rows are then those that the new database begins
                 // with. Once they are gone, the caller repeats the request there.
                 if !mailbox::query::has_all_rows(&view, place.mailbox)? {
@@ -64,13 +65,16 @@ impl MailboxServer {
                 .map_err(|problem| Problem::new(Reason::OutcomeUnknown, problem.message))?
                 .value;
         }
+        let token = Some(token.into());
+        let news = self.news(request.mailbox.as_ref(), token.as_ref(), deadline).await;
         Ok(api::StoreFlagsResponse {
             messages,
             changed: Some(uid_set(&stored.changed)),
             unchanged: Some(uid_set(&stored.unchanged)),
             modified: Some(uid_set(&stored.modified)),
             modseq: stored.modseq,
-            token: Some(token.into()),
+            token,
+            news,
             replayed,
         })
     }
@@ -99,10 +103,13 @@ impl MailboxServer {
             let messages = expunged.vanished.iter().map(|it| u64::from(it.last - it.first) + 1);
             self.node.calls.expunged(place.database, messages.sum());
         }
+        let token = Some(token.into());
+        let news = self.news(request.mailbox.as_ref(), token.as_ref(), deadline).await;
         Ok(api::ExpungeMessagesResponse {
             vanished: Some(uid_set(&expunged.vanished)),
             modseq: expunged.modseq,
-            token: Some(token.into()),
+            token,
+            news,
             replayed,
         })
     }

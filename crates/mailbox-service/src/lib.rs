@@ -40,6 +40,7 @@ mod manifest;
 mod matching;
 mod meta;
 mod names;
+mod news;
 mod notify;
 mod outbox;
 mod parse;
@@ -956,6 +957,11 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::FetchMessagesRequest>,
     ) -> Result<Response<api::FetchMessagesResponse>, Status> {
+        if !request.get_ref().request_id.is_empty() {
+            let call = self.mail_call(&request, READ).await?;
+            let page = Box::pin(self.fetch_and_mark(request.into_inner(), call.deadline));
+            return call.end(page.await).await;
+        }
         let call = self.mail_call(&request, READ).await?;
         call.end(self.fetch_many(request.into_inner(), call.deadline).await).await
     }

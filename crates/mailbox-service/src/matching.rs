@@ -7,6 +7,8 @@ use dag_node::mailboxes::search::Search;
 use dag_node::request::text::need_folder_id;
 use tokio::time::Instant;
 
+use super::folder_cache::FolderState;
+use super::listing::flag_search::FlagSearch;
 use super::meta::readable;
 use super::{MailboxServer, Seen, check_damage_is_wanted, query_plans};
 
@@ -20,9 +22,10 @@ impl MailboxServer {
         let (folder, actor) =
             (need_folder_id(&request.folder_id)?, super::actor(request.mailbox.as_ref()));
         let (query, options) = (request.query.unwrap_or_default(), request.read);
-        let pool =
-            if is_listing(&query, &mut 0) { &self.pools.reads } else { &self.pools.searches };
-        let node = self.node.clone();
+        let is_listing = is_listing(&query, &mut 0);
+        let pool = if is_listing { &self.pools.reads } else { &self.pools.searches };
+        let (node, by_flags) =
+            (self.node.clone(), is_listing.then(|| FlagSearch::of(&query)).flatten());
         let read = self.read_on(
             pool,
             place,
@@ -38,6 +41,10 @@ impl MailboxServer {
                         Ok(folder) => folder,
                         Err(problem) => return Ok(Err(problem)),
                     };
+                if let Some(search) = by_flags {
+                    let state = FolderState::new(view, token, place.mailbox, &folder)?;
+                    return search.page(&state, request.after_uid).map(Ok);
+                }
                 let (index, start) = (node.index(&token), Instant::now());
                 let search = Search {
                     view,

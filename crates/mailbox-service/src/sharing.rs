@@ -38,7 +38,8 @@ fn live(directory: &dyn StateRead, id: MailboxId) -> Result<Option<MailboxRecord
 fn actor_of(directory: &dyn StateRead, id: MailboxId) -> Result<Vec<String>, Problem> {
     let Some(record) = live(directory, id)? else { return Ok(Vec::new()) };
     let account = accounts::account(&View(directory), &id.0).map_err(|it| directory_fault(&it))?;
-    let (domain, groups) = (domain_of(&record.address), account.unwrap_or_default().groups);
+    let (domain, groups) =
+        (domain_of(&record.address), account.unwrap_or_default().groups_at_home(&record.address));
     let groups = groups.iter().map(|name| format!("{GROUP}{domain}/{name}"));
     Ok([id.to_string(), format!("{DOMAIN}{domain}")].into_iter().chain(groups).collect())
 }
@@ -115,7 +116,9 @@ fn identify(
     };
     let (name, domain) = match grantee.rsplit_once('@') {
         Some((name, domain)) => (name, input::domain(domain)?),
-        None if ["anyone", "authenticated"].contains(&grantee) => ("", home.clone()),
+        None if ["anyone", "authenticated"].contains(&&*grantee.to_lowercase()) => {
+            ("", home.clone())
+        }
         None => (grantee, home.clone()),
     };
     Ok(match name.strip_prefix('$') {

@@ -60,7 +60,7 @@ impl MailboxServer {
     }
 }
 
-fn find_and_sync(
+pub(super) fn find_and_sync(
     view: View<'_>,
     token: Token,
     place: Place,
@@ -93,7 +93,11 @@ fn find_and_sync(
 }
 
 /// The id of the folder at a path, and the path as it is stored.
-fn at_path(view: View<'_>, place: Place, path: &str) -> Result<Option<(u32, String)>, ReadFault> {
+pub(super) fn at_path(
+    view: View<'_>,
+    place: Place,
+    path: &str,
+) -> Result<Option<(u32, String)>, ReadFault> {
     let levels = along(view, place, path)?;
     let names: Vec<&str> = levels.iter().map(|folder| folder.name.as_str()).collect();
     Ok(levels.get(path.matches('/').count()).map(|folder| (folder.id, names.join("/"))))

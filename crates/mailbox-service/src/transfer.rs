@@ -20,17 +20,20 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<api::CopyMessagesResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
-        let copy: CopyMessages = way(place, &request)?.into();
+        let copy: CopyMessages = self.way(place, &request, deadline).await?.into();
         let request_id = &request.request_id;
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, copy, deadline);
         let carried = carried.await.map_err(|it| self.blame_target(place, &request, it))?;
         let (done, Carried { token, replayed, .. }) = transferred(carried, place.database)?;
+        let token = Some(token.into());
+        let news = self.news(request.mailbox.as_ref(), token.as_ref(), deadline).await;
         Ok(api::CopyMessagesResponse {
             uid_validity: done.uid_validity,
             source: Some(uid_set(&done.source)),
             target: Some(uid_set(&done.target)),
             modseq: done.modseq,
-            token: Some(token.into()),
+            token,
+            news,
             replayed,
         })
     }
@@ -51,19 +54,22 @@ impl MailboxServer {
             to_expected_uid_validity: request.to_expected_uid_validity,
             request_id: request.request_id,
         };
-        let transfer: MoveMessages = way(place, &request)?.into();
+        let transfer: MoveMessages = self.way(place, &request, deadline).await?.into();
         let operation = Operation::from(transfer);
         let request_id = &request.request_id;
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, operation, deadline);
         let carried = carried.await.map_err(|it| self.blame_target(place, &request, it))?;
         let (done, Carried { token, replayed, .. }) = transferred(carried, place.database)?;
+        let token = Some(token.into());
+        let news = self.news(request.mailbox.as_ref(), token.as_ref(), deadline).await;
         Ok(api::MoveMessagesResponse {
             uid_validity: done.uid_validity,
             source: Some(uid_set(&done.source)),
             target: Some(uid_set(&done.target)),
             modseq: done.modseq,
             source_modseq: done.source_modseq,
-            token: Some(token.into()),
+            token,
+            news,
             replayed,
         })
     }
@@ -87,22 +93,34 @@ impl MailboxServer {
         }
         BadMessage { field: "to_mailbox_id", wanted: "a mailbox in the same database" }.into()
     }
-}
 
-fn way(place: Place, request: &api::CopyMessagesRequest) -> Result<Transfer, Problem> {
-    let to_mailbox = match request.to_mailbox_id.as_str() {
-        "" => bytes::Bytes::new(),
-        id => id_bytes(dag_api::convert::mailbox_id(id)?),
-    };
-    Ok(Transfer {
-        mailbox_id: id_bytes(place.mailbox),
-        folder: need_folder_id(&request.folder_id)?,
-        expected_uid_validity: request.expected_uid_validity,
-        uids: ranges(&need_uids(request.uids.as_ref())?),
-        to_mailbox_id: to_mailbox,
-        to_folder: need_folder_id(&request.to_folder_id)?,
-        to_expected_uid_validity: request.to_expected_uid_validity,
-    })
+    async fn way(
+        &self,
+        place: Place,
+        request: &api::CopyMessagesRequest,
+        deadline: Instant,
+    ) -> Result<Transfer, Problem> {
+        let to_mailbox = match request.to_mailbox_id.as_str() {
+            "" => bytes::Bytes::new(),
+            id => id_bytes(dag_api::convert::mailbox_id(id)?),
+        };
+        let to_folder = match to_mailbox.is_empty() {
+            true => {
+                self.target_folder(request.mailbox.as_ref(), &request.to_folder_id, deadline)
+                    .await?
+            }
+            false => need_folder_id(&request.to_folder_id)?,
+        };
+        Ok(Transfer {
+            mailbox_id: id_bytes(place.mailbox),
+            folder: need_folder_id(&request.folder_id)?,
+            expected_uid_validity: request.expected_uid_validity,
+            uids: ranges(&need_uids(request.uids.as_ref())?),
+            to_mailbox_id: to_mailbox,
+            to_folder,
+            to_expected_uid_validity: request.to_expected_uid_validity,
+        })
+    }
 }
 
 fn transferred(carried: Carried, database: DatabaseId) -> Result<(Transferred, Carried), Problem> {

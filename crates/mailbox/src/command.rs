@@ -542,6 +542,9 @@ pub struct StoreFlags {
     /// UNCHANGEDSINCE: messages with a greater mod-sequence are left alone and listed.
     #[prost(uint64, optional, tag = "8")]
     pub unchanged_since: Option<u64>,
+    /// The POP3 IDs that some of these messages get, by their UIDs.
+    #[prost(btree_map = "uint32, string", tag = "9")]
+    pub pop3_ids: alloc::collections::BTreeMap<u32, String>,
 }
 
 /// Removes messages (RFC 4315 2.1).

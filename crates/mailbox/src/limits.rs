@@ -172,3 +172,8 @@ pub const OUTGOING_KEPT_MS: u64 = 5 * 24 * 60 * 60 * 1_000;
 pub const LESSON_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// The first lease of a row of the outbox, and the longest. Each is twice as long as the one before.
 pub const LEASE_MS: (u64, u64) = (30_000, 16 * 60_000);
+
+/// Whether a text can be the unique ID of a message in POP3 (RFC 1939 7).
+pub fn is_pop3_id(id: &str) -> bool {
+    (1..=70).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic())
+}

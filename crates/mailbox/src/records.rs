@@ -320,6 +320,9 @@ pub struct MessageRecord {
     /// RFC822.SIZE.
     #[prost(uint64, tag = "8")]
     pub size: u64,
+    /// What POP3 clients of another server know it by. Only imported messages have one.
+    #[prost(string, tag = "9")]
+    pub pop3_id: String,
 }
 
 impl MessageRecord {

@@ -110,7 +110,14 @@ fn set_account<V: StateView>(
         Home::Listed(mailbox) => row(&*change, ACCOUNTS, &mailbox.mailbox)?,
         Home::Made(_) | Home::Missing(_) => None,
     };
-    let (mut effect, mut new) = match decide(old, item, order.stamp) {
+    let mut with_domain = item.clone();
+    if let (Some(groups), Home::Listed(mailbox) | Home::Made(mailbox)) =
+        (&mut with_domain.groups, &home)
+    {
+        let suffix = super::record::group_suffix(&mailbox.address);
+        groups.items.iter_mut().for_each(|name| name.push_str(&suffix));
+    }
+    let (mut effect, mut new) = match decide(old, &with_domain, order.stamp) {
         Ok(decided) => decided,
         Err(refusal) => return Ok(Err(refusal)),
     };

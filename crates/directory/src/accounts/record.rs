@@ -65,12 +65,17 @@ pub struct AccountRecord {
     /// Counts how often the mailbox was deleted or undeleted, so it is odd after a deletion.
     #[prost(uint64, tag = "16")]
     pub deletions: u64,
-    /// The groups of its domain that it belongs to, sorted. From DAG version 4.
+    /// The groups that it belongs to, as `name@domain`. From DAG version 4. See [`Self::groups_at_home`].
     #[prost(string, repeated, tag = "17")]
     pub groups: Vec<String>,
     /// When `groups` was set, if it ever was.
     #[prost(message, optional, tag = "18")]
     pub groups_at: Option<Stamp>,
+}
+
+/// What follows the name of a group in the account of this address.
+pub(super) fn group_suffix(address: &str) -> String {
+    address[address.rfind('@').unwrap_or(0)..].to_lowercase()
 }
 
 impl AccountRecord {
@@ -90,6 +95,12 @@ impl AccountRecord {
     /// The stamp of the last change.
     pub fn changed_at(&self) -> Stamp {
         self.stamps().fold(self.existence_at, |last, (_, at)| last.max(at))
+    }
+
+    /// The names of its groups in the domain of its mailbox's address. Those of an earlier domain no longer count.
+    pub fn groups_at_home(&self, address: &str) -> Vec<String> {
+        let suffix = group_suffix(address);
+        self.groups.iter().filter_map(|it| it.strip_suffix(&suffix)).map(String::from).collect()
     }
 
     /// Its existence and each value, with their stamps.

@@ -153,9 +153,10 @@ impl Error {
     /// Classifies the failure of a call that may have changed something.
     pub fn of_change(error: dag_client::Error) -> Self {
         use dag_client::Error::{Foreign, TimedOut};
+        // The gateway's IDs are new, so only an earlier attempt of the same call can have used one.
         match (&error, reason(&error)) {
             (TimedOut { outcome: Outcome::Unknown, .. } | Foreign { .. }, _)
-            | (_, Some(Reason::OutcomeUnknown | Reason::Internal)) => {
+            | (_, Some(Reason::OutcomeUnknown | Reason::Internal | Reason::RequestIdReused)) => {
                 if !probe::is_current() {
                     tracing::warn!(%error, "the outcome of a command is unknown");
                 }

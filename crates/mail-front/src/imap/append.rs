@@ -2,42 +2,79 @@
 
 use bytes::Bytes;
 use dag_api::limits::SINGLE_FRAME_BYTES_MAX;
-use dag_client::v1::{AppendBatchItem, AppendBatchRequest, AppendPart, AppendParts};
+use dag_client::v1::{AppendBatchItem, AppendBatchRequest, AppendPart, AppendParts, Appended};
 use dag_client::v1::{Filing, FlagOperation, Folder, StoreFlagsRequest, UidSet};
-use dag_client::{AppendSeveral, Timestamp};
+use dag_client::{AppendSeveral, Client, Timestamp};
+use dag_types::MailboxId;
 use imap_state::Ranges;
 
 use super::code::Code;
-use super::command::{Append, Flags};
-use super::failure::Result;
+use super::command::{Append, Flags, Step};
+use super::failure::{Failure, Result};
+use super::namespace::needs_lookup;
 use super::session::Session;
 use super::upload::Message;
 use crate::account::Account;
 use crate::delivery;
 
-impl Session<'_> {
+impl<'a> Session<'a> {
     pub async fn append(&mut self, append: Append) -> Result {
-        let folder = match self.account.writer() {
-            Ok(_) => self.folder(&self.path(&append.name), Code::TryCreate).await,
-            Err(refusal) => Err(refusal.into()),
+        let path = self.path(&append.name);
+        // A client that is about to send much hears of a missing folder first.
+        let is_small =
+            |step: &Step| step.literal().is_none_or(|it| it.size <= SINGLE_FRAME_BYTES_MAX as u64);
+        let is_one_call = self.account.read.is_none()
+            && !self.account.delivers
+            && append.line.steps.iter().all(is_small);
+        let unresolved = self.unresolved(&path).filter(|_| is_one_call);
+        let (target, refusal) = match unresolved {
+            Some(_) => (None, None),
+            None => self
+                .append_target(&path)
+                .await
+                .map_or_else(|it| (None, Some(it)), |it| (Some(it), None)),
         };
-        let folder = folder.and_then(|(account, folder)| {
-            account.demand(&folder, "i")?;
-            Ok((account, folder))
-        });
-        let ((account, folder), refusal) = match folder {
-            Ok(found) => (found, None),
-            Err(refusal) => ((self.account.own(), Folder::default()), Some(refusal)),
+        let received = self.receive(append.line, refusal).await;
+        // A missing folder comes before any fault of the messages.
+        if unresolved.is_some() && matches!(received, Err(Failure::No(..))) {
+            self.append_target(&path).await?;
+        }
+        let (messages, content) = received?;
+        if let Some(folder) = unresolved.filter(|_| content.len() <= SINGLE_FRAME_BYTES_MAX) {
+            let appended = self.append_to((self.account.own(), folder), &messages, &content).await;
+            if !needs_lookup(&appended) {
+                return appended;
+            }
+        }
+        let (account, folder) = match target {
+            Some(target) => target,
+            None => self.append_target(&path).await?,
         };
-        let (messages, content) = self.receive(append.line, refusal).await?;
         if account.delivers && account.sharer().is_none() {
             return self.deliver_all(folder, messages).await;
         }
-        let count = messages.len() as u32;
-        let first = append_atomically(&account, &folder, messages, content).await?;
-        let uids = Ranges::new([(first, first + (count - 1))]);
+        self.append_to((account, folder), &messages, &content).await
+    }
+
+    async fn append_target(&self, path: &str) -> Result<(Account<'a>, Folder)> {
+        self.account.writer()?;
+        let (account, folder) = self.folder(path, Code::TryCreate).await?;
+        account.demand(&folder, "i")?;
+        Ok((account, folder))
+    }
+
+    async fn append_to(
+        &mut self,
+        (account, folder): (Account<'_>, Folder),
+        messages: &[Message],
+        content: &Bytes,
+    ) -> Result {
+        let (client, mailbox) = (self.changer(&account)?, account.place.mailbox);
+        let first = append_atomically(&client, mailbox, &folder, messages, content.clone()).await?;
+        self.news = first.news.map(Box::new);
+        let uids = Ranges::new([(first.uid, first.uid + (messages.len() as u32 - 1))]);
         // RFC 4315 3: the UIDs are only for those who may read the folder.
-        let code = Code::AppendUid { uid_validity: folder.uid_validity, uids };
+        let code = Code::AppendUid { uid_validity: first.uid_validity, uids };
         Ok(account.may(&folder, 'r').then_some(code))
     }
 
@@ -88,16 +125,16 @@ impl Session<'_> {
     }
 }
 
-/// Makes one call, and returns the first of the new UIDs. `content` is that of all messages.
+/// Makes one call, whose response describes the first message. `content` is that of all messages.
 pub async fn append_atomically(
-    account: &Account<'_>,
+    client: &Client,
+    mailbox: MailboxId,
     folder: &Folder,
-    messages: Vec<Message>,
+    messages: &[Message],
     content: Bytes,
-) -> Result<u32> {
-    let (client, mailbox) = (&account.client, account.place.mailbox);
+) -> Result<Appended> {
     let (folder_id, expected_uid_validity) = (folder.folder_id.clone(), folder.uid_validity);
-    if let [message] = &messages[..] {
+    if let [message] = messages {
         let message = dag_client::Append {
             folder_id,
             expected_uid_validity,
@@ -107,31 +144,33 @@ pub async fn append_atomically(
             internal_date: internal_date(message),
             request_id: None,
         };
-        return Ok(client.append(mailbox, message).await?.uid);
+        return Ok(client.append(mailbox, message).await?);
     }
     // Nodes before version 0.3 have only this call.
     if content.len() <= SINGLE_FRAME_BYTES_MAX {
-        let item = |message: Message| AppendBatchItem {
-            internal_date: internal_date(&message),
-            content: message.content,
+        let item = |message: &Message| AppendBatchItem {
+            internal_date: internal_date(message),
+            content: message.content.clone(),
             system_flags: message.flags.system,
-            keywords: message.flags.keywords,
+            keywords: message.flags.keywords.clone(),
             uid: 0,
         };
-        let messages = messages.into_iter().map(item).collect();
+        let messages = messages.iter().map(item).collect();
         let request =
             AppendBatchRequest { folder_id, expected_uid_validity, messages, ..Default::default() };
-        return Ok(client.append_batch(mailbox, request).await?.first_uid);
+        let done = client.append_batch(mailbox, request).await?;
+        let (uid_validity, uid, news) = (done.uid_validity, done.first_uid, done.news);
+        return Ok(Appended { uid_validity, uid, news, ..Appended::default() });
     }
-    let part = |message: Message| AppendPart {
-        internal_date: internal_date(&message),
+    let part = |message: &Message| AppendPart {
+        internal_date: internal_date(message),
         size: message.content.len() as u64,
         system_flags: message.flags.system,
-        keywords: message.flags.keywords,
+        keywords: message.flags.keywords.clone(),
     };
-    let parts = AppendParts { folder_id, messages: messages.into_iter().map(part).collect() };
+    let parts = AppendParts { folder_id, messages: messages.iter().map(part).collect() };
     let append = AppendSeveral { parts, content, expected_uid_validity, request_id: None };
-    Ok(client.append_several(mailbox, append).await?.uid)
+    Ok(client.append_several(mailbox, append).await?)
 }
 
 /// The store knows no time before 1970, and takes its very beginning for none.

@@ -8,16 +8,22 @@ use imap_state::{Ranges, Update};
 use super::code::Code;
 use super::command::{Set, Store};
 use super::failure::{Failure, Result};
+use super::namespace::needs_lookup;
 use super::session::Session;
 use crate::account::{Account, ranges, uid_set};
 
-const BATCH: usize = 1_000;
+pub const BATCH: usize = 1_000;
 
 impl<'a> Session<'a> {
     pub async fn store(&mut self, store: Store) -> Result {
         let (uids, mut modified) = (self.resolve(&store.set)?, Ranges::default());
         if store.unchanged_since.is_some() {
             self.use_condstore();
+        }
+        let deletes = store.flags.system & SystemFlag::Deleted as u32 != 0;
+        if deletes && store.operation != api::FlagOperation::Remove {
+            let selected = self.selected()?;
+            selected.flagged_deleted = selected.flagged_deleted.union(&uids);
         }
         let request = api::StoreFlagsRequest {
             operation: store.operation.into(),
@@ -77,8 +83,9 @@ impl<'a> Session<'a> {
             uids: Some(uid_set(uids)),
             ..request
         };
-        let stored =
-            self.account.writer()?.change_flags(self.account.place.mailbox, request).await?;
+        let client = self.changer(&self.account.clone())?;
+        let mut stored = client.change_flags(self.account.place.mailbox, request).await?;
+        self.news = stored.news.take().map(Box::new);
         if !ranges(&stored.changed).is_empty() {
             self.has_changed = true;
             // A silent change may cover somebody else's, unless nothing came between.
@@ -109,7 +116,18 @@ impl<'a> Session<'a> {
             Some(set) => self.resolve(set)?,
             None => self.selected()?.view.uids().clone(),
         };
+        let flagged = std::mem::take(&mut self.selected()?.flagged_deleted).intersection(&uids);
         if uids.len() > BATCH as u64 {
+            // Usually the session has flagged all of them itself, which saves the search.
+            self.remove(&self.account.clone(), &folder, &flagged, true).await?;
+            if self
+                .news
+                .as_ref()
+                .and_then(|it| it.folder.as_ref())
+                .is_some_and(|it| it.deleted == 0)
+            {
+                return Ok(self.code_after_expunges());
+            }
             uids = uids.intersection(
                 &self
                     .account
@@ -160,18 +178,35 @@ impl<'a> Session<'a> {
 
     pub async fn move_to(&mut self, set: &Set, name: &str) -> Result {
         let (uids, from) = (self.resolve(set)?, self.writable()?);
-        let (client, (account, to)) = (self.account.writer()?, self.target(name).await?);
+        let is_one_call =
+            (1..=BATCH as u64).contains(&uids.len()) && self.account.sharer().is_none();
+        if let Some(to) = self.unresolved(&self.path(name)).filter(|_| is_one_call) {
+            let moved = self.move_between(&uids, &from, (self.account.clone(), to)).await;
+            if !needs_lookup(&moved) {
+                return moved;
+            }
+        }
+        let to = self.account.writer().map(|_| self.target(name))?.await?;
+        self.move_between(&uids, &from, to).await
+    }
+
+    async fn move_between(
+        &mut self,
+        uids: &Ranges,
+        from: &Folder,
+        (account, mut to): (Account<'_>, Folder),
+    ) -> Result {
         let (mut source, mut target) = (Ranges::default(), Ranges::default());
         for batch in uids.batches(BATCH) {
             if account.place.mailbox != self.account.place.mailbox {
                 // RFC 6851 4.3. A right that was withdrawn since the last command must leave no copies behind.
-                let now = self.account.sync(&from, from.highest_modseq).await?.folder;
+                let now = self.account.sync(from, from.highest_modseq).await?.folder;
                 self.account.demand(&now.unwrap_or_default(), "te")?;
                 let places = (&mut source, &mut target);
                 let copied = self.copy_across(batch.clone(), (&account, &to), places).await;
                 self.has_changed |= !source.is_empty();
                 let stored = batch.intersection(&source);
-                self.remove(&self.account.clone(), &from, &stored, false).await?;
+                self.remove(&self.account.clone(), from, &stored, false).await?;
                 copied?;
                 continue;
             }
@@ -183,7 +218,9 @@ impl<'a> Session<'a> {
                 to_expected_uid_validity: to.uid_validity,
                 ..Default::default()
             };
-            let moved = client.move_messages(self.account.place.mailbox, request).await?;
+            let moved =
+                self.changer(&account)?.move_messages(account.place.mailbox, request).await?;
+            (self.news, to.uid_validity) = (moved.news.map(Box::new), moved.uid_validity);
             (source, target) =
                 (source.union(&ranges(&moved.source)), target.union(&ranges(&moved.target)));
             self.has_changed = true;
@@ -193,7 +230,8 @@ impl<'a> Session<'a> {
             let code = Code::CopyUid { uid_validity: to.uid_validity, source, target };
             self.connection.line(format_args!("* OK [{code}] moved"));
             // Within one folder the messages leave before they arrive, so that the client never has them twice.
-            if self.is_selected(&account, &to) {
+            // The ID of the target may be unknown, and for another folder this order is as good.
+            if to.uid_validity == from.uid_validity {
                 self.selected()?
                     .view
                     .update(&Update::Changes { present: Ranges::default(), vanished });
@@ -238,8 +276,8 @@ impl<'a> Session<'a> {
                 only_deleted,
                 ..Expunge::default()
             };
-            account.writer()?.expunge(account.place.mailbox, expunge).await?;
-            self.has_changed = true;
+            let expunged = self.changer(account)?.expunge(account.place.mailbox, expunge).await?;
+            (self.has_changed, self.news) = (true, expunged.news.map(Box::new));
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use dag_client::v1::{
 };
 use imap_state::{LAST, Ranges};
 
+use super::change::BATCH;
 use super::code::Code;
 use super::command::{Fetch, Item, Section};
 use super::failure::{Failure, Result};
@@ -16,7 +17,9 @@ use super::read_ahead::{Context, Hit};
 use super::session::{Selected, Session};
 use super::structure;
 use super::write::{self, Output as _};
-use crate::account::{self, Download, Pages, fetch_request, header_fields};
+use crate::account::{
+    self, Download, PageRequest as _, Pages, fetch_request, header_fields, ranges, uid_set,
+};
 use crate::connection::OUTPUT_BYTES;
 
 impl Session<'_> {
@@ -50,7 +53,8 @@ impl Session<'_> {
         // What was read ahead could be served after its right has been withdrawn.
         let reads_ahead = is_immutable_content(&fetch) && account.sharer().is_none();
         if marks_seen {
-            return self.fetch_pages(&fetch, uids, true).await;
+            let left = self.fetch_and_mark(&fetch, uids).await?;
+            return self.fetch_pages(&fetch, left, true).await;
         }
         let single = uids.iter().next().filter(|_| uids.len() == 1);
         match (single, listing::request(&selected.folder, &fetch)) {
@@ -58,6 +62,29 @@ impl Session<'_> {
             (None, Some(request)) => self.fetch_listing(&fetch, request, uids).await,
             _ => self.fetch_pages(&fetch, uids, false).await,
         }
+    }
+
+    /// Reads the first page and marks it as seen in one call. Returns the messages that are left.
+    async fn fetch_and_mark(&mut self, fetch: &Fetch, uids: Ranges) -> Result<Ranges> {
+        if uids.is_empty()
+            || uids.len() > BATCH as u64
+            || uids.ranges().len() > FetchMessagesRequest::RANGES_MAX
+        {
+            return Ok(uids);
+        }
+        let request = request(&self.selected()?.folder, fetch);
+        let request = FetchMessagesRequest { uids: Some(uid_set(&uids)), ..request };
+        let client = self.changer(&self.account.clone())?;
+        let mut page = client.fetch_and_mark(self.account.place.mailbox, request).await?;
+        if page.marked_modseq != 0 {
+            self.has_changed = true;
+            self.selected()?.own_modseqs.push(page.marked_modseq);
+        }
+        let done = Some(page.next_after_uid).filter(|uid| *uid > 0).unwrap_or(u32::MAX);
+        let left = uids.difference(&Ranges::new([(0, done)]));
+        // A later page could show changes that the news lack.
+        self.news = page.news.take().filter(|_| left.is_empty()).map(Box::new);
+        self.tell_page(fetch, page, true).await.map(|()| left)
     }
 
     async fn fetch_pages(&mut self, fetch: &Fetch, uids: Ranges, marks_seen: bool) -> Result<()> {
@@ -152,8 +179,10 @@ impl Session<'_> {
             let why = "cannot decode the transfer encoding of that part";
             return Err(Failure::no(Code::UnknownCte, why));
         }
-        let marked =
-            if marks_seen { self.mark_seen(&mut page.messages).await? } else { Ranges::default() };
+        let mut marked = ranges(&page.marked);
+        if marks_seen && page.marked.is_none() {
+            marked = self.mark_seen(&mut page.messages).await?;
+        }
         self.note_damaged(page.damaged_uids);
         self.note_modseq(page.highest_modseq)?;
         for message in page.messages {

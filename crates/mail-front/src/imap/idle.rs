@@ -21,7 +21,7 @@ impl Session<'_> {
         let gateway = self.gateway;
         let mut subscription = gateway.notifications.subscribe(self.account.place);
         self.connection.line("+ idling");
-        self.is_current = false;
+        (self.is_current, self.news) = (false, None);
         let mut keepalive = interval_at(Instant::now() + KEEPALIVE, KEEPALIVE);
         keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -85,6 +85,9 @@ impl<'a> Session<'a> {
     /// The path of one of an account's folders.
     pub fn path_in(&self, account: &Account<'_>, path: &str) -> String {
         match account.sharer() {
+            Some(owner) if path == INBOX && !self.gateway.settings.imap.shared_explicit_inbox => {
+                format!("{}{}", self.gateway.shared_prefix, owner.name)
+            }
             Some(owner) => format!("{}{}/{path}", self.gateway.shared_prefix, owner.name),
             None => path.into(),
         }
@@ -112,6 +115,8 @@ impl<'a> Session<'a> {
         let request = ListFoldersRequest { path: root.clone(), ..Default::default() };
         let listing = self.account.with_sharers(request, self.by_local_part()).await?;
         let sharer = listing.sharers.iter().find(|it| it.name.eq_ignore_ascii_case(owner));
+        let is_inbox = rest.is_empty() && !self.gateway.settings.imap.shared_explicit_inbox;
+        let rest = if is_inbox { INBOX } else { rest };
         Ok(match sharer.filter(|_| !rest.is_empty()) {
             _ if folders::find(&listing.folders, &root).is_some() => own(false),
             None => own(true),
@@ -129,11 +134,24 @@ impl<'a> Session<'a> {
         Ok((account, folder.ok_or_else(|| Failure::no(code, "there is no such folder"))?))
     }
 
+    /// Stands in for one of the user's own folders, so that the node looks it up as part of a change. None for a path
+    /// that may be shared.
+    pub fn unresolved(&self, path: &str) -> Option<Folder> {
+        let is_own = self.split(path).is_none() && !path.is_empty();
+        is_own.then(|| Folder { folder_id: format!("/{path}"), ..Folder::default() })
+    }
+
     /// Whether this is the selected folder. A folder's ID is unique only in its mailbox.
     pub fn is_selected(&self, account: &Account<'_>, folder: &Folder) -> bool {
         account.place.mailbox == self.account.place.mailbox
             && self.selected.as_ref().is_some_and(|it| it.folder.folder_id == folder.folder_id)
     }
+}
+
+/// Whether a change for an [unresolved](Session::unresolved) folder has to be repeated after a lookup, because a folder
+/// is missing or the node is too old to know paths.
+pub fn needs_lookup<T>(result: &Result<T>) -> bool {
+    matches!(result, Err(Failure::No(Code::NonExistent | Code::Cannot, _)))
 }
 
 /// A MAILBOXID (RFC 8474 4), which no other folder that the user sees has.

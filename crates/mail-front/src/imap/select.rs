@@ -187,7 +187,10 @@ impl Session<'_> {
 
     async fn catch_up(&mut self) -> Result<()> {
         let (folder, since) = self.selected().map(|it| (it.folder.clone(), it.modseq))?;
-        let state = self.account.sync(&folder, since).await?;
+        let state = match self.news.take() {
+            Some(news) => *news,
+            None => self.account.sync(&folder, since).await?,
+        };
         // In the reading room a copy may answer that is further behind.
         if state.modseq < since && self.account.read.is_some() {
             return Ok(());

@@ -1,6 +1,7 @@
 //! The state of a connection after its login.
 
-use dag_client::v1::Folder;
+use dag_client::Client;
+use dag_client::v1::{Folder, FolderPosition, SyncFolderResponse};
 use imap_state::{FolderView, LAST, Ranges};
 
 use super::code::Code;
@@ -27,6 +28,8 @@ pub struct Session<'a> {
     pub has_changed: bool,
     /// This command has seen that the folder has no news.
     pub is_current: bool,
+    /// What the response to this command's last change has said about the selected folder.
+    pub news: Option<Box<SyncFolderResponse>>,
     /// The messages that this command needed to read, and that are damaged.
     damaged: Ranges,
     /// The connection's count of arrivals when a barrier was last required.
@@ -46,6 +49,8 @@ pub struct Selected {
     pub was_reloaded: bool,
     /// MODSEQs of own changes, of which the client knows.
     pub own_modseqs: Vec<u64>,
+    /// The messages that this session has flagged as `\Deleted` since its last EXPUNGE.
+    pub flagged_deleted: Ranges,
     pub keywords: Keywords,
     /// `$` (RFC 5182).
     pub saved: Ranges,
@@ -65,6 +70,7 @@ impl<'a> Session<'a> {
             is_compressed: false,
             has_changed: false,
             is_current: false,
+            news: None,
             damaged: Ranges::default(),
             barrier_arrivals: None,
         }
@@ -74,10 +80,27 @@ impl<'a> Session<'a> {
     /// Pipelined commands share the barrier of an earlier one if they had arrived before that one started.
     pub fn start_command(&mut self) {
         (self.has_changed, self.is_current, self.damaged) = (false, false, Ranges::default());
+        self.news = None;
         let arrivals = Some(self.connection.arrivals());
         if std::mem::replace(&mut self.barrier_arrivals, arrivals) != arrivals {
             self.account.require_barrier();
         }
+    }
+
+    /// The client for a change in this account's mailbox. The first change of a command asks for the news, which the
+    /// caller keeps in [`Self::news`].
+    pub fn changer(&mut self, account: &Account<'_>) -> Result<Client> {
+        (self.news, self.is_current) = (None, false);
+        let is_wanted = !self.has_changed && account.place.mailbox == self.account.place.mailbox;
+        let client = account.writer()?;
+        Ok(match self.selected.as_ref().filter(|_| is_wanted) {
+            Some(Selected { folder, modseq, .. }) => client.with_news(FolderPosition {
+                folder_id: folder.folder_id.clone(),
+                uid_validity: folder.uid_validity,
+                modseq: *modseq,
+            }),
+            None => client,
+        })
     }
 
     /// Notes damaged messages of the selected folder, apart from those that the client does not know.

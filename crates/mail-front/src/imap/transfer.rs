@@ -45,7 +45,8 @@ impl Session<'_> {
                 content: rest.split_to(size),
             }));
             if let Some(more) = (messages.len() as u32).checked_sub(1) {
-                let first = append_atomically(account, to, messages, content).await?;
+                let (client, mailbox) = (&account.client, account.place.mailbox);
+                let first = append_atomically(client, mailbox, to, &messages, content).await?.uid;
                 *source = source.union(&copied);
                 *target = target.union(&Ranges::new([(first, first + more)]));
             }

@@ -2,12 +2,14 @@
 //!
 //! Messages are read by their UIDs, so a session continues through a failover or a move of its mailbox.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
+use std::fmt::{self, Display};
 use std::io;
 
 use dag_client::Expunge;
 use dag_client::v1::{self as api, Folder};
 use imap_state::Ranges;
+use mail_mime::uidl::UidlFormat;
 
 use super::{Failure, Result};
 use crate::account::{self, Account, Download, Pages, uid_set};
@@ -31,6 +33,8 @@ pub struct Maildrop<'a> {
     account: Account<'a>,
     inbox: Folder,
     messages: Vec<Message>,
+    /// The IDs that an import has stored, by UID.
+    imported_ids: HashMap<u32, String>,
     reading: Option<Reading>,
 }
 
@@ -56,16 +60,22 @@ impl<'a> Maildrop<'a> {
         };
         let (mut pages, mut messages) =
             (Pages::of(request, Ranges::new([(1, u32::MAX)])), Vec::new());
+        let mut imported_ids = HashMap::new();
         while let Some(page) = pages.next(&account).await.map_err(account::Error::of_read)? {
             let message =
                 |(uid, size)| Message { uid, size, is_deleted: false, is_retrieved: false };
             messages.extend(page.uids.into_iter().zip(page.sizes).map(message));
+            imported_ids.extend(page.pop3_ids.into_iter().map(|it| (it.uid, it.id)));
         }
-        Ok(Self { account, inbox, messages, reading: None })
+        Ok(Self { account, inbox, messages, imported_ids, reading: None })
     }
 
-    pub fn uid_validity(&self) -> u32 {
-        self.inbox.uid_validity
+    /// The unique ID of a message (RFC 1939 7).
+    pub fn id_of(&self, uid: u32, format: &UidlFormat) -> impl Display {
+        fmt::from_fn(move |out| match self.imported_ids.get(&uid) {
+            Some(id) => out.write_str(id),
+            None => format.of(uid, self.inbox.uid_validity).fmt(out),
+        })
     }
 
     /// Those that are not marked as deleted, with their numbers.

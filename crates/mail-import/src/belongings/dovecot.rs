@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use super::rights::Entries;
+use super::uidls::Uidl;
 use super::{Belongings, Item};
 
 /// More than a script or a list of rights can have.
@@ -27,9 +28,17 @@ impl Belongings {
             }
         }
         let list = self.text(&directory.join("dovecot-uidlist"), 1 << 30).unwrap_or_default();
-        let fields = list.lines().skip(1).flat_map(|line| line.split(" :").next());
-        let saved = fields.flat_map(|it| it.split(' ').find_map(|field| field.strip_prefix('P')));
-        self.uidls.extend(saved.map(str::to_owned));
+        let mut header = list.lines().take(1).flat_map(|line| line.split(' '));
+        let validity = header.find_map(|it| it.strip_prefix('V')?.parse().ok());
+        for (fields, file) in list.lines().filter_map(|line| line.split_once(" :")) {
+            let mut fields = fields.split(' ');
+            let uid = fields.next().and_then(|it| it.parse().ok());
+            // An empty field stands for the name of the file.
+            let id = fields.find_map(|field| field.strip_prefix('P'));
+            let id =
+                id.and_then(|id| if id.is_empty() { file.split(':').next() } else { Some(id) });
+            self.uidls.extend(id.map(|id| Uidl { id: id.into(), numbers: validity.zip(uid) }));
+        }
     }
 
     /// Reads the scripts of a home directory, or of the one that has this Maildir.
@@ -90,7 +99,7 @@ fn rights(text: &str) -> Entries {
         let (identifier, letters) = line.split_once([' ', '\t']).unwrap_or((line, ""));
         let (sign, name) = identifier.strip_prefix('-').map_or(("", identifier), |it| ("-", it));
         let name = match name.split_once('=') {
-            _ if letters.contains(':') => format!("#{name}"),
+            _ if !letters.trim().bytes().all(|it| it.is_ascii_lowercase()) => format!("#{name}"),
             Some(("user", name)) => name.to_owned(),
             Some(("group", name)) => format!("${name}"),
             None if ["owner", "anyone", "anonymous", "authenticated"].contains(&name) => {
@@ -100,7 +109,7 @@ fn rights(text: &str) -> Entries {
         };
         (format!("{sign}{name}"), letters.trim().to_owned())
     };
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let lines = text.trim_start_matches('\u{feff}').split(['\r', '\n']).map(str::trim);
     lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(entry).collect()
 }
 
@@ -110,9 +119,13 @@ mod tests {
 
     #[test]
     fn a_line_that_is_not_understood_is_never_taken_for_a_user() {
-        let read =
-            rights("\u{feff}user=ben lr\r\n# note\n-group=staff\tw\ngroup-override=x l\nben l\n");
+        let read = rights(
+            "\u{feff}user=ben lr\r\n# note\n-group=staff\tw\rgroup-override=x l\nben l\nuser=cat l rest\n",
+        );
         let read = Vec::from_iter(read.iter().map(|(who, what)| format!("{who} {what}")));
-        assert_eq!(read, ["#ben l", "#group-override=x l", "-$staff w", "ben lr"]);
+        assert_eq!(
+            read,
+            ["#ben l", "#group-override=x l", "#user=cat l rest", "-$staff w", "ben lr"]
+        );
     }
 }

@@ -13,7 +13,7 @@ const CERTAIN: &str = "*.msf *.emlxpart *.xpi *.sieve *.svbin ._* .vacation.msg 
     cyrus.header cyrus.index cyrus.cache cyrus.squat cyrus.expunge cyrus.annotations";
 
 /// Files that are metadata unless they contain mail: an mbox can be called `dovecot`.
-const LIKELY: &str = ".* dovecot* courier* cyrus.* maildirfolder maildirsize subscriptions \
+const LIKELY: &str = ".* dovecot* courier* cyrus.* maildirfolder maildirsize modseqs subscriptions \
     shared-mailboxes* mailboxes.db *.lock lock *.cpanel vpasswd* lastauth sqwebmail* \
     msgFilterRules.dat popstate.dat hostinfo.dat filterlog.html junklog.html feeds.json \
     feeditems.json profiles.ini installs.ini *.plist table_of_contents *.cmeta *.ev-summary* \

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::belongings::uidls::{self, Uidl};
 use crate::belongings::{Belongings, Item};
 use crate::files::INBOX;
 use crate::imap::connect::Fingerprint;
@@ -251,16 +252,27 @@ impl<'a> Account<'a> {
             Ok(scripts) => all.values.extend(scripts),
             Err(error) => errors.push(("the Sieve scripts (see --sieve-port)".into(), error)),
         }
-        match if ports.pop3 > 0 {
-            siblings::uidls(self.access, ports.pop3).await
-        } else {
-            Ok(vec![])
-        } {
+        match if ports.pop3 > 0 { self.uidls(&inbox, ports.pop3).await } else { Ok(vec![]) } {
             Ok(uidls) => all.uidls = uidls,
             Err(error) => errors.push(("the POP3 IDs (see --pop3-port)".into(), error)),
         }
         all.unread = errors.into_iter().map(|(what, error)| (what, error.to_string())).collect();
         all
+    }
+
+    /// POP3 has no UIDs, so both protocols list the INBOX while no message arrives or leaves.
+    async fn uidls(&mut self, inbox: &Folder, port: u16) -> Result<Vec<Uidl>, Error> {
+        for _ in 0..5 {
+            let mut sizes = std::collections::BTreeMap::new();
+            let note = |it: Listed| sizes.insert(it.uid, it.size.map_or(0, u64::from)).is_none();
+            let Listing { state, error, .. } = self.list(inbox, Detail::Size, note).await?;
+            error.map_or(Ok(()), Err)?;
+            let ids = siblings::uidls(self.access, port).await?;
+            if self.examine(inbox).await?.has_messages_of(&state) {
+                return Ok(uidls::pair(ids, &sizes, state.uid_validity));
+            }
+        }
+        Err(Error::Unusable("the INBOX keeps changing; repeat the import".into()))
     }
 
     /// The state of one folder.

@@ -98,8 +98,8 @@ pub(crate) async fn scripts(access: Access<'_>, port: u16) -> Result<Vec<(Item, 
     lines.send("LOGOUT").await.map(|()| all)
 }
 
-/// The port has TLS from its first byte if IMAP's has.
-pub(crate) async fn uidls(access: Access<'_>, port: u16) -> Result<Vec<String>, Error> {
+/// Each ID with its message's size. The port has TLS from its first byte if IMAP's has.
+pub(crate) async fn uidls(access: Access<'_>, port: u16) -> Result<Vec<(String, u64)>, Error> {
     let server = Server { port, ..access.server.clone() };
     let mut lines = Lines(BufReader::new(connect(&server, access.known, access.silence).await?));
     let (mechanism, response) = access.login.sasl().await?;
@@ -108,13 +108,23 @@ pub(crate) async fn uidls(access: Access<'_>, port: u16) -> Result<Vec<String>, 
         lines.send(&command).await?;
     }
     lines.pop3().await.map_err(|_| Error::Unusable(format!("{server} has rejected the login")))?;
-    lines.send("UIDL").await?;
+    let (ids, sizes) = (listing(&mut lines, "UIDL").await?, listing(&mut lines, "LIST").await?);
+    lines.send("QUIT").await?;
+    if ids.len() != sizes.len() {
+        return Err(Error::Unusable("UIDL and LIST have different numbers of messages".into()));
+    }
+    Ok(ids.into_iter().zip(sizes.iter().map(|it| it.parse().unwrap_or(0))).collect())
+}
+
+/// The second word of each line of a POP3 response.
+async fn listing(lines: &mut Lines, command: &str) -> Result<Vec<String>, Error> {
+    lines.send(command).await?;
     lines.pop3().await?;
     let mut all = Vec::new();
     while all.len() < LINES_MAX {
-        match lines.line().await?.split_once(' ') {
-            Some((_, uidl)) => all.push(uidl.into()),
-            None => return lines.send("QUIT").await.map(|()| all),
+        match lines.line().await?.split(' ').nth(1) {
+            Some(word) => all.push(word.into()),
+            None => return Ok(all),
         }
     }
     Err(Error::Unusable("the response does not end".into()))

@@ -309,6 +309,7 @@ fn api_account(mailbox: MailboxRecord, account: AccountRecord, hashes: Hashes) -
         mailbox_id: mailbox.id().to_string(),
         database_id: mailbox.database,
         mailbox_deleted: !mailbox.is_live(),
+        groups: account.groups_at_home(&mailbox.address),
         address: mailbox.address,
         other_addresses: mailbox.other_addresses,
         password_hash: shown(&account.password_hash, hashes != Hashes::None),
@@ -320,6 +321,5 @@ fn api_account(mailbox: MailboxRecord, account: AccountRecord, hashes: Hashes) -
         disabled: account.disabled,
         services: account.services,
         networks: account.networks,
-        groups: account.groups,
     }
 }

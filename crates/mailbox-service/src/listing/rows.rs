@@ -34,8 +34,10 @@ pub(super) struct Row {
     pub email_id: u64,
     pub modseq: u64,
     pub saved: Millis,
+    pub size: u64,
     /// None instead of an empty list.
     pub keywords: Option<Arc<Vec<String>>>,
+    pub pop3_id: Option<Arc<String>>,
 }
 
 struct Chunk {
@@ -142,12 +144,17 @@ impl Chunk {
             })
         };
         let mut rows = Vec::with_capacity(messages.len());
-        for Message { uid, system_flags, email_id, modseq, saved, keywords, .. } in messages {
+        for Message {
+            uid, system_flags, email_id, modseq, saved, size, keywords, pop3_id, ..
+        } in messages
+        {
+            let pop3_id = (!pop3_id.is_empty()).then(|| Arc::new(pop3_id));
             let keywords = (!keywords.is_empty()).then(|| shared(keywords));
-            rows.push(Row { uid, system_flags, email_id, modseq, saved, keywords });
+            rows.push(Row { uid, system_flags, email_id, modseq, saved, size, keywords, pop3_id });
         }
         let keyword_bytes: usize = sets.iter().map(|set| keyword_bytes(set)).sum();
-        let bytes = size_of::<Self>() + size_of_val(&rows[..]) + keyword_bytes;
+        let id_bytes: usize = rows.iter().flat_map(|it| &it.pop3_id).map(|id| id.len() + 40).sum();
+        let bytes = size_of::<Self>() + size_of_val(&rows[..]) + keyword_bytes + id_bytes;
         Self { first, last, rows, bytes }
     }
 }

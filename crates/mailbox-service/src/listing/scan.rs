@@ -231,6 +231,10 @@ impl<'a> Page<'a> {
                 columns.keyword_sets.len() as u32 - 1
             });
         }
+        if let Some(id) = message.pop3_id {
+            *bytes += id.len();
+            columns.pop3_ids.push(api::Pop3Id { uid: message.uid, id: id.to_string() });
+        }
         columns.uids.push(message.uid);
         columns.system_flags.push(message.system_flags);
         columns.modseqs.push(message.modseq);

@@ -6,6 +6,7 @@
 //! Somebody who may change some of the flags changes those, and the others stay as they are; only
 //! whoever may change none of those named is refused (RFC 4314 4, STORE).
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -22,7 +23,7 @@ use crate::view::MailboxView;
 use crate::{flags, keys, keywords, limits, lost_numbers, rights, uid_set};
 
 /// What becomes of a message's flags.
-struct Change {
+struct Change<'a> {
     action: FlagAction,
     flags: u32,
     keywords: u128,
@@ -30,9 +31,10 @@ struct Change {
     may: u32,
     /// Whether keywords may be changed.
     may_keywords: bool,
+    pop3_ids: &'a BTreeMap<u32, String>,
 }
 
-impl Change {
+impl Change<'_> {
     fn of(&self, flags: u32, keywords: u128) -> (u32, u128) {
         match self.action {
             FlagAction::Add => (flags | self.flags, keywords | self.keywords),
@@ -58,6 +60,12 @@ pub(super) fn store<V: MailboxView>(
     let folder_id = command.folder;
     let folder = live_folder(transaction, mailbox_id, folder_id, command.expected_uid_validity)?;
     let (may, may_keywords) = changeable(transaction, mailbox_id, command, action)?;
+    if !command.pop3_ids.is_empty() {
+        access::demand_owner(transaction, mailbox_id)?;
+    }
+    if !command.pop3_ids.values().all(|id| limits::is_pop3_id(id)) {
+        return Err(Rejection::new(Reason::FieldInvalid).about("pop3_ids").into());
+    }
     let keywords = if may_keywords { keywords } else { Vec::new() };
     let messages = messages_in(transaction, mailbox_id, folder_id, &uids)?;
     let mut target = Target { mailbox_id, mailbox, folder_id, folder, wished_uid: None };
@@ -67,7 +75,8 @@ pub(super) fn store<V: MailboxView>(
     if !candidates.is_empty() {
         let keywords = change_bits(transaction, &target, action, keywords)?;
         let flags = command.system_flags & may;
-        let change = Change { action, flags, keywords, may, may_keywords };
+        let change =
+            Change { action, flags, keywords, may, may_keywords, pop3_ids: &command.pop3_ids };
         change_all(transaction, &mut target, &change, candidates, &mut stored)?;
     }
     stored.modseq = target.folder.highest_modseq;
@@ -164,14 +173,15 @@ fn change_bits<V: MailboxView>(
 fn change_all<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
     target: &mut Target,
-    change: &Change,
+    change: &Change<'_>,
     candidates: Vec<(u32, MessageRecord)>,
     stored: &mut FlagsStored,
 ) -> Result<(), Stop<V::Error>> {
     let mut new_modseq = None;
     for (uid, mut message) in candidates {
         let (flags, keywords) = change.of(message.flags, message.keywords());
-        if (flags, keywords) == (message.flags, message.keywords()) {
+        let pop3_id = change.pop3_ids.get(&uid).filter(|id| **id != message.pop3_id);
+        if (flags, keywords) == (message.flags, message.keywords()) && pop3_id.is_none() {
             uid_set::push(&mut stored.unchanged, uid);
             continue;
         }
@@ -182,6 +192,7 @@ fn change_all<V: MailboxView>(
         target.count_flags(message.flags, flags);
         forget_change(transaction, target, uid, &message);
         message.flags = flags;
+        message.pop3_id = pop3_id.cloned().unwrap_or(message.pop3_id);
         message.set_keywords(keywords);
         message.modseq = modseq;
         let (mailbox_id, folder_id) = (target.mailbox_id, target.folder_id);

@@ -225,6 +225,7 @@ fn arrive<V: MailboxView>(
     for (uid, message) in &plan.messages {
         let from = Placement { folder: plan.from_folder, uid: *uid };
         let mut record = MessageRecord { flags: message.flags & may, ..message.clone() };
+        record.pop3_id.clear();
         if plan.from != plan.to {
             record.email = email::next_id(&mut target.mailbox)?;
         }

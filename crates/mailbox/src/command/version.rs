@@ -147,6 +147,7 @@ impl Operation {
             Self::Deliver(it) => {
                 !it.versions.is_empty() || it.recipients.iter().any(|it| it.plan.is_some())
             }
+            Self::StoreFlags(it) => !it.pop3_ids.is_empty(),
             Self::MergeEmail(old) => old.wanted_folder != 0 || !old.outgoing.is_empty(),
             _ => matches!(
                 self,

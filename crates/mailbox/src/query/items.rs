@@ -78,6 +78,7 @@ pub fn get_item<V: MailboxView>(
         keywords: item.keywords,
         saved: Millis(item.deleted_ms),
         size: item.size,
+        pop3_id: String::new(),
     };
     Ok(Some((item.folder, message)))
 }

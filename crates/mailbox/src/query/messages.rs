@@ -40,6 +40,8 @@ pub struct Message {
     pub saved: Millis,
     /// RFC822.SIZE.
     pub size: u64,
+    /// Empty unless it was imported with a POP3 ID that does not follow from its UID.
+    pub pop3_id: String,
 }
 
 /// A message's content, without the body itself.
@@ -249,6 +251,7 @@ pub(super) fn message_of(uid: u32, record: &MessageRecord, keywords: &KeywordTab
         keywords: keywords.names_of(record.keywords()),
         saved: Millis(record.saved_ms),
         size: record.size,
+        pop3_id: record.pop3_id.clone(),
     }
 }
 

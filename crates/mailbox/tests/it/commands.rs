@@ -99,6 +99,7 @@ fn a_store() -> impl Strategy<Value = Operation> {
             system_flags,
             keywords,
             unchanged_since,
+            ..StoreFlags::default()
         };
         store.into()
     })

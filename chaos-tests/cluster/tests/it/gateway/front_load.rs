@@ -9,11 +9,11 @@ use cluster::front::{Front, WEB, Wire};
 use testkit::http;
 use testkit::scratch::Scratch;
 
-const NODE_WEB: u16 = 7404;
+pub const NODE_WEB: u16 = 7404;
 const WITHIN: Duration = Duration::from_secs(30);
 
 /// One node, and a message for Ann.
-async fn front() -> anyhow::Result<Front> {
+pub async fn front() -> anyhow::Result<Front> {
     let cluster = Scratch::shape("single-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     let front = Front::before(cluster, "patience_seconds = 600")?;

@@ -66,6 +66,12 @@ async fn a_withdrawn_right_ends_an_idle_and_the_next_fetch() -> anyhow::Result<(
     ensure!(idle.line()?.starts_with("* BYE"));
     reader.expect("FETCH 1 BODY[]", "NO [NOPERM]")?;
 
+    // A group's name means nothing in another domain.
+    insist(cluster, "user set bob@example.org --groups staff")?;
+    insist(cluster, "mailbox add-address bob@example.org bob@example.com")?;
+    insist(cluster, "mailbox remove-address bob@example.org bob@example.org")?;
+    ensure!(!cluster.dagctl(["user", "show", "bob@example.com"])?.contains("staff"));
+
     // The next owner of an address inherits nothing.
     ann.ok("SETACL INBOX cat lr")?;
     purge(cluster, "cat@example.org")?;

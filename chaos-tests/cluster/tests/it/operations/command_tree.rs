@@ -44,6 +44,12 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("node join", "b3 --address <[NODE/]HOST:PORT> --site beta"),
     ("node limit", "<NODE> --maximum-active 9"),
     ("report", "<ADDRESS> --without-console"),
+    ("sieve activate", "<ADDRESS> rules"),
+    ("sieve get", "<ADDRESS> rules"),
+    ("sieve list", "<ADDRESS>"),
+    ("sieve put", "<ADDRESS> rules <SCRIPT>"),
+    ("sieve remove", "<ADDRESS> rules"),
+    ("sieve test", "<ADDRESS> <PATHS>..."),
     ("site activate", "beta"),
     ("site rehearse", "beta"),
     ("site remove", "beta"),
@@ -119,7 +125,10 @@ fn placeholders(stage: &Stage) -> anyhow::Result<Vec<(&'static str, String)>> {
     let inside = |name: &str| cluster.folder().join(name).display().to_string();
     std::fs::write(inside("users"), format!("{ANN}:{{PLAIN}}secret\n"))?;
     cluster.dagctl(["user", "add", ANN, "--generate"])?;
+    std::fs::write(inside("script"), "keep;")?;
+    cluster.dagctl(["sieve", "put", ANN, "rules", &inside("script")])?;
     Ok(vec![
+        ("<SCRIPT>", inside("script")),
         ("<DOMAINS>...", "example.net".into()),
         ("<TARGETS>...", "ann@example.net".into()),
         ("<USERS>", inside("users")),

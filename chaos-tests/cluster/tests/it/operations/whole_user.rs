@@ -1,7 +1,7 @@
 //! A user comes from Dovecot with rights, a quota and scripts, and goes back.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::path::Path;
 
 use anyhow::ensure;
@@ -16,6 +16,8 @@ use crate::store::snapshots::ended;
 const SETTINGS: &str = "protocols = imap pop3 sieve
 mail_location = maildir:~/Maildir
 mail_plugins = acl quota
+pop3_uidl_format = %f
+pop3_save_uidl = yes
 protocol imap {
   mail_plugins = acl quota imap_acl imap_quota
 }
@@ -65,13 +67,31 @@ fn ask(dovecot: &Dovecot, commands: &[&str]) -> anyhow::Result<String> {
     Ok(said)
 }
 
+/// What a POP3 server says about the first message.
+fn uidl((host, port, password): (IpAddr, u16, &str)) -> anyhow::Result<String> {
+    let mut wire = Wire::connect(host, port)?;
+    for command in
+        [format!("USER {ANN}"), format!("PASS {password}"), "UIDL 1".into(), "QUIT".into()]
+    {
+        wire.send(&command)?;
+    }
+    let said = std::iter::repeat_with(|| wire.line()).take(4).collect::<Result<Vec<_>, _>>()?;
+    said.iter()
+        .find(|it| it.starts_with("+OK 1 "))
+        .cloned()
+        .ok_or_else(|| anyhow::anyhow!("{said:?}"))
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs dovecot"]
 async fn a_user_moves_in_whole_and_back_out() -> anyhow::Result<()> {
     let cluster = setup::with_database(Scratch::shape("single-node")).await?;
     insist(&cluster, "mailbox create bob@example.org copy@example.org")?;
     let (front, folder) = (
-        Front::before(cluster, "imap.separator = '.'\nimap.shared_by_local_part = true")?,
+        Front::before(
+            cluster,
+            "listen.pop3 = 'HOST:1110'\nimap.separator = '.'\nimap.shared_by_local_part = true\nimap.shared_explicit_inbox = false",
+        )?,
         tempfile::tempdir()?,
     );
     let (cluster, home) = (&front.cluster, folder.path().join("home").join(ANN));
@@ -103,12 +123,21 @@ async fn a_user_moves_in_whole_and_back_out() -> anyhow::Result<()> {
     )?;
     expect(&plain, 0, "use --whole-user")?;
     expect(&format!("{whole} --verify"), 3, "the rights of bob@example.org on INBOX")?;
-    expect(&format!("{whole} --uidl-format %u"), 1, "the POP3 IDs of 1 messages")?;
+    expect(&format!("{whole} --verify"), 3, "the POP3 IDs of 1 message")?;
     expect(&whole, 0, "it will not run: line 1")?;
+    let (theirs, ours) =
+        ((Ipv4Addr::LOCALHOST.into(), pop3, "secret"), (front.host, 1110, "secret"));
+    let known = uidl(theirs)?;
+    ensure!(uidl(ours)? == known, "{known}");
+    insist(cluster, "db create DB2")?;
+    insist(cluster, &format!("mailbox move {ANN} --to DB2"))?;
+    ensure!(uidl(ours)? == known, "{known}");
     expect(&format!("{whole} --verify"), 0, "Verified")?;
     let (mut ann, mut bob) = (front.login("ann")?, front.login("bob")?);
     ann.expect("GETQUOTAROOT INBOX", " 10240)")?;
     bob.expect("MYRIGHTS Shared.ann.Work.2025", "Work.2025\" l\n")?;
+    bob.expect("STATUS Shared.ann (MESSAGES)", "(MESSAGES 1)")?;
+    ensure!(bob.ok("LIST \"\" *")?.contains("(\\HasChildren) \".\" \"Shared.ann\""));
     Wire::lmtp(front.host)?.deliver("1", ANN, "Subject: b\r\n")?;
     ann.expect("STATUS Work.2025 (MESSAGES)", "(MESSAGES 1)")?;
 
@@ -117,7 +146,7 @@ async fn a_user_moves_in_whole_and_back_out() -> anyhow::Result<()> {
     ann.ok("DELETEACL Work.2025 anyone")?;
     expect(&whole, 0, "the end of the rights of bob@example.org on INBOX")?;
     ensure!(
-        !bob.ok("LIST \"\" *")?.contains("ann.INBOX")
+        bob.ok("STATUS Shared.ann (MESSAGES)").is_err()
             && !ann.ok("GETACL Work.2025")?.contains("anyone")
     );
 
@@ -131,6 +160,7 @@ async fn a_user_moves_in_whole_and_back_out() -> anyhow::Result<()> {
     let home = back.path().join("home").join(ANN);
     insist(cluster, &format!("mail export {ANN} {} --all-folders --form dovecot", home.display()))?;
     let (new, [sieve, pop3]) = dovecot(back.path()).await?;
+    ensure!(uidl((theirs.0, pop3, theirs.2))? == known, "{known}");
     let commands = ["STATUS Work.2025 (MESSAGES UIDNEXT UIDVALIDITY)", "LSUB \"\" Work*"];
     let numbers = |text: String| text.replace(|it: char| !it.is_ascii_digit(), "");
     for command in commands {

@@ -53,10 +53,12 @@ fn rights(text: &str) -> std::result::Result<String, &'static str> {
         "none" => return Ok(String::new()),
         "read" => "lr".to_owned(),
         "write" => "lrswite".into(),
-        "full" => "lrswipkxtea".into(),
+        "full" | "all" => "lrswipkxtea".into(),
         letters => letters.into(),
     };
-    let bits = mailbox::rights::parse(&letters).ok().filter(|it| *it != 0);
+    // With a repeated letter, it was meant as a word.
+    let is_word = letters.chars().any(|it| letters.matches(it).count() > 1);
+    let bits = mailbox::rights::parse(&letters).ok().filter(|it| *it != 0 && !is_word);
     bits.map(mailbox::rights::letters)
         .ok_or("use read, write, full, none, or letters of lrswipkxtea")
 }
@@ -69,6 +71,10 @@ pub async fn run(args: ShareArgs, admin: &Admin, form: Form) -> Result {
     let Some((grantee, rights)) = with.zip(rights) else {
         return show(&client, &address, own, form).await;
     };
+    if !rights.is_empty() && !rights.contains('l') && !grantee.starts_with('-') {
+        let what = format!("The rights {rights} lack l, without which a folder cannot be used.");
+        return Err(Failure::new(Exit::Usage, what).next("use --rights read, write or full"));
+    }
     let top = folder.map(|it| mail_mime::naming::with_inbox(it.trim_matches('/').into()));
     let is_below = |it: &&Folder| {
         top.as_ref().is_none_or(|top| it.path == *top || it.path.starts_with(&format!("{top}/")))
@@ -107,9 +113,6 @@ pub async fn run(args: ShareArgs, admin: &Admin, form: Form) -> Result {
     }
     for folder in &chosen {
         set(folder, false).await?;
-    }
-    if !rights.is_empty() && !rights.contains('l') && !grantee.starts_with('-') {
-        warn("warning: without the right l, a folder cannot be used at all");
     }
     let folders = Vec::from_iter(chosen.iter().map(|it| &it.path));
     let done = json!({"owner": address, "grantee": grantee, "rights": rights, "folders": folders});

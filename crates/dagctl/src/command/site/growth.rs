@@ -73,15 +73,15 @@ pub async fn add(args: AddArgs, target: &TargetArgs, admin: &Admin, form: Form) 
     let (site, admin) =
         (args.site.trim(), &admin.at_least(PATIENCE).because(args.how.reason.clone()));
     let status = admin.get_status().await?;
-    let invalid =
-        Failure::new(Exit::Usage, format!("Cannot add the site {site:.60}; nothing was changed."));
+    let cannot = format!("Cannot add the site {site:.60}; nothing was changed.");
+    let invalid = Failure::new(Exit::Usage, &cannot);
     let is_listed = |name: &str| args.server.iter().any(|it| it.name.eq_ignore_ascii_case(name));
     let nodes = status.nodes.iter().filter_map(|it| Some((it.node.as_ref()?, it.witness)));
     if let Some((node, _)) = nodes.clone().find(|(it, is_witness)| {
         is_listed(&it.name) != (it.site.eq_ignore_ascii_case(site) && !is_witness)
     }) {
-        let failure =
-            invalid.why(format!("the cluster has the node {} in site {}", node.name, node.site));
+        let failure = Failure::new(Exit::Refused, cannot)
+            .why(format!("the cluster has the node {} in site {}", node.name, node.site));
         return Err(failure.next("to add a server to a site that exists: dagctl invite NAME --server --address IP --site SITE"));
     }
     if !is_name(site)

@@ -7,6 +7,8 @@ use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::front::{Front, Wire, with_literal};
 
+use crate::gateway::front_load::NODE_WEB;
+
 const BARRIERS: &str = "holdfast_front_read_barriers_total";
 const HITS: &str = "holdfast_front_read_ahead_hits_total";
 const HELD: &str = "holdfast_front_read_ahead_bytes";
@@ -71,15 +73,14 @@ async fn a_command_has_at_most_one_barrier() -> anyhow::Result<()> {
         ("FETCH 1:* (FLAGS)", 1),
         ("FETCH 1:* (FLAGS) (CHANGEDSINCE 1)", 1),
         ("FETCH 1:* BODY.PEEK[]", 1),
-        ("FETCH 3 BODY[]", 1),
         ("SEARCH TEXT number", 1),
         ("UID SORT (SUBJECT) UTF-8 ALL", 1),
         ("THREAD REFERENCES UTF-8 UNSEEN", 1),
         ("COPY 1 Sent", 1),
-        ("APPEND Sent {1+}\r\nx", 1),
         // The commit of a change serves as its barrier.
         ("STORE 2 +FLAGS \\Answered", 0),
         ("EXPUNGE", 0),
+        ("APPEND Sent {1+}\r\nx", 0),
     ] {
         expect_barriers(&front, command, expected, || {
             // It has no barrier itself, unless it is retried, and gives the command some news to fetch.
@@ -114,6 +115,59 @@ async fn a_command_has_at_most_one_barrier() -> anyhow::Result<()> {
             return Ok(());
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_one_call_and_one_commit_and_brings_the_news() -> anyhow::Result<()> {
+    let front = crate::gateway::front_load::front().await?;
+    let (mut ann, mut other) = (front.login("ann")?, front.login("ann")?);
+    // More than one entry can expunge.
+    (0..2).try_for_each(|_| append(&mut ann, (1..=600).map(message)))?;
+    ann.ok("SELECT INBOX").and(other.ok("SELECT INBOX"))?;
+    let calls = || {
+        // The node keeps its page for half a second.
+        std::thread::sleep(Duration::from_millis(600));
+        let page = testkit::http::get((front.host, NODE_WEB).into(), "/metrics")?.1;
+        let counts = page.lines().filter_map(|line| {
+            let (call, count) = line
+                .strip_prefix("holdfast_call_duration_seconds_count{call=\"")?
+                .split_once("\"} ")?;
+            Some((call.to_owned(), count.parse::<u64>().ok()?))
+        });
+        anyhow::Ok(BTreeMap::from_iter(counts))
+    };
+    for (round, (command, call, wanted)) in [
+        ("FETCH 3 BODY[]", "FetchMessages", "* 3 FETCH (UID 3 FLAGS (\\Seen) BODY[]"),
+        ("FETCH 3 BODY[]", "FetchMessages", "* 3 FETCH (BODY[]"),
+        ("STORE 2 +FLAGS \\Deleted", "StoreFlags", "* 2 FETCH (UID 2 FLAGS (\\Deleted))"),
+        ("EXPUNGE", "ExpungeMessages", "* 2 EXPUNGE"),
+        ("MOVE 5 Trash", "MoveMessages", "* 5 EXPUNGE"),
+        ("APPEND INBOX {1+}\r\nx", "AppendMessage", "* 1200 EXISTS"),
+        ("APPEND INBOX {1+}\r\nx {1+}\r\ny", "AppendBatch", "* 1202 EXISTS"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        other.ok(&format!("UID STORE 1 FLAGS Round{round}"))?;
+        let (before, said) = (calls()?, ann.ok(command)?);
+        ensure!(
+            said.contains(wanted) && said.contains(&format!("(UID 1 FLAGS (Round{round}))")),
+            "{command}: {said}"
+        );
+        let mut made = calls()?;
+        // The gateway's own work on the directory and the outboxes continues.
+        let is_for_mail =
+            |name: &str| ["Message", "Folder", "Flags", "Batch"].iter().any(|it| name.contains(it));
+        made.retain(|name, count| is_for_mail(name) && before.get(name).unwrap_or(&0) != count);
+        ensure!(made.keys().eq([call]), "{command}: {made:?}");
+    }
+    // What another session has flagged is expunged too, and a missing folder is reported as before.
+    other.ok("UID STORE 10 +FLAGS \\Deleted")?;
+    ann.ok("UID STORE 11 +FLAGS \\Deleted")?;
+    ensure!(ann.ok("EXPUNGE")?.matches(" EXPUNGE").count() == 2);
+    ann.expect("APPEND Missing {0+}\r\n", "NO [TRYCREATE]")?;
+    ann.expect("MOVE 1 Missing", "NO [TRYCREATE]")?;
+    ann.expect("APPEND Missing {1+}\r\nx", "NO [TRYCREATE]")
 }
 
 /// The message is larger than the buffers between the gateway and its reader, so most of its calls come afterwards.

@@ -1,10 +1,12 @@
 //! Exports a live mailbox as a home directory that Dovecot can serve as it is: `Maildir` and `sieve`.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
 use dag_admin::connect::cannot;
+use dag_admin::pop3::{self, ListedMessage};
 use dag_client::Client;
 use dag_client::v1::{Folder, Share};
 
@@ -45,7 +47,13 @@ impl Source<'_> {
             }
             // Dovecot would take it for a folder.
             fs::remove_file(index_of(&into))?;
-            write_uid_list(&into, folder)?;
+            let listed = match name == "INBOX" {
+                true => pop3::list(client, address, folder)
+                    .await
+                    .map_err(cannot(format!("read mailbox {address}")))?,
+                false => BTreeMap::new(),
+            };
+            write_uid_list(&into, folder, &listed)?;
             let (rights, others): (Vec<_>, Vec<_>) =
                 folder.shares.iter().partition(|it| !it.grantee.contains("id:"));
             if !rights.is_empty() {
@@ -79,7 +87,11 @@ async fn with_shares(client: &Client, address: &str) -> Result<Option<Vec<Folder
 }
 
 /// The name of each file starts with its UID.
-fn write_uid_list(maildir: &Path, folder: &Folder) -> Result {
+fn write_uid_list(
+    maildir: &Path,
+    folder: &Folder,
+    listed: &BTreeMap<u32, ListedMessage>,
+) -> Result {
     let mut entries = Vec::new();
     for file in fs::read_dir(maildir.join("cur"))? {
         let name = file?.file_name().to_string_lossy().into_owned();
@@ -88,7 +100,11 @@ fn write_uid_list(maildir: &Path, folder: &Folder) -> Result {
     }
     entries.sort();
     let next = entries.last().map_or(1, |(uid, _)| uid + 1).max(folder.uid_next);
-    let lines = String::from_iter(entries.iter().map(|(uid, name)| format!("{uid} :{name}\n")));
+    let line = |(uid, name): &(u32, String)| match listed.get(uid).and_then(|it| it.id.as_ref()) {
+        Some(id) => format!("{uid} P{id} :{name}\n"),
+        None => format!("{uid} :{name}\n"),
+    };
+    let lines = String::from_iter(entries.iter().map(line));
     Ok(fs::write(
         maildir.join("dovecot-uidlist"),
         format!("3 V{} N{next}\n{lines}", folder.uid_validity),
