@@ -1,5 +1,6 @@
 //! The gateway before three copies, in turn with other servers.
 
+mod batch;
 mod dovecot;
 mod logins;
 mod shares;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use certificates::authority::Authority;
+use certificates::authority::{Authority, TlsFiles};
 use certificates::{client, pem};
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -36,6 +37,8 @@ const ROUNDS: u64 = 5;
 const READERS: usize = 100;
 const LARGE: usize = 200;
 const IDLERS: usize = 1_000;
+/// The users who can log in.
+const USERS_MAX: usize = 10_000;
 /// As Thunderbird asks for them.
 const FIELDS: &str = "From To Cc Bcc Subject Date Message-ID Priority X-Priority References Newsgroups In-Reply-To Content-Type Reply-To";
 
@@ -57,11 +60,12 @@ enum Part {
     Idle,
     Large,
     Failover,
-    /// This and the next three start their own Dovecot, and ignore `--peer`
+    /// This and the next four start their own Dovecot, and ignore `--peer`
     Logins,
     Filters,
     Pop3,
     Shares,
+    Batch,
 }
 
 #[derive(Debug, Clone)]
@@ -99,7 +103,8 @@ pub struct Gateway {
     pub lmtp: SocketAddr,
     /// Its IMAP address.
     pub imap: SocketAddr,
-    imaps: SocketAddr,
+    /// The same with implicit TLS.
+    pub imaps: SocketAddr,
 }
 
 impl Gateway {
@@ -108,7 +113,7 @@ impl Gateway {
         Self::with_users(arena, authority, "auth.passwd_file = 'users'").await
     }
 
-    /// The same with this setting for the source of its users.
+    /// The same with settings that name the source of its users, and possibly the nodes.
     pub async fn with_users(
         arena: &Arena,
         authority: &Authority,
@@ -119,16 +124,23 @@ impl Gateway {
         let (issued, folder) = (authority.issue("front", &[host])?, arena.cluster.folder());
         let nodes: Vec<String> =
             arena.cluster.nodes().iter().map(|node| node.clients.to_string()).collect();
+        let mut nodes =
+            if source.starts_with("nodes") { String::new() } else { format!("nodes = {nodes:?}") };
+        if let Some(TlsFiles { authority, certificate, key }) = arena.cluster.operator() {
+            nodes += &format!(
+                "\nnodes_tls = {{ authority = {authority:?}, certificate = {certificate:?}, key = {key:?} }}"
+            );
+        }
         issued.write(folder, "front")?;
         fs::write(
             folder.join("users"),
-            (0..2 * IDLERS).map(|it| user(it) + ":{PLAIN}" + PASSWORD + "\n").collect::<String>(),
+            (0..USERS_MAX).map(|it| user(it) + ":{PLAIN}" + PASSWORD + "\n").collect::<String>(),
         )?;
         fs::set_permissions(folder.join("users"), fs::Permissions::from_mode(0o600))?;
         fs::write(
             folder.join("front.toml"),
             format!(
-                "nodes = {nodes:?}\ninsecure = true\nlog_level = 'warn'\n{source}\nimap.create_mailboxes = true\n\
+                "{nodes}\ninsecure = true\nlog_level = 'warn'\n{source}\nimap.create_mailboxes = true\n\
          lmtp.create_mailboxes_in = ['example.org']\ntls = {{ certificate = 'front.pem', key = 'front.key' }}\n\
          listen.lmtp = '{lmtp}'\nlisten.imap = '{imap}'\nlisten.imaps = '{imaps}'"
             ),
@@ -180,6 +192,7 @@ pub async fn run(
             }
             Part::Pop3 => bench.results = dovecot::pop3(&bench.arena, &authority, folder).await?,
             Part::Shares => bench.results = shares::measure(folder, &authority).await?,
+            Part::Batch => bench.results = batch::measure(&bench.arena, &gateway, folder).await?,
             Part::Logins => {
                 bench.results = logins::measure(&bench.arena, &authority, folder, seconds).await?;
             }

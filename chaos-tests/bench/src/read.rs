@@ -5,7 +5,7 @@
 
 mod answer;
 mod costs;
-mod index;
+pub mod index;
 mod mail;
 mod rows;
 mod session;

@@ -6,6 +6,7 @@
 pub mod backup;
 mod bytes;
 pub mod corpus;
+mod day;
 mod deliveries;
 pub mod distance;
 pub mod dovecot;
@@ -45,7 +46,7 @@ struct Step {
     measure: Measure,
 }
 
-const STEPS: [Step; 13] = [
+const STEPS: [Step; 16] = [
     step("rows", "growth", 6.0, |run| Box::pin(rows::growth(run))),
     step("rows", "provider", 5.0, |run| Box::pin(rows::provider(run))),
     step("bytes", "written", 2.0, |run| Box::pin(bytes::written(run))),
@@ -55,9 +56,12 @@ const STEPS: [Step; 13] = [
     step("distance", "import", 6.0, |run| Box::pin(distance::import_accounts(run))),
     step("distance", "import-folder", 1.5, |run| Box::pin(distance::import_folder(run))),
     step("distance", "catch-up", 5.0, |run| Box::pin(distance::catch_up(run))),
+    step("distance", "changes", 0.5, |run| Box::pin(distance::changes(run))),
+    step("day", "day", 3.0, |run| Box::pin(day::measure(run))),
     step("idle", "idle", 1.0, |run| Box::pin(idle::measure(run))),
     step("merge", "merge", 3.0, |run| Box::pin(merge::measure(run))),
     step("deliveries", "postgres", 4.0, |run| Box::pin(deliveries::postgres(run))),
+    step("deliveries", "databases", 5.0, |run| Box::pin(deliveries::databases(run))),
     step("deliveries", "gap", 0.5, |run| Box::pin(deliveries::gap(run))),
 ];
 
@@ -77,10 +81,10 @@ pub struct Options {
     /// Rounds of each repeated measurement [default: 3 to 9, depending on its length]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: Option<u16>,
-    /// Databases in `mixed` and `idle`
+    /// Databases in `mixed`, `idle` and `databases`
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
     databases: u16,
-    /// Directory of real messages, one per file, for `corpus`
+    /// Directory of real messages, one per file, for `corpus` and `day`
     #[arg(long, value_name = "DIRECTORY")]
     corpus: Option<PathBuf>,
     /// Directory with the holdfastd and dagctl of another build, for `idle`, `merge` and `gap`

@@ -3,7 +3,7 @@
 use super::answer::Expected;
 
 /// The names that `--only` takes.
-pub const KEYS: [&str; 16] = [
+pub const KEYS: [&str; 17] = [
     "small",
     "noop",
     "status",
@@ -20,6 +20,7 @@ pub const KEYS: [&str; 16] = [
     "phrase",
     "sequential",
     "bodies",
+    "unseen",
 ];
 /// The STATUS command of a mail client.
 pub const STATUS: &str = "STATUS INBOX (MESSAGES UNSEEN UIDNEXT)";
@@ -111,7 +112,7 @@ pub fn all(messages: u32, terms: &Terms) -> Vec<Row> {
     vec![
         Row::new("small", "NOOP, STATUS, SELECT and one message", &small, Expected::Bodies(1))
             .repeated()
-            .target(6.0, 2.5),
+            .target(3.5, 2.0),
         Row::single("noop", "NOOP", nothing).repeated(),
         Row::new("status", "STATUS", &[STATUS], nothing).repeated(),
         Row::new("select", "SELECT", &[SELECT], nothing).repeated(),
@@ -133,6 +134,8 @@ pub fn all(messages: u32, terms: &Terms) -> Vec<Row> {
             commands: (1..=in_sequence).map(body).collect(),
             ..Row::new("sequential", &sequential, &[], Expected::Bodies(in_sequence))
         },
-        Row::single("bodies", "UID FETCH 1:* BODY.PEEK[]", Expected::Bodies(messages)),
+        Row::single("bodies", "UID FETCH 1:* BODY.PEEK[]", Expected::Bodies(messages))
+            .target(0.9, 0.5),
+        Row::single("unseen", "UID SEARCH UNSEEN", Expected::Matches).target(0.9, 0.5),
     ]
 }

@@ -2,7 +2,7 @@
 //!
 //! The repository is a directory on the disk that is measured. docs/internals/benchmark-methods.md describes the methods.
 
-mod agent;
+pub mod agent;
 mod peer;
 mod restores;
 mod rounds;

@@ -65,7 +65,7 @@ async fn starts(run: &mut Run<'_>, arenas: [&mut Arena; 2]) -> anyhow::Result<()
         }
     }
     let name = "Start after a clean stop: full store / empty store";
-    run.ratio(Ratio::of_rounds(name, "s", seconds)?.target(2.0, 1.2))?;
+    run.ratio(Ratio::of_rounds(name, "s", seconds)?.target(1.5, 1.1))?;
     run.ratio(Ratio::of_rounds("Bytes read at the start: full store / empty store", "MB", read)?)
 }
 

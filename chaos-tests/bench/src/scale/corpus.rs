@@ -90,7 +90,7 @@ fn normalized(file: &[u8]) -> Vec<u8> {
 }
 
 /// Doubles leading dots, and drops the last line end.
-fn for_lmtp(mail: &[u8]) -> Vec<u8> {
+pub fn for_lmtp(mail: &[u8]) -> Vec<u8> {
     let lines = mail.strip_suffix(b"\r\n").unwrap_or(mail).split_inclusive(|byte| *byte == b'\n');
     let dot = |line: &[u8]| if line.starts_with(b".") { &b"."[..] } else { b"" };
     lines.flat_map(|line| [dot(line), line]).collect::<Vec<_>>().concat()

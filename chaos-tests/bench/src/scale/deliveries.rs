@@ -4,12 +4,14 @@ use local_cluster::Lifetime;
 
 use super::{Ratio, Run, turns};
 use crate::arena::Arena;
+use crate::cells::Used;
+use crate::load::{self, Supply, Way, Window};
 use crate::report::Line;
-use crate::{compare, gap};
+use crate::{compare, disk, gap};
 
 /// The cells of `bench compare` that have 64 clients.
 pub async fn postgres(run: &mut Run<'_>) -> anyhow::Result<()> {
-    for (size, required, aim) in [(4_096, 1.05, 1.6), (51_200, 2.0, 3.0)] {
+    for (size, required, aim) in [(4_096, 1.2, 1.6), (51_200, 2.3, 3.0)] {
         let (seconds, rounds) = (run.seconds(4), run.rounds(5));
         let Some(result) = compare::beside_postgres(run.folder, size, seconds, rounds).await?
         else {
@@ -23,6 +25,30 @@ pub async fn postgres(run: &mut Run<'_>) -> anyhow::Result<()> {
         run.ratio(Ratio::of_rounds(&name, "per s", rates)?.target(required, aim))?;
     }
     Ok(())
+}
+
+/// The same clients in many databases and in one. Each sample has a new cluster.
+pub async fn databases(run: &mut Run<'_>) -> anyhow::Result<()> {
+    const CLIENTS: usize = 128;
+    let (many, seconds) = (usize::from(run.options.databases), run.seconds(4));
+    let [mut rates, mut costs] = [(); 2].map(|()| [Vec::new(), Vec::new()]);
+    for round in 0..run.rounds(5) {
+        for place in turns(round, 2) {
+            let databases = [many, 1][place];
+            let arena =
+                Arena::up(run.folder, "three-node", databases, CLIENTS.div_ceil(databases)).await?;
+            disk::settle(run.folder)?;
+            let (supply, window) = (Supply::new(4_096, 1), Window::after_warm_up(seconds));
+            let load = load::closed(&arena, &supply, CLIENTS, Way::Session, window);
+            let (tally, used) = tokio::try_join!(load, Used::over(&arena, window))?;
+            rates[place].push(tally.acknowledged as f64 / seconds.as_secs_f64());
+            costs[place].push(used.nodes.cpu.as_secs_f64() * 1e6 / tally.acknowledged as f64);
+            arena.verify()?;
+        }
+    }
+    let name = format!("of 4 KB, {CLIENTS} clients: {many} databases / one");
+    run.ratio(Ratio::of_rounds(&format!("Deliveries {name}"), "per s", rates)?.target(0.55, 0.8))?;
+    run.ratio(Ratio::of_rounds(&format!("CPU per delivery {name}"), "us", costs)?)
 }
 
 /// Kills the active node of each build in turn.

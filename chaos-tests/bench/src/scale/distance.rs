@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use certificates::authority::Authority;
 use futures::future::try_join_all;
 use local_cluster::Lifetime;
 use local_cluster::mail::Pool;
@@ -14,6 +15,9 @@ use super::fill::Filler;
 use super::proxy::{self, Link};
 use super::{Ratio, Run, megabytes, stop, stored_bytes, turns};
 use crate::arena::{Arena, Layout};
+use crate::front::Gateway;
+use crate::front_client::{Wire, dial};
+use crate::statistics::millis;
 use crate::{disk, seeds};
 
 /// The round trip between two sites.
@@ -112,6 +116,41 @@ pub(super) async fn seed(run: &mut Run<'_>) -> anyhow::Result<()> {
     sites.arena.verify()?;
     let name = "Rate of a whole seed: 35 ms / no delay";
     run.ratio(Ratio::of_rounds(name, "MB/s", rates)?.target(0.6, 0.8))
+}
+
+/// IMAP commands that change something, with the gateway and the other voters a round trip away from the active copy.
+pub(super) async fn changes(run: &mut Run<'_>) -> anyhow::Result<()> {
+    let sites = Sites::up(run.folder, &[]).await?;
+    let proxied =
+        sites.arena.cluster.nodes().iter().map(|it| format!("localhost:{}", it.clients.port()));
+    let settings = format!("nodes = {:?}\nauth.passwd_file = 'users'", Vec::from_iter(proxied));
+    let gateway = Gateway::with_users(&sites.arena, &Authority::new("bench")?, &settings).await?;
+    let mut wire = Wire::imap(dial(gateway.imap).await?, 0).await?;
+    let append = "APPEND INBOX {14+}\r\nSubject: x\r\n\r\n";
+    let commands =
+        [append, "FETCH 1 BODY[]", "STORE 1 +FLAGS \\Deleted", "EXPUNGE", append, "MOVE 1 Trash"];
+    let mut times = commands.map(|_| [Vec::new(), Vec::new()]);
+    for round in 0..run.rounds(9) {
+        for place in turns(round, 2) {
+            let delay = [ROUND_TRIP, Duration::ZERO][place];
+            [&sites.peers, &sites.clients].iter().for_each(|link| link.set_round_trip(delay));
+            for (command, times) in commands.iter().zip(&mut times) {
+                // What the proxies still hold back would delay whatever follows it.
+                tokio::time::sleep(2 * ROUND_TRIP).await;
+                let begin = Instant::now();
+                wire.command(command).await?;
+                times[place].push(millis(begin.elapsed()));
+            }
+        }
+    }
+    for (command, [far, near]) in commands.iter().zip(times).skip(1) {
+        let added = Vec::from_iter(far.iter().zip(near).map(|(far, near)| far - near));
+        let (verb, round_trips) =
+            (command.split(' ').next(), vec![millis(ROUND_TRIP); added.len()]);
+        let name = format!("{}: time added by the distance / round trip", verb.unwrap_or_default());
+        run.ratio(Ratio::of_rounds(&name, "ms", [added, round_trips])?.target(3.2, 2.2))?;
+    }
+    Ok(())
 }
 
 /// A migration: many accounts at once, each with a few folders.

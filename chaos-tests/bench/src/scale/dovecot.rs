@@ -92,6 +92,21 @@ impl Dovecot {
         count.with_context(|| format!("doveadm: {text}"))
     }
 
+    /// The number of users who have a home directory.
+    pub fn users(&self) -> anyhow::Result<usize> {
+        Ok(fs::read_dir(self.folder.path().join("home"))?.count())
+    }
+
+    /// Runs `doveadm` against it.
+    pub fn doveadm(&self, words: &[&str]) -> anyhow::Result<String> {
+        self.server.doveadm(words)
+    }
+
+    /// The ID of its master process.
+    pub fn pid(&self) -> i32 {
+        self.server.pid()
+    }
+
     /// Its warnings and errors, to explain a failure.
     pub fn log(&self) -> String {
         self.server.log()

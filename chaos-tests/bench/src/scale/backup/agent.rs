@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
+use certificates::authority::TlsFiles;
 use tempfile::TempDir;
 use testkit::process::TestProcess;
 
@@ -36,7 +37,12 @@ impl Agent {
         let written = fs::read_to_string(&settings)?;
         let is_kept = |line: &&str| !line.starts_with("mirror") && !line.starts_with("metrics");
         let kept = written.lines().filter(is_kept).collect::<Vec<_>>().join("\n");
-        let own = format!("mirror = {mirror:?}\nmetrics = '{}'", agent.metrics);
+        let mut own = format!("mirror = {mirror:?}\nmetrics = '{}'", agent.metrics);
+        if let Some(TlsFiles { authority, certificate, key }) = arena.cluster.operator() {
+            own += &format!(
+                "\ntls = {{ authority = {authority:?}, certificate = {certificate:?}, key = {key:?} }}"
+            );
+        }
         fs::write(&settings, format!("{own}\n{kept}\n"))?;
         Ok(agent)
     }
@@ -107,8 +113,12 @@ impl Agent {
 
     /// The most memory that the running agent has had resident, in MiB.
     pub fn peak_mib(&self) -> anyhow::Result<f64> {
-        let pid = self.process.as_ref().context("the agent is not running")?.id();
-        Ok(cluster::node::peak_kib(pid)? as f64 / 1_024.0)
+        Ok(cluster::node::peak_kib(self.pid()? as u32)? as f64 / 1_024.0)
+    }
+
+    /// The process ID of the running agent.
+    pub fn pid(&self) -> anyhow::Result<i32> {
+        Ok(self.process.as_ref().context("the agent is not running")?.id() as i32)
     }
 }
 
