@@ -637,7 +637,9 @@ impl Drop for VolumeDriver {
         // Whoever waits holds the log, and the log holds whoever waits.
         std::mem::take(&mut self.logs).into_values().for_each(|shared| shared.forget());
         self.volume.inner.inbox().messages.clear();
-        self.volume.chores().waiting.clear();
+        // A background thread still releases the segments that the last closes have purged.
+        let is_left = |chore: &Chore| !self.does_chores && !matches!(chore, Chore::Prepare { .. });
+        self.volume.chores().waiting.retain(is_left);
     }
 }
 
@@ -650,6 +652,21 @@ fn copy_of(fault: &io::Error) -> io::Error {
 mod tests {
     use super::*;
     use crate::disk::RealDisk;
+
+    #[test]
+    fn a_stop_finishes_the_background_work() {
+        let (disk, clock) = (Arc::new(RealDisk::default()), Arc::new(|| Millis(0)));
+        let volume = Volume::start(disk, VolumeOptions::default(), clock).unwrap();
+        let (stopping, (done, finished)) = (volume.clone(), std::sync::mpsc::channel());
+        volume.background(move || {
+            while !stopping.chores().stopping {
+                std::thread::yield_now();
+            }
+        });
+        volume.background(move || done.send(()).unwrap());
+        volume.stop();
+        assert_eq!(finished.try_recv(), Ok(()));
+    }
 
     #[test]
     fn each_device_has_one_log_thread_and_all_have_one_version() {
