@@ -11,6 +11,7 @@ use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use local_cluster::cluster::LocalCluster;
@@ -22,15 +23,15 @@ const OWN: &str = "HOLDFAST_OWN_NETWORK";
 /// Whether this process has a network of its own. Where it has not, the calling test has run to
 /// its end in a process that has, and nothing is left to be done.
 pub fn in_own_network() -> anyhow::Result<bool> {
-    let is_inside = in_own_namespace("--net")?;
+    let is_inside = in_own_namespace(&["--net", "--mount"])?;
     if is_inside {
         ip(&["link", "set", "lo", "up"])?;
     }
     Ok(is_inside)
 }
 
-/// The same for the kind of namespace that this option of `unshare` names.
-pub(crate) fn in_own_namespace(option: &str) -> anyhow::Result<bool> {
+/// The same for the kinds of namespace that these options of `unshare` name.
+pub(crate) fn in_own_namespace(options: &[&str]) -> anyhow::Result<bool> {
     if std::env::var_os(OWN).is_some() {
         return Ok(true);
     }
@@ -40,7 +41,7 @@ pub(crate) fn in_own_namespace(option: &str) -> anyhow::Result<bool> {
     if !rustix::process::geteuid().is_root() {
         inner.args(["--user", "--map-root-user"]);
     }
-    inner.args([option, "--"]).arg(std::env::current_exe()?);
+    inner.args(options).arg("--").arg(std::env::current_exe()?);
     inner
         .args(["--exact", test, "--nocapture", "--include-ignored", "--color=never"])
         .env(OWN, "1");
@@ -164,6 +165,22 @@ impl<'a> Partition<'a> {
         }
         Ok(())
     }
+}
+
+/// Delays what each side sends to the other's addresses on new connections. Needs [`prepare_both_ways`].
+pub fn delay_between(one: &[Party], other: &[Party], one_way: Duration) -> anyhow::Result<()> {
+    let run = |line: &str| ip(&line.split(' ').collect::<Vec<_>>());
+    testkit::delay::create("far", one_way)?;
+    for setting in ["route_localnet", "accept_local"] {
+        std::fs::write(format!("/proc/sys/net/ipv4/conf/far/{setting}"), "1")?;
+    }
+    run("link set far mtu 60000 txqueuelen 10000 up")?;
+    run("route add default dev far src 127.0.0.1 table 68")?;
+    for (from, to) in one.iter().flat_map(|a| other.iter().flat_map(move |b| [(a, b), (b, a)])) {
+        let user = user(from.number);
+        run(&format!("rule add pref 30 uidrange {user}-{user} to {}/32 lookup 68", to.host))?;
+    }
+    Ok(())
 }
 
 pub(crate) fn user(node: u64) -> String {

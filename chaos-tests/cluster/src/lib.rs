@@ -24,6 +24,7 @@
 //! | [`front`], [`gateway`] | `holdfast-front` before a cluster, and clients of its protocols; its process |
 //! | [`imap_proxy`], [`scripted_imap`] | an IMAP server that misbehaves as a test says |
 //! | [`operator`] | does what `dagctl status` advises, and knows nothing else |
+//! | [`postfix`] | a private Postfix in front of gateways |
 //! | [`power`] | machines that lose their power, and everything that was not flushed |
 //! | [`prometheus`] | what watches a cluster by the rules that we ship |
 //! | [`s3_server`], [`s3_proxy`] | SeaweedFS and Garage, as targets of a backup; their throttling and outages |
@@ -49,6 +50,7 @@ pub mod mail;
 pub mod node;
 pub mod operator;
 pub mod ops;
+pub mod postfix;
 pub mod power;
 pub mod prometheus;
 pub mod public;

@@ -29,7 +29,7 @@ pub fn spare(cluster: &ScratchCluster, node: &str) -> anyhow::Result<PathBuf> {
 impl Machines {
     /// Starts a DAG on such machines. Returns `None` if the test has already run in another process.
     pub async fn start(scratch: Scratch) -> anyhow::Result<Option<(ScratchCluster, Self)>> {
-        if !cuts::in_own_namespace("--mount")? {
+        if !cuts::in_own_namespace(&["--mount"])? {
             return Ok(None);
         }
         let mut cluster = scratch.up().await?;

@@ -50,7 +50,12 @@ impl Site {
     /// A command that asks this site's nodes alone.
     pub fn command(self, cluster: &ScratchCluster, command: &str) -> anyhow::Result<String> {
         let [one, other] = self.nodes.map(|node| cluster.node(node).map(|node| node.admin));
-        Ok(format!("{command} --nodes {},{} --timeout 90", one?, other?))
+        let tls = cluster.operator().map_or_else(String::new, |it| {
+            let [authority, certificate, key] =
+                [&it.authority, &it.certificate, &it.key].map(|it| it.display());
+            format!(" --tls-authority {authority} --tls-certificate {certificate} --tls-key {key}")
+        });
+        Ok(format!("{command} --nodes {},{} --timeout 90{tls}", one?, other?))
     }
 
     /// Plans this site's activation with these options. Gives the plan, and the command that applies it.

@@ -13,6 +13,7 @@ pub mod cut_off;
 pub mod damage;
 mod damage_matrix;
 pub mod disk;
+mod endurance;
 pub mod erasure;
 mod every_kind_takes_every_path;
 pub mod everything;
