@@ -153,6 +153,7 @@ impl Work {
 }
 
 /// How the attempts of an operation went.
+#[expect(clippy::large_enum_variant, reason = "it is only returned, never stored")]
 enum Attempts {
     Answered(Reply),
     Refused,

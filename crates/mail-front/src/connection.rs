@@ -16,6 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::proxy;
 
+/// The longest input of a client that has not logged in.
+pub const GUEST_BYTES: usize = 32 << 10;
 /// Answers beyond this wait for the client to read.
 pub const OUTPUT_BYTES: usize = 64 << 10;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(300);

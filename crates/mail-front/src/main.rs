@@ -35,6 +35,7 @@ mod inventory;
 mod lmtp;
 mod login_result;
 mod managesieve;
+mod managesieve_words;
 mod members;
 mod metrics;
 mod outages;

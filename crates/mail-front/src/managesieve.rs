@@ -1,7 +1,5 @@
 //! ManageSieve (RFC 5804). The nodes check and store the scripts.
 
-mod words;
-
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -12,13 +10,12 @@ use dag_client::{Problem, Reason};
 use mail_sieve::limits::{RECIPIENTS, SCRIPT_BYTES};
 use tokio::time::{Instant, timeout_at};
 
-pub use self::words::read_string;
-use self::words::{Command, Fault, string};
 use crate::account::{self, Account};
 use crate::auth::{Attempt, Service};
-use crate::connection::Connection;
+use crate::connection::{Connection, GUEST_BYTES};
 use crate::gateway::Gateway;
-use crate::sign_in::{self, GUEST_BYTES, LOGIN_WITHIN, Refusal};
+use crate::managesieve_words::{self as words, Command, Fault, string};
+use crate::sign_in::{self, LOGIN_WITHIN, Refusal};
 
 /// RFC 5804 1.2.
 const IDLE_TIME: Duration = Duration::from_secs(31 * 60);
@@ -145,7 +142,10 @@ async fn converse(gateway: &Gateway, connection: &mut Connection) -> io::Result<
                             drop(slot.take());
                             match Account::open(gateway, identity, false).await {
                                 Ok(opened) => account = Some(opened),
-                                Err(error) => return Ok(respond(connection, Err(error.into()))),
+                                Err(error) => {
+                                    respond(connection, Err(error.into()));
+                                    return Ok(());
+                                }
                             }
                             connection.read_timeout = IDLE_TIME;
                             Ok(())

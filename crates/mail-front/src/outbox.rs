@@ -77,11 +77,15 @@ impl Sender {
             let code = error.downcast_ref::<tonic::Status>().map(tonic::Status::code);
             if code == Some(Code::PermissionDenied) && !std::mem::replace(&mut was_denied, true) {
                 tracing::warn!(
-                    node,
+                    peer = node,
                     "cannot send redirects, replies or lessons without the role mail"
                 );
             }
-            tracing::debug!(node, error = format!("{error:#}"), "cannot claim from the outbox");
+            tracing::debug!(
+                peer = node,
+                error = format!("{error:#}"),
+                "cannot claim from the outbox"
+            );
             let is_lasting = matches!(code, Some(Code::Unimplemented | Code::PermissionDenied));
             sleep(if is_lasting { LONG_PAUSE } else { PAUSE }).await;
         }
@@ -133,7 +137,7 @@ impl Sender {
                 Ok(Verdict::Refused(why)) => why,
                 Err(error) => {
                     let (kind, error) = (format!("{:?}", outgoing.kind()), format!("{error:#}"));
-                    tracing::warn!(%mailbox, kind, error, "cannot send from the outbox; it is tried again later");
+                    tracing::warn!(mailbox_id = %mailbox, kind, error, "cannot send from the outbox; it is tried again later");
                     count("deferred");
                     self.has_failed.store(true, Ordering::Relaxed);
                     continue;
@@ -152,7 +156,7 @@ impl Sender {
                 ..Default::default()
             };
             if let Err(error) = self.client.settle_outgoing(mailbox, request).await {
-                tracing::warn!(%mailbox, %error, "cannot settle what was sent, so it may be sent again");
+                tracing::warn!(mailbox_id = %mailbox, %error, "cannot settle what was sent, so it may be sent again");
             }
         }
     }

@@ -18,9 +18,10 @@ use self::command::Command;
 use self::maildrop::Maildrop;
 use crate::account::{self, Account};
 use crate::auth::{Attempt, Service};
+use crate::connection::GUEST_BYTES;
 use crate::connection::{Connection, printable};
 use crate::gateway::Gateway;
-use crate::sign_in::{self, GUEST_BYTES, LOGIN_WITHIN, Refusal};
+use crate::sign_in::{self, LOGIN_WITHIN, Refusal};
 
 /// RFC 1939 3.
 const IDLE_TIME: Duration = Duration::from_secs(10 * 60);

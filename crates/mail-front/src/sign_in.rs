@@ -7,15 +7,13 @@ use base64::prelude::*;
 use tokio::time::Instant;
 
 use crate::auth::{Attempt, Denied, Identity, Origin, Service, Step};
-use crate::connection::Connection;
+use crate::connection::{Connection, GUEST_BYTES};
 use crate::gateway::Gateway;
 use crate::slots::Slot;
-use crate::{login_result, managesieve};
+use crate::{login_result, managesieve_words};
 
 /// The time from the greeting to the login.
 pub const LOGIN_WITHIN: Duration = Duration::from_secs(180);
-/// The longest input of a client that has not logged in.
-pub const GUEST_BYTES: usize = 32 << 10;
 pub const TOO_MANY_GUESTS: &str = "too many unauthenticated connections from your address";
 
 /// Why a client is not logged in.
@@ -115,7 +113,7 @@ async fn challenge(
     let encoded = BASE64_STANDARD.encode(bytes);
     let response = if service == Service::Sieve {
         connection.line(format_args!("\"{encoded}\""));
-        managesieve::read_string(connection).await?
+        managesieve_words::read_string(connection).await?
     } else {
         connection.line(format_args!("+ {encoded}"));
         Some(connection.read_line(GUEST_BYTES).await?.into())

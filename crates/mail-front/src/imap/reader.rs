@@ -5,8 +5,8 @@ use super::failure::{self, Failure, Result};
 use super::parse;
 use super::parse::scanner::{Scanner, is_atom};
 use crate::connection::Connection;
+use crate::connection::GUEST_BYTES;
 use crate::gateway::Gateway;
-use crate::sign_in::GUEST_BYTES;
 
 pub const USER_BYTES: usize = 1 << 20;
 /// So many malformed commands in a row end a connection.

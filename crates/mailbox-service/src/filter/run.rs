@@ -82,7 +82,7 @@ impl Run {
             mail_sieve::filter(&order, &self.message, &self.envelope, &mut surroundings, work)
         });
         let mut plan = plan.unwrap_or_else(|| {
-            tracing::error!(%mailbox, "the Sieve interpreter has panicked, so the message is kept; report this");
+            tracing::error!(mailbox_id = %mailbox, "the Sieve interpreter has panicked, so the message is kept; report this");
             let failed = Action::Failed("the interpreter has failed with this message".into());
             let keep = Action::Store { folder: None, flags: Vec::new(), header: None };
             Plan { steps: [failed, keep].map(|action| Step { script: None, line: 0, action }).into(), ..Plan::default() }

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 
 use crate::connection::Connection;
-use crate::sign_in::GUEST_BYTES;
+use crate::connection::GUEST_BYTES;
 
 /// No command has more, with its name.
 const WORDS_MAX: usize = 8;
