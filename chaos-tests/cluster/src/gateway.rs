@@ -57,6 +57,15 @@ impl GatewayProcess {
             .with_context(|| fs::read_to_string(log).unwrap_or_default())
     }
 
+    /// Replaces texts in its settings, and restarts it.
+    pub fn restart_with(&mut self, replacements: &[(&str, &str)]) -> anyhow::Result<()> {
+        let file = self.folder.join("front.toml");
+        let settings = fs::read_to_string(&file)?;
+        fs::write(file, replacements.iter().fold(settings, |it, (old, new)| it.replace(old, new)))?;
+        self.kill();
+        self.start()
+    }
+
     /// Kills it with SIGKILL, if it runs.
     pub fn kill(&mut self) {
         self.process = None;

@@ -187,6 +187,11 @@ impl ScratchCluster {
         self.cluster.start_all(names, Lifetime::WithParent).await
     }
 
+    /// Takes `dagctl`, and whatever else is started beside the nodes, from this folder from now on.
+    pub fn use_programs(&mut self, folder: &Path) {
+        self.bins = folder.to_path_buf();
+    }
+
     /// The folder of the programs under test.
     pub fn bins(&self) -> &Path {
         &self.bins

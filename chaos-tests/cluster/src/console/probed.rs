@@ -61,7 +61,18 @@ impl Probed {
         Console::grant(&probed.cluster, "console-1").map(|()| probed)
     }
 
-    /// The same without any role for the console.
+    /// The same with gateways that use the directory's accounts.
+    pub fn with_directory(cluster: Secured, gateways: u8) -> anyhow::Result<Self> {
+        let mut probed = Self::prepare(cluster, gateways)?;
+        probed.cluster.grant("gateway=login")?;
+        for gateway in &mut probed.gateways {
+            let accounts = [("imap.create_mailboxes = true", ""), ("passwd_file = 'users'", "directory = true")];
+            gateway.restart_with(&accounts)?;
+        }
+        Ok(probed)
+    }
+
+    /// The same as [`Self::prepare`] without any role for the console.
     pub fn without_grant(cluster: Secured, gateways: u8) -> anyhow::Result<Self> {
         cluster.grant("gateway=mail,creator")?;
         let gateways = (1..=gateways).map(|number| Gateway::up(&cluster, number));

@@ -64,4 +64,5 @@ pub mod thin_link;
 pub mod turned_back;
 pub mod two_servers;
 pub mod upgrade;
+mod upgrade_programs;
 pub mod wiped;

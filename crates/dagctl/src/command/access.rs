@@ -33,7 +33,8 @@ pub enum Access {
     /// from then on, callers without a role are denied. Include all initial grants in one command.
     Grant {
         /// Names and the roles to grant. A single NAME followed by its roles also works. Roles:
-        /// operator, viewer, support, provisioner, mail, delivery, creator, login, backup, delegate
+        /// operator, viewer, support, provisioner, recoverer, mail, delivery, creator, login, backup,
+        /// delegate
         #[arg(required = true, value_name = "NAME=ROLE[,ROLE]")]
         grants: Vec<String>,
         #[command(flatten)]

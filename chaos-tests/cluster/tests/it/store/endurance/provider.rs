@@ -62,7 +62,7 @@ impl Provider {
             cluster.start_through(&name, user);
         }
         let relay = Relay::start()?;
-        let probed = with_gateways(Secured(cluster), 2)?;
+        let probed = with_gateways(Secured(cluster))?;
         let postfix = Postfix::start(
             &Vec::from_iter(probed.gateways.iter().map(Gateway::lmtp)),
             relay.address,
@@ -149,7 +149,7 @@ impl Provider {
         drop((self.postfix, self.probed, self.machines));
         let cluster = Scratch::shape("single-node").tls().up().await?;
         self.backup.dagctl_on(&cluster, "dag restore --apply")?;
-        with_gateways(Secured(cluster), 1)
+        Probed::with_directory(Secured(cluster), 1)
     }
 }
 
@@ -157,23 +157,14 @@ fn gateway_number(position: usize) -> u64 {
     101 + position as u64
 }
 
-/// The gateways use the directory's accounts, offer POP3, and send through Postfix.
-fn with_gateways(cluster: Secured, count: u8) -> anyhow::Result<Probed> {
-    let mut probed = Probed::prepare(cluster, count)?;
-    probed.cluster.grant("gateway=login")?;
+/// The gateways offer POP3, and send through Postfix.
+fn with_gateways(cluster: Secured) -> anyhow::Result<Probed> {
+    let mut probed = Probed::with_directory(cluster, 2)?;
     for (position, gateway) in probed.gateways.iter_mut().enumerate() {
-        let file = gateway.folder.join("front.toml");
-        let settings = fs::read_to_string(&file)?
-            .replace(
-                "imap.create_mailboxes = true",
-                &format!("outbox.smtp = '{}'", postfix::ADDRESS),
-            )
-            .replace("passwd_file = 'users'", "directory = true")
-            .replace("[listen]", &format!("[listen]\npop3 = '{}:{POP3}'", gateway.host));
-        fs::write(file, settings)?;
-        gateway.kill();
+        let (outbox, host) = (postfix::ADDRESS, gateway.host);
+        let more = format!("[outbox]\nsmtp = '{outbox}'\n[listen]\npop3 = '{host}:{POP3}'");
         gateway.through = cuts::own_user(gateway_number(position));
-        gateway.start()?;
+        gateway.restart_with(&[("[listen]", &more)])?;
     }
     Ok(probed)
 }

@@ -18,8 +18,8 @@ use crate::output::warn;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Options for whole users")]
 pub struct WholeArgs {
-    /// Also import and verify folder rights, quotas, Sieve scripts and all subscriptions, and check
-    /// POP3 IDs. The command fails if any of these stays behind
+    /// Also import and verify folder rights, quotas, Sieve scripts, all subscriptions and POP3
+    /// IDs. The command fails if any of these stays behind
     #[arg(long)]
     pub whole_user: bool,
     /// The server's port for ManageSieve, or 0 if it has none [default: 4190]
