@@ -15,10 +15,13 @@ pub const CHUNK_BYTES_MAX: usize = 256 << 10;
 pub const RECIPIENTS_MAX: usize = 1_000;
 /// Sieve scripts of one mailbox.
 pub const SCRIPTS_MAX: usize = 64;
-/// Mailboxes whose shared folders one user sees.
-pub const SHARERS_MAX: usize = 1_000;
 /// Their bytes together.
 pub const SCRIPTS_BYTES_MAX: u64 = 4 << 20;
+/// Mailboxes whose shared folders one user sees.
+pub const SHARERS_MAX: usize = 1_000;
+/// For how long after its request a front end may serve what it has read ahead in a shared folder. A node waits as long
+/// before it acknowledges a change that may withdraw the right to read.
+pub const SHARED_READ_LEASE: std::time::Duration = std::time::Duration::from_millis(100);
 /// Messages that one call may change.
 pub const MESSAGES_PER_CALL_MAX: u64 = 1_000;
 /// Entries of one page; more is taken for this.

@@ -82,17 +82,30 @@ impl MailboxServer {
         if gives && self.node.dag_version() >= DagVersion::PROPERTIES {
             self.index_share(place.mailbox, &set.identifier).await;
         }
-        let request_id = &request.request_id;
+        let (request_id, may_hide) = (&request.request_id, may_hide(&set, action));
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, set, deadline);
         let Carried { outcome, token, replayed } = carried.await?;
         let Outcome::FolderUpdated(updated) = outcome else {
             return Err(unexpected(place.database));
         };
+        if may_hide {
+            super::sharing::outlast_readers().await;
+        }
         Ok(api::SetFolderRightsResponse {
             profile_modseq: updated.modseq,
             token: Some(token.into()),
             replayed,
         })
+    }
+}
+
+/// Whether anyone can lose the right to see or read the folder by this change.
+fn may_hide(set: &SetRights, action: FlagAction) -> bool {
+    let reading = rights::LOOKUP | rights::READ;
+    match (set.identifier.starts_with('-'), action) {
+        (false, FlagAction::Add) | (true, FlagAction::Remove) => false,
+        (false, FlagAction::Replace) => set.rights & reading != reading,
+        _ => set.rights & reading != 0,
     }
 }
 

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dag_api::limits::SHARERS_MAX;
+use dag_api::limits::{SHARED_READ_LEASE, SHARERS_MAX};
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::node::Node;
@@ -28,6 +28,11 @@ use super::{MailboxServer, names};
 
 /// How long a grant waits for the directory.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Waits until no gateway serves what it has read ahead before a withdrawal. The margin covers the drift of clocks.
+pub(super) async fn outlast_readers() {
+    tokio::time::sleep(SHARED_READ_LEASE * 11 / 10).await;
+}
 
 fn live(directory: &dyn StateRead, id: MailboxId) -> Result<Option<MailboxRecord>, Problem> {
     let record = query::by_id(&View(directory), id).map_err(|it| directory_fault(&it))?;

@@ -66,7 +66,10 @@ impl Probed {
         let mut probed = Self::prepare(cluster, gateways)?;
         probed.cluster.grant("gateway=login")?;
         for gateway in &mut probed.gateways {
-            let accounts = [("imap.create_mailboxes = true", ""), ("passwd_file = 'users'", "directory = true")];
+            let accounts = [
+                ("imap.create_mailboxes = true", ""),
+                ("passwd_file = 'users'", "directory = true"),
+            ];
             gateway.restart_with(&accounts)?;
         }
         Ok(probed)

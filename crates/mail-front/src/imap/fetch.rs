@@ -50,15 +50,13 @@ impl Session<'_> {
         let marks_seen = fetch.sections.iter().any(|it| it.marks_seen)
             && !selected.read_only
             && account.may(&selected.folder, 's');
-        // What was read ahead could be served after its right has been withdrawn.
-        let reads_ahead = is_immutable_content(&fetch) && account.sharer().is_none();
         if marks_seen {
             let left = self.fetch_and_mark(&fetch, uids).await?;
             return self.fetch_pages(&fetch, left, true).await;
         }
         let single = uids.iter().next().filter(|_| uids.len() == 1);
         match (single, listing::request(&selected.folder, &fetch)) {
-            (Some(uid), _) if reads_ahead => self.fetch_one(&fetch, uid).await,
+            (Some(uid), _) if is_immutable_content(&fetch) => self.fetch_one(&fetch, uid).await,
             (None, Some(request)) => self.fetch_listing(&fetch, request, uids).await,
             _ => self.fetch_pages(&fetch, uids, false).await,
         }

@@ -1,13 +1,15 @@
 //! Reads ahead for a client that fetches one message after another.
 //!
 //! Only what never changes for a UID is served from here. Each batch is read behind a barrier of its own and expires
-//! [`LIFETIME`] after it was requested, which bounds for how long a FETCH can miss an expunge. A session has at most
-//! two batches: the one that it is reading, and the next.
+//! [`LIFETIME`] after it was requested, which bounds for how long a FETCH can miss an expunge. In a shared folder it
+//! expires before a withdrawal of the right is acknowledged. A session has at most two batches: the one that it is
+//! reading, and the next.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use dag_api::limits::SHARED_READ_LEASE;
 use dag_client::v1::{FetchMessagesRequest, FetchMessagesResponse, FetchedMessage};
 use imap_state::{FolderView, Ranges};
 use prost::Message as _;
@@ -22,8 +24,6 @@ use crate::gateway::Gateway;
 const LIFETIME: Duration = Duration::from_secs(2);
 /// Reading ahead starts after so many steps in one direction.
 const STEPS_MIN: u32 = 2;
-/// A slower client would let its batches expire.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Messages of a batch. The node also ends it after 1 MiB.
 const BATCH_MIN: u32 = 4;
 const BATCH_MAX: u32 = 256;
@@ -50,6 +50,7 @@ struct Walk {
 struct Batch {
     asked: Ranges,
     requested: Instant,
+    lifetime: Duration,
     arriving: Option<oneshot::Receiver<Weak<Page>>>,
     /// The task owns the page, so that it is freed on time even if the session is waiting for its client.
     page: Weak<Page>,
@@ -75,6 +76,12 @@ pub struct Context<'s> {
     pub view: &'s FolderView,
 }
 
+impl Context<'_> {
+    fn lifetime(&self) -> Duration {
+        if self.account.sharer().is_some() { SHARED_READ_LEASE } else { LIFETIME }
+    }
+}
+
 impl ReadAhead {
     /// Notes that the client fetches this message, and returns it if it was read ahead.
     pub async fn take(
@@ -86,7 +93,8 @@ impl ReadAhead {
         if self.request != *request {
             *self = Self { request: request.clone(), ..Self::default() };
         }
-        self.walk.step(context.view, uid, Instant::now());
+        // A slower client would let its batches expire.
+        self.walk.step(context.view, uid, Instant::now(), context.lifetime() / 8);
         while self.batches.front().is_some_and(|batch| !batch.asked.contains(uid)) {
             self.batches.pop_front();
         }
@@ -120,7 +128,7 @@ impl ReadAhead {
                 true => batch.asked.iter().next(),
                 false => Some(cut).filter(|uid| *uid > 0).or(batch.asked.iter().next_back()),
             };
-            let is_fast = batch.requested.elapsed() < LIFETIME / 8;
+            let is_fast = batch.requested.elapsed() < batch.lifetime / 8;
             let count = page.response.messages.len() as u32 * if is_fast { 2 } else { 1 };
             self.request_batch(context, end?, count.clamp(BATCH_MIN, BATCH_MAX));
         }
@@ -149,15 +157,16 @@ impl ReadAhead {
             let _ = sender.send(Arc::downgrade(&page));
             std::future::pending::<()>().await;
         };
-        let task = tokio::spawn(timeout_at(requested + LIFETIME, hold)).abort_handle();
+        let lifetime = context.lifetime();
+        let task = tokio::spawn(timeout_at(requested + lifetime, hold)).abort_handle();
         let (arriving, page) = (Some(arriving), Weak::new());
-        self.batches.push_back(Batch { asked, requested, arriving, page, task });
+        self.batches.push_back(Batch { asked, requested, lifetime, arriving, page, task });
     }
 }
 
 impl Walk {
-    fn step(&mut self, view: &FolderView, uid: u32, now: Instant) {
-        let last = self.last.replace((uid, now)).filter(|(_, at)| now - *at <= PAUSE_MAX);
+    fn step(&mut self, view: &FolderView, uid: u32, now: Instant, pause_max: Duration) {
+        let last = self.last.replace((uid, now)).filter(|(_, at)| now - *at <= pause_max);
         let numbers = last.and_then(|(last, _)| view.number(last).zip(view.number(uid)));
         let Some((from, to)) = numbers.filter(|(from, to)| from.abs_diff(*to) == 1) else {
             self.steps = 0;
@@ -188,7 +197,7 @@ impl Batch {
         if let Some(arriving) = self.arriving.take() {
             self.page = arriving.await.ok()?;
         }
-        self.page.upgrade().filter(|_| self.requested.elapsed() < LIFETIME)
+        self.page.upgrade().filter(|_| self.requested.elapsed() < self.lifetime)
     }
 }
 
@@ -212,6 +221,8 @@ mod tests {
 
     use super::*;
 
+    const PAUSE_MAX: Duration = Duration::from_millis(250);
+
     /// What is read ahead after fetches of these UIDs, in a folder with gaps.
     fn after(uids: &[u32], pause: Duration) -> String {
         let (mut view, mut walk, mut now) =
@@ -219,7 +230,7 @@ mod tests {
         view.update(&Update::Whole(Ranges::new([(1, 4), (10, 12), (20, 21)])));
         for uid in uids {
             now += pause;
-            walk.step(&view, *uid, now);
+            walk.step(&view, *uid, now, PAUSE_MAX);
         }
         walk.following(&view, uids[uids.len() - 1], 4).to_string()
     }

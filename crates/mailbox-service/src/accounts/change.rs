@@ -64,6 +64,9 @@ impl MailboxServer {
             let outcome = done.clone().and_then(|_| failure.cloned().map_or(Ok(()), Err));
             begun.in_steps().end(&outcome, end).await;
             token = done?.or(token);
+            if request.changes.iter().any(|it| it.groups.is_some()) {
+                crate::sharing::outlast_readers().await;
+            }
         }
         let mut results = batch.api_results("account");
         for (shown, slot) in results.iter_mut().zip(&batch.slots) {

@@ -62,7 +62,11 @@ async fn a_withdrawn_right_ends_an_idle_and_the_next_fetch() -> anyhow::Result<(
     let (mut idle, mut reader) = (select()?, select()?);
     idle.send("t IDLE").and(idle.line())?;
     front.login("cat")?.expect(&format!("SELECT {INBOX}"), "NO [NONEXISTENT]")?;
+    for number in 1..=5 {
+        reader.expect(&format!("FETCH {number} BODY.PEEK[]"), "secret")?;
+    }
     insist(cluster, "user set bob@example.org --groups none")?;
+    reader.expect("FETCH 6 BODY.PEEK[]", "NO [NOPERM]")?;
     ensure!(idle.line()?.starts_with("* BYE"));
     reader.expect("FETCH 1 BODY[]", "NO [NOPERM]")?;
 

@@ -20,7 +20,8 @@ use testkit::scratch::{self, Scratch};
 use super::sent::insist;
 use super::upgrade::{LAST_RELEASE, released};
 
-const PROGRAMS: [&str; 5] = ["holdfastd", "holdfast-front", "holdfast-console", "holdfast-backup", "dagctl"];
+const PROGRAMS: [&str; 5] =
+    ["holdfastd", "holdfast-front", "holdfast-console", "holdfast-backup", "dagctl"];
 
 /// Like a package, this replaces a program without restarting it.
 fn install(program: &str, from: &Path, installed: &Path) -> anyhow::Result<()> {
@@ -39,7 +40,8 @@ impl Sender {
     fn work(&self, gateways: [IpAddr; 2]) {
         for gateway in gateways.into_iter().cycle() {
             let id = format!("m{}", self.accepted.load(Relaxed));
-            let sent = Wire::lmtp(gateway).and_then(|mut it| it.deliver(&id, ANN, &format!("Subject: {id}\r\n")));
+            let sent = Wire::lmtp(gateway)
+                .and_then(|mut it| it.deliver(&id, ANN, &format!("Subject: {id}\r\n")));
             self.accepted.fetch_add(sent.is_ok().into(), Relaxed);
             if sent.is_ok() && self.is_over.load(Relaxed) {
                 return;
@@ -132,5 +134,7 @@ async fn accounts_the_backup_and_the_console_work_at_every_step() -> anyhow::Res
     drop(probed);
     let cluster = Scratch::shape("single-node").tls().up().await?;
     backup.dagctl_on(&cluster, "dag restore --apply")?;
-    Probed::with_directory(Secured(cluster), 1)?.gateways[0].login(ANN)?.expect("STATUS INBOX (MESSAGES)", &all)
+    Probed::with_directory(Secured(cluster), 1)?.gateways[0]
+        .login(ANN)?
+        .expect("STATUS INBOX (MESSAGES)", &all)
 }
