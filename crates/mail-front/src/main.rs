@@ -117,9 +117,7 @@ fn main() -> ExitCode {
         Ok(())
     };
     let serve = async { run::serve(open(&arguments).context(Misconfigured)?.into()).await };
-    // Below four cores, passing a command between threads costs more than a second thread gains.
-    let threads = std::thread::available_parallelism().is_ok_and(|it| it.get() < 4).then_some(1);
-    program.run(|| daemon::block_on(None, check), || daemon::block_on(threads, serve))
+    program.run(|| daemon::block_on(None, check), || daemon::block_on(None, serve))
 }
 
 fn open(arguments: &Arguments) -> anyhow::Result<Gateway> {
