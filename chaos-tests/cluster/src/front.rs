@@ -21,7 +21,8 @@ pub const IMAP: u16 = 1143;
 pub const READING_ROOM: u16 = 2143;
 /// The port of `/readyz`.
 pub const WEB: u16 = 1080;
-const LMTP: u16 = 1024;
+/// The port of LMTP.
+pub const LMTP: u16 = 1024;
 /// Opens the probe mailboxes.
 pub const PROBE_PASSWORD: &str = "the-secret-of-the-probes";
 /// What `imap-proto` has no grammar for; `make clients` has IMAPClient read these.
@@ -90,6 +91,11 @@ impl Front {
         self.process.kill();
         fs::write(&self.log, "")?;
         self.process.start()
+    }
+
+    /// Sends the gateway a signal.
+    pub fn signal(&self, signal: rustix::process::Signal) -> anyhow::Result<()> {
+        self.process.signal(signal)
     }
 
     /// The value of a metric without labels.

@@ -35,7 +35,7 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
     }
     crate::api::listen(&gateway, &sessions).await?;
     let bind = async |name, address| {
-        TcpListener::bind(address).await.with_context(|| format!("listen.{name}: {address}"))
+        socket::bind_tcp(address).await.with_context(|| format!("listen.{name}: {address}"))
     };
     for (service, address) in listen.services() {
         tokio::spawn(accept(

@@ -1,4 +1,4 @@
-//! Unix sockets. Their permissions decide who may connect.
+//! Listening sockets. The permissions of a Unix socket decide who may connect.
 
 use std::fs::{self, Permissions};
 use std::io::ErrorKind;
@@ -42,4 +42,12 @@ pub fn exists(path: &Path) -> anyhow::Result<bool> {
     let Ok(metadata) = path.symlink_metadata() else { return Ok(false) };
     ensure!(metadata.file_type().is_socket(), "the file exists and is not a socket");
     Ok(true)
+}
+
+/// Listens with the longest queue that the kernel allows. A connection that overflows the queue can look established
+/// to its client, which would then wait for the greeting for ever.
+pub async fn bind_tcp(address: std::net::SocketAddr) -> std::io::Result<tokio::net::TcpListener> {
+    let listener = tokio::net::TcpListener::bind(address).await?;
+    rustix::net::listen(&listener, i32::MAX)?;
+    Ok(listener)
 }

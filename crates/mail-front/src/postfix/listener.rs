@@ -17,7 +17,7 @@ use super::store::Backend;
 use super::wire::Wire;
 use crate::connection::Stream;
 use crate::gateway::Gateway;
-use crate::socket::bind;
+use crate::socket::{bind, bind_tcp};
 
 /// Of so many connections that are dropped for one cause, the first is logged.
 const LOGGED_EVERY: u64 = 100;
@@ -45,7 +45,7 @@ pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<Option<UnixListene
             tokio::spawn(accept(backend.clone(), Listener::Unix(listener), protocol));
         }
         if let Some(address) = protocol.address(settings) {
-            let listener = TcpListener::bind(address).await;
+            let listener = bind_tcp(address).await;
             let listener = listener.with_context(|| format!("postfix.{name}: {address}"))?;
             tokio::spawn(accept(backend.clone(), Listener::Tcp(listener), protocol));
         }

@@ -1,8 +1,13 @@
 //! Deliveries through `holdfast-front`.
 
+use std::io::Read as _;
+use std::net::TcpStream;
+use std::time::Duration;
+
 use anyhow::ensure;
 use cluster::ANN;
-use cluster::front::{Front, IMAP, Wire};
+use cluster::front::{Front, IMAP, LMTP, Wire};
+use rustix::process::Signal;
 
 /// The example of RFC 2033 4.2 is in it: stored, unknown, and over quota, where we bounce and it defers.
 #[tokio::test(flavor = "multi_thread")]
@@ -156,4 +161,20 @@ async fn what_is_sent_again_is_stored_once() -> anyhow::Result<()> {
     ensure!(lda.ok(&append)? == lda.ok(&append)?);
     expect_count(&mut ann, "Sent", 3)?;
     only_a_proven_retry_is_dropped_after_a_deletion(&front)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_client_that_connects_while_the_gateway_is_busy_is_greeted() -> anyhow::Result<()> {
+    let (front, patience) = (Front::up("").await?, Duration::from_secs(20));
+    front.signal(Signal::STOP)?;
+    let connect = |_| TcpStream::connect_timeout(&(front.host, LMTP).into(), patience);
+    let clients: Vec<TcpStream> = (0..300).map(connect).collect::<Result<_, _>>()?;
+    front.signal(Signal::CONT)?;
+    for mut client in &clients {
+        let mut code = [0; 3];
+        client.set_read_timeout(Some(patience))?;
+        client.read_exact(&mut code)?;
+        ensure!(&code == b"220");
+    }
+    Ok(())
 }
