@@ -72,14 +72,14 @@ impl MailboxServer {
         if self.has_operator_scripts() {
             return Ok(true);
         }
-        let view = self.node.group(place.database)?.view();
+        let rows = self.node.group(place.database)?.latest();
         let ids = Vec::from_iter(
             recipients.iter().filter_map(|it| MailboxId::from_slice(&it.mailbox_id)),
         );
         let bytes = if ids.len() <= AT_ONCE { 0 } else { usize::MAX };
         // An error is left to the run, which reports it.
         let any = move || {
-            ids.iter().any(|id| !matches!(query::active_script(&View(&*view), *id), Ok(None)))
+            ids.iter().any(|id| !matches!(query::active_script(&View(&*rows), *id), Ok(None)))
         };
         parse::compute(&self.pools.reads, place.mailbox, bytes, any).await
     }

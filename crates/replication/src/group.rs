@@ -606,6 +606,10 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         self.inner.copy.view()
     }
 
+    pub fn latest(&self) -> Arc<dyn StateRead> {
+        self.inner.copy.latest()
+    }
+
     pub fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>> {
         self.inner.copy.kept_view(index)
     }

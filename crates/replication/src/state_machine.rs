@@ -244,6 +244,11 @@ impl CopyState {
         self.store.state().snapshot()
     }
 
+    /// The state itself, which changes between reads.
+    pub fn latest(&self) -> Arc<dyn StateRead> {
+        self.store.state()
+    }
+
     /// A body that the log has, but that is not applied yet.
     pub fn unapplied_body(&self, from: u64, key: &[u8]) -> Option<Bytes> {
         find_body(self.machine.as_deref()?, self.store.log(), from, key)

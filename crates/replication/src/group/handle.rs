@@ -68,6 +68,12 @@ impl Group {
         self.0.view()
     }
 
+    /// Like [`Group::view`], but each read sees what has been applied by then. Use it to read single rows on the path
+    /// of a write: a view moves the pending rows into the engine, which undoes the batching of writes.
+    pub fn latest(&self) -> Arc<dyn StateRead> {
+        self.0.latest()
+    }
+
     /// The state as it was where the mark at this index was applied. Copies keep it for a while at a
     /// mark whose number ends with [`KEEP_STATE`](crate::KEEP_STATE).
     pub fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>> {
@@ -327,6 +333,7 @@ trait Calls: Send + Sync {
     fn spec(&self) -> GroupSpec;
     fn last(&self) -> Option<LogId>;
     fn view(&self) -> Arc<dyn StateRead>;
+    fn latest(&self) -> Arc<dyn StateRead>;
     fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>>;
     fn pin_view(&self, id: u64) -> Result<Arc<PinnedView>, MachineFault>;
     fn pinned_views(&self) -> &PinnedViews;
@@ -384,6 +391,10 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
 
     fn view(&self) -> Arc<dyn StateRead> {
         Self::view(self)
+    }
+
+    fn latest(&self) -> Arc<dyn StateRead> {
+        Self::latest(self)
     }
 
     fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>> {
