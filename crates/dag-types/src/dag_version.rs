@@ -11,7 +11,7 @@
 //! | 3 | single nodes are recorded as lost; a database goes on from an old copy; counters jump above those of abandoned branches, and the merge takes over permanent expunges; a database's time is corrected; probe mailboxes; the role `delegate`; accounts, domains and forwards |
 //! | 4 | gaps in the place of lost bodies, and bodies that are put back; failed control copies are rebuilt; databases are salvaged and fenced; properties, and a merge that carries settings, rights, addresses and purges; sites that are added and removed, changed timeouts, alias domains and a default quota; the role `recoverer`, and past losses |
 //!
-//! The first three are released and frozen, so a new command, field, rule or format belongs to version 4.
+//! These are released and frozen, so a new command, field, rule or format belongs to version 5.
 //! `chaos-tests/recorded` fails when a command of theirs writes other rows, and the `upgrade` test when a node
 //! writes something before the raise that the last release cannot open.
 

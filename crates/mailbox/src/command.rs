@@ -102,6 +102,7 @@ pub fn version_in(dag: DagVersion) -> u32 {
         // Released: their nodes read nothing newer, whatever this program can write.
         0..=2 => 10,
         3 => 11,
+        4 => 12,
         _ => COMMAND_VERSION,
     }
 }
