@@ -103,11 +103,6 @@ impl PowerDisk {
         }
     }
 
-    /// Calls so far.
-    pub fn calls(&self) -> u64 {
-        self.power().calls
-    }
-
     fn power(&self) -> MutexGuard<'_, Power> {
         self.power.lock().unwrap_or_else(|poison| poison.into_inner())
     }

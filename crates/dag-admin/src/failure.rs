@@ -60,13 +60,6 @@ impl Failure {
         }
     }
 
-    /// What needs a DAG was asked of a node that has none.
-    pub fn without_dag(what: impl Into<String>) -> Self {
-        let mut failure = Self::new(Exit::Failed, what);
-        failure.reason = Some(Reason::Unprovisioned.as_str());
-        failure.next("dagctl dag create --from dag.toml")
-    }
-
     /// Adds a reason.
     pub fn why(mut self, why: impl ToString) -> Self {
         self.why.push(why.to_string());

@@ -79,11 +79,6 @@ impl Template {
         bytes[self.stamp.clone()].copy_from_slice(format!("{number:020}").as_bytes());
         bytes
     }
-
-    /// Its size in bytes, the same for every number.
-    pub fn size(&self) -> usize {
-        self.bytes.len()
-    }
 }
 
 /// Templates of one size from which a benchmark or a test draws.

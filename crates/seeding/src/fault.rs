@@ -30,12 +30,6 @@ pub enum SeedFault {
         /// The folder.
         folder: String,
     },
-    /// There is no seed to go on with.
-    #[error("there is no seed in {folder}; start one")]
-    NoSeed {
-        /// The folder.
-        folder: String,
-    },
     /// The folder holds the beginnings of another replica.
     #[error("{folder} contains a seed of {found}, not of {expected}; cancel it first")]
     OtherSeed {

@@ -53,12 +53,6 @@ impl Browser {
         browser
     }
 
-    /// `NAME=VALUE` of its session, or an empty string.
-    pub fn cookie(&self) -> String {
-        let found = self.headers.iter().find(|(name, _)| name == "Cookie");
-        found.map(|(_, value)| value.clone()).unwrap_or_default()
-    }
-
     /// Requests a page.
     pub fn get(&self, path: &str) -> anyhow::Result<Page> {
         self.send("GET", path, "")

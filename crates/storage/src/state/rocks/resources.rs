@@ -91,11 +91,6 @@ impl SharedResources {
         self.inner.write_buffers.get_usage() as u64
     }
 
-    /// Bytes in the block cache.
-    pub fn block_cache_bytes(&self) -> u64 {
-        self.inner.cache.get_usage() as u64
-    }
-
     /// Options of a whole state in `folder`; `direct` where its file system can do unbuffered IO.
     pub(super) fn state_options(&self, folder: &Path, direct: bool) -> Result<Options, StateError> {
         let mut options = unnamed_options()?;
