@@ -32,7 +32,6 @@ struct State<K> {
     limit: u64,
     key_limit: u64,
     in_use: u64,
-    waiting: usize,
     /// Numbers both the tickets and the turns.
     counter: u64,
     lines: BTreeMap<K, Line>,
@@ -58,7 +57,7 @@ impl<K: Ord + Clone> FairQueue<K> {
     /// Creates a queue whose permits weigh at most `limit` in total, and `key_limit` for each key.
     pub fn new(limit: u64, key_limit: u64) -> Self {
         let (lines, turns) = (BTreeMap::new(), BTreeMap::new());
-        let state = State { limit, key_limit, in_use: 0, waiting: 0, counter: 0, lines, turns };
+        let state = State { limit, key_limit, in_use: 0, counter: 0, lines, turns };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -92,11 +91,6 @@ impl<K: Ord + Clone> FairQueue<K> {
         self.state().in_use
     }
 
-    /// The number of waiting requests.
-    pub fn waiting(&self) -> usize {
-        self.state().waiting
-    }
-
     /// The number of waiting requests with this key.
     pub fn waiting_for(&self, key: &K) -> usize {
         self.state().lines.get(key).map_or(0, |line| line.waiters.len())
@@ -107,7 +101,6 @@ impl<K: Ord + Clone> FairQueue<K> {
         let (weight, (start, started)) = (weight.max(1), oneshot::channel());
         let mut state = self.state();
         state.counter += 1;
-        state.waiting += 1;
         let ticket = state.counter;
         let line = state.lines.entry(key.clone()).or_default();
         line.waiters.insert(ticket, Waiter { weight, start });
@@ -150,7 +143,6 @@ impl<K: Ord + Clone> State<K> {
             line.turn = None;
             line.in_use += waiter.weight;
             self.in_use += waiter.weight;
-            self.waiting -= 1;
             // If the receiver is gone, its permit is about to be dropped and returns the share.
             let _ = waiter.start.send(());
             self.update_turn(&key);
@@ -162,9 +154,7 @@ impl<K: Ord + Clone> Drop for Permit<K> {
     fn drop(&mut self) {
         let state = &mut *self.queue.state();
         let line = state.lines.get_mut(&self.key).expect(HAS_LINE);
-        if line.waiters.remove(&self.ticket).is_some() {
-            state.waiting -= 1;
-        } else {
+        if line.waiters.remove(&self.ticket).is_none() {
             line.in_use -= self.weight;
             state.in_use -= self.weight;
         }
@@ -206,7 +196,7 @@ mod tests {
         let queue = FairQueue::new(1, 1);
         let first = queue.try_acquire('x', 1);
         let mut requests: Vec<_> = "aaabbc".chars().map(|key| waiting(&queue, key, 1)).collect();
-        assert_eq!((queue.waiting(), queue.waiting_for(&'b')), (6, 2));
+        assert_eq!(queue.waiting_for(&'b'), 2);
         drop(first);
         for next in [0, 3, 5, 1, 4, 2] {
             assert_eq!(queue.in_use(), 1);
@@ -245,7 +235,7 @@ mod tests {
         assert_eq!(queue.in_use(), 2);
         drop((light, held));
         let state = queue.state();
-        assert_eq!((state.in_use, state.waiting), (0, 0));
+        assert_eq!(state.in_use, 0);
         assert!(state.lines.is_empty() && state.turns.is_empty());
     }
 

@@ -127,17 +127,14 @@ fn random_condition(
     }
     let (mut answer, mut scanned) = random_condition(dice, segment, emails, depth - 1);
     let (other, other_scanned) = random_condition(dice, segment, emails, depth - 1);
-    let (is_and, is_negated) = (dice.below(2) == 0, dice.below(2) == 0);
+    let is_and = dice.below(2) == 0;
     if is_and {
         answer.and(&other);
     } else {
         answer.or(&other);
     }
-    if is_negated {
-        answer.negate();
-    }
     for (is_met, other) in scanned.iter_mut().zip(other_scanned) {
-        *is_met = (if is_and { *is_met && other } else { *is_met || other }) != is_negated;
+        *is_met = if is_and { *is_met && other } else { *is_met || other };
     }
     (answer, scanned)
 }

@@ -51,13 +51,6 @@ impl Answer {
         self.possible.union_with(&other.possible);
     }
 
-    /// Exchanges yes and no.
-    pub fn negate(&mut self) {
-        core::mem::swap(&mut self.certain, &mut self.possible);
-        self.certain.toggle_range(..);
-        self.possible.toggle_range(..);
-    }
-
     /// The number of emails whose verdict is yes or maybe.
     pub fn possible(&self) -> usize {
         self.possible.count_ones(..)
