@@ -18,7 +18,7 @@ use prost::Message as _;
 use recorded::{Machine, RowChange, Rows, Step, digest};
 
 /// Each released version of the DAG, and the newest version of mailbox commands that its nodes read.
-const RELEASED: [(u32, u32); 3] = [(1, 4), (2, 10), (3, 11)];
+const RELEASED: [(u32, u32); 4] = [(1, 4), (2, 10), (3, 11), (4, 12)];
 /// The releases that were recorded. Version 2 also wrote every command of version 1, so its recording holds both.
 const RECORDED: &[(u32, u32)] = RELEASED.split_at(1).1;
 

@@ -1,5 +1,6 @@
 //! Stores that earlier versions wrote open as they were: small samples of each version of the DAG, kept in
-//! `releases` beside these tests. `make sample` makes those of this version.
+//! `releases` beside these tests. `make sample` makes those of this version. From version 4 on, a sample also has
+//! accounts, scripts and shares, and a backup.
 
 use std::fs;
 use std::ops::Range;
@@ -8,6 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use cluster::backup_agent::Backup;
 use cluster::mail::deliver_one;
 use cluster::{ANN, ask, setup, trial};
 use dag_client::v1::query::Condition;
@@ -21,9 +23,7 @@ use local_cluster::process::Lifetime;
 use serde_json::{Value, json};
 use testkit::scratch::{Scratch, ScratchCluster};
 
-use crate::store::searched;
-
-use crate::store::{compression, snapshots};
+use crate::store::{compression, filters, searched, snapshots};
 
 const CALM: Duration = Duration::from_secs(60);
 /// Stands for the folder in settings and records of a sample.
@@ -31,6 +31,19 @@ const HOME: &str = "@HOME@";
 const BEN: &str = "ben@example.org";
 /// A sample's file that names a node which is started only after the mail was compared.
 const LATE: &str = "late";
+/// A sample's file with the JSON of each command in [`LISTINGS`].
+const LISTED: &str = "listed.json";
+/// The commands that show what the mailboxes hold apart from mail.
+const LISTINGS: [&str; 6] = [
+    "user export",
+    "forward list",
+    "sieve list ann@example.org",
+    "sieve get ann@example.org main",
+    "sieve get operator before",
+    "mailbox share ann@example.org",
+];
+/// A sample's directory with the repository of a backup, and its key.
+const BACKUP: &str = "backup";
 /// The number of a mail of 90 KB, which is still large when it is compressed.
 const IN_A_BODY_FILE: u64 = 6_000;
 
@@ -106,13 +119,60 @@ fn addresses(cluster: &ScratchCluster) -> anyhow::Result<Vec<String>> {
     Ok(listed.iter().filter_map(|line| Some(line["address"].as_str()?.to_owned())).collect())
 }
 
+/// A later release may add keys to an object.
+fn includes(found: &Value, expected: &Value) -> bool {
+    match (found, expected) {
+        (Value::Object(found), Value::Object(expected)) => {
+            expected.iter().all(|(key, value)| found.get(key).is_some_and(|it| includes(it, value)))
+        }
+        (Value::Array(found), Value::Array(expected)) => {
+            found.len() == expected.len() && found.iter().zip(expected).all(|(a, b)| includes(a, b))
+        }
+        _ => found == expected,
+    }
+}
+
+fn expect_listings(cluster: &ScratchCluster, sample: &Path) -> anyhow::Result<()> {
+    let listed: serde_json::Map<_, _> = serde_json::from_slice(&fs::read(sample.join(LISTED))?)?;
+    for (command, expected) in &listed {
+        let found = ask::json(cluster, command)?;
+        ensure!(includes(&found, expected), "`{command}` gives {found:#}, not {expected:#}");
+    }
+    Ok(())
+}
+
+/// Restores a sample's backup onto a new node, which must then have the mail in `expected`.
+async fn restores(sample: &Path, expected: &Value) -> anyhow::Result<()> {
+    let cluster = Scratch::shape("single-node").up().await?;
+    let settings = sample.join(BACKUP).join("backup.toml");
+    let restore = ["dag", "restore", "--apply", "--backup-settings"];
+    cluster.dagctl(restore.into_iter().chain(settings.to_str()))?;
+    expect_listings(&cluster, sample)?;
+    let mut expected = expected.clone();
+    // A restore raises the counters above any that were used after the restore point.
+    for mailbox in expected.as_object_mut().into_iter().flat_map(|it| it.values_mut()) {
+        mailbox.as_object_mut().map(|it| it.remove("modseq"));
+        for folder in mailbox["folders"].as_array_mut().into_iter().flatten() {
+            folder.as_object_mut().map(|it| ["modseq", "uid_next"].map(|key| it.remove(key)));
+            for message in folder["messages"].as_array_mut().into_iter().flatten() {
+                message.as_object_mut().map(|it| it.remove("modseq"));
+            }
+        }
+    }
+    let found = shown(&trial::client(&cluster, CALM)?, &addresses(&cluster)?).await?;
+    ensure!(includes(&found, &expected), "the backup gives {found}, not {expected}");
+    Ok(())
+}
+
 /// Starts a sample's nodes but for a late one; gives what the API has to show.
 async fn open(archive: &Path) -> anyhow::Result<(ScratchCluster, Value)> {
     let folder = testkit::scratch::folder("holdfast-")?;
     tar(&["-xJf"], archive, folder.path())?;
     let home = folder.path().canonicalize()?;
     let cluster = home.join("cluster");
-    replace(&cluster, HOME, home.to_str().context("a temporary folder has a plain name")?)?;
+    for settings in [&cluster, &home.join(BACKUP)].into_iter().filter(|it| it.exists()) {
+        replace(settings, HOME, home.to_str().context("a temporary folder has a plain name")?)?;
+    }
     let expected = serde_json::from_slice(&fs::read(home.join("shown.json"))?)?;
     let mut cluster = LocalCluster::open(&cluster)?;
     cluster.use_daemons(&testkit::scratch::bins()?)?;
@@ -146,6 +206,13 @@ async fn as_it_was(archive: &Path) -> anyhow::Result<()> {
         let (found, expected) = (format!("{found:#}"), format!("{expected:#}"));
         let differ = found.lines().zip(expected.lines()).find(|(one, other)| one != other);
         anyhow::bail!("{differ:?} differ");
+    }
+    let sample = cluster.folder().parent().context("the cluster is in the sample")?.to_owned();
+    if sample.join(LISTED).exists() {
+        expect_listings(&cluster, &sample)?;
+    }
+    if sample.join(BACKUP).exists() {
+        restores(&sample, &expected).await?;
     }
     let names = cluster.names();
     cluster.restart(&names).await?;
@@ -210,14 +277,16 @@ async fn make_the_sample_of_this_version() -> anyhow::Result<()> {
     let version = ReadableVersions::OURS.newest;
     let (cluster, client) = filled("three-node").await?;
     let mailboxes = shown(&client, &addresses(&cluster)?).await?;
-    write(cluster, &mailboxes, None, &format!("version-{version}"))?;
+    let backup = Backup::init(&cluster)?;
+    backup.once()?;
+    write(cluster, &mailboxes, None, Some(&backup), &format!("version-{version}"))?;
 
     // The last mails are on n2 and, sealed, on the witness.
     let (mut cluster, client) = filled("two-servers").await?;
     cluster.kill("n1")?;
     deliver(&client, ANN, 40..43).await?;
     let mailboxes = shown(&client, &addresses(&cluster)?).await?;
-    write(cluster, &mailboxes, Some("n2"), &format!("version-{version}-witness"))
+    write(cluster, &mailboxes, Some("n2"), None, &format!("version-{version}-witness"))
 }
 
 async fn filled(shape: &str) -> anyhow::Result<(ScratchCluster, Client)> {
@@ -239,6 +308,22 @@ async fn filled(shape: &str) -> anyhow::Result<(ScratchCluster, Client)> {
             client.append(address, append).await?;
         }
     }
+    for command in [
+        "user add ann@example.org --generate --add-domain",
+        "user add ben@example.org --generate --groups staff",
+        "domain add example.net",
+        "forward add @example.net @example.org",
+        "forward add team@example.org ann@example.org ben@example.org",
+        "mailbox share ann@example.org --with ben@example.org --rights write --folder INBOX",
+        "mailbox share ann@example.org --with $staff --rights read",
+    ] {
+        ask::json(&cluster, command)?;
+    }
+    filters::put(&cluster, "operator", "before", "if size :over 10M { discard; }")?;
+    let script = r#"require "vacation"; vacation "Away"; redirect "far@example.com"; keep;"#;
+    filters::put(&cluster, ANN, "main", script)?;
+    // No gateway runs, so the reply and the redirect stay in the outbox.
+    filters::deliver(&client, "filtered", ANN).await?;
     cluster.dagctl(["mailbox", "move", BEN, "--to", "DB1", "--timeout", "60"])?;
     snapshots::create(&cluster, "--protect --reason sample")?;
     Ok((cluster, client))
@@ -258,8 +343,11 @@ fn write(
     mut cluster: ScratchCluster,
     shown: &Value,
     late: Option<&str>,
+    backup: Option<&Backup>,
     name: &str,
 ) -> anyhow::Result<()> {
+    let list = |command: &str| Ok((command.to_owned(), ask::json(&cluster, command)?));
+    let listed = LISTINGS.map(list).into_iter().collect::<anyhow::Result<Value>>()?;
     let names = cluster.names();
     cluster.kill_all(&names)?;
     let staged = tempfile::tempdir()?;
@@ -270,6 +358,14 @@ fn write(
     // Whoever opens the sample supplies the programs.
     replace(&home.join("cluster"), cluster.bins().to_str().context("a plain name")?, "@PROGRAMS@")?;
     fs::write(home.join("shown.json"), serde_json::to_vec(shown)?)?;
+    fs::write(home.join(LISTED), serde_json::to_vec(&listed)?)?;
+    if let Some(backup) = backup {
+        let kept = home.join(BACKUP);
+        fs::create_dir(&kept)?;
+        let files = [backup.repository(), backup.key(), backup.settings()];
+        ensure!(Command::new("cp").arg("-a").args(files).arg(&kept).status()?.success());
+        replace(&kept, backup.folder().to_str().context("a plain name")?, "@HOME@/backup")?;
+    }
     late.iter().try_for_each(|node| fs::write(home.join(LATE), node))?;
     let archive = releases().join(format!("{name}.tar.xz"));
     let without =
