@@ -152,8 +152,8 @@ sample: build ## Small stores of this version, for the test that every later ver
 	HOLDFAST_BIN="$(CURDIR)/$(BIN)" $(BUILD) test --locked --workspace --test cluster 9>&2 -- --ignored make_the_sample --nocapture
 
 .PHONY: recording
-recording: prepare ## At a release: what the commands of its DAG version write, for the test that this never changes: VERSION=4
-	@test -n "$(VERSION)" || { echo "Give the DAG version that is released: make recording VERSION=4"; exit 2; }
+recording: prepare ## At a release: what the commands of its DAG version write, for the test that this never changes: VERSION=5
+	@test -n "$(VERSION)" || { echo "Give the DAG version that is released: make recording VERSION=5"; exit 2; }
 	@! test -e chaos-tests/recorded/version-$(VERSION).gz || { echo "Version $(VERSION) is recorded already, and is frozen."; exit 2; }
 	rm -rf target/recording && mkdir -p target/recording
 	HOLDFAST_RECORD="$(CURDIR)/target/recording" $(BUILD) test --locked -p mailbox -p active-manager -p directory --lib --test it 9>&2
@@ -168,6 +168,11 @@ lint: build ## Formatting, clippy, the examples' linters, and the rules of ARCHI
 	tools/lint-examples
 	$(BUILD) clippy --locked --workspace --lib --bins --tests --examples 9>&2 -- -D warnings
 	$(BUILD) clippy --locked --workspace --test cluster 9>&2 -- -D warnings
+
+.PHONY: chart
+chart: PROGRAMS := --bin xtask
+chart: build ## The README's chart, from the ratios in docs/reference/benchmarks.md
+	$(BIN)/xtask chart
 
 .PHONY: book
 book: ## The manual as a searchable site in target/book; needs mdBook 0.5 and Python 3

@@ -10,7 +10,7 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
 use crate::sources::{self, read};
 
-const BENCHMARKS: &str = "docs/reference/benchmarks.md";
+pub const BENCHMARKS: &str = "docs/reference/benchmarks.md";
 /// The start of a page that only keeps a path alive which a released program prints.
 const POINTER: &str = "# This page has moved\n";
 

@@ -5,6 +5,7 @@
 //! prints every problem, not the first. `test` and `release-check` run the tests of the workspace in the
 //! current directory.
 
+mod chart;
 mod commands;
 mod deps;
 mod docs;
@@ -38,6 +39,8 @@ enum Check {
     Deps,
     /// The paths and links in the documents lead somewhere, and every command that a text names exists.
     Docs,
+    /// Draw the README's chart from the page of benchmarks.
+    Chart,
     /// What a node logs has one name each, and shows no mail.
     Logs,
     /// Build a suite of tests, and run those whose needs this machine meets.
@@ -54,8 +57,10 @@ fn main() -> anyhow::Result<ExitCode> {
         Check::Docs => {
             let mut problems = docs::problems(&root)?;
             problems.extend(commands::problems(&root)?);
+            problems.extend(chart::problem(&root)?);
             ("docs", problems)
         }
+        Check::Chart => return chart::write(&root).map(|()| ExitCode::SUCCESS),
         Check::Logs => ("logs", logs::problems(&root)?),
         Check::Test(options) => return selection::run(&options).map(exit_code),
         Check::Release(options) => return release::run(&options).map(exit_code),
