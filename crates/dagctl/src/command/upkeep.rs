@@ -54,6 +54,7 @@ async fn round(
     watch: &mut postfix::Watch,
     limit: Duration,
 ) -> Result<Vec<String>> {
+    let _services = place.lock_services().await?;
     let Some((mut target, address_of)) = holdings::identity(place)? else { return Ok(Vec::new()) };
     if !place.authorities().join("authority.key").exists() {
         upkeep.renewer = None;

@@ -116,6 +116,7 @@ pub async fn join(
     place::store(&file, &attempt)?;
 
     let installation = Installation { place, welcome: &welcome, keys: &attempt.private };
+    let services = place.lock_services().await?;
     if !attempt.is_installed {
         installation.write()?;
     }
@@ -123,6 +124,7 @@ pub async fn join(
     attempt.is_installed = true;
     place::store(&file, &attempt)?;
     let postfix = if token.with_postfix { configure_postfix() } else { Ok(()) };
+    drop(services);
 
     confirm(place, token, &attempt).await?;
     place::store(&place.receipt(attempt.receipt.kind()), &attempt.receipt)?;

@@ -4,6 +4,7 @@ use std::fs::{self, File, Permissions, TryLockError};
 use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use enrolment::layout::Kind;
@@ -123,6 +124,22 @@ impl Place {
     pub fn command(&self, words: &str) -> String {
         let option = |root: &PathBuf| format!(" --cluster {}", quoted(&root.to_string_lossy()));
         format!("dagctl {words}{}", self.root.as_ref().map(option).unwrap_or_default())
+    }
+
+    /// Waits for the right to reconfigure this machine's services, which lasts until the file is closed. A service that
+    /// another process is starting would miss the reload.
+    pub async fn lock_services(&self) -> Result<File> {
+        let end = Instant::now() + Duration::from_secs(150);
+        loop {
+            match self.lock("services", "`dagctl join` or round of `dagctl upkeep`") {
+                Err(failure)
+                    if failure.reason == Some(Refusal::Busy.code()) && Instant::now() < end =>
+                {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Excludes other processes in the same role until the file is closed.
