@@ -187,6 +187,14 @@ pub(crate) fn nothing_runs(state: &ControlState, node: NodeId) -> Check {
 /// What operations about the list of nodes are about: one of them at a time.
 pub const MEMBERS: &str = "the list of nodes";
 
+/// A removed server's gateway loses its roles, so the messages that wait for it would never be delivered.
+pub fn queue_is_empty(server: &str, waiting: u64) -> Check {
+    let (value, limit) = (format!("{waiting} waiting"), "no mail that waits for its gateway");
+    Check::new("postfix-queue-empty", waiting == 0, value, limit).advice(format!(
+        "start the gateway on {server} and run `postqueue -f` there; the count follows within a minute"
+    ))
+}
+
 #[cfg(test)]
 #[path = "removal_test.rs"]
 mod tests;

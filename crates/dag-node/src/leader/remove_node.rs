@@ -14,7 +14,7 @@
 use active_manager::control::command::{RemoveCopy, RetireNode};
 use active_manager::control::{ControlState, NodeRecord, Operation, Order};
 use active_manager::course::{Next, Row, UNDO};
-use active_manager::removal::plan_removal;
+use active_manager::removal::{plan_removal, queue_is_empty};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, NodeId};
@@ -169,7 +169,9 @@ impl Leader {
             self.node.check_dag_version(DagVersion::GROWTH)?;
         }
         let reports = self.node.ask_all(STALE).await;
-        let removal = plan_removal(&lead.state, &reports, node, request.with_site);
+        let mut removal = plan_removal(&lead.state, &reports, node, request.with_site);
+        let waiting = self.node.waiting_in_postfix(node.node);
+        removal.checks.extend(waiting.map(|count| queue_is_empty(&node.name, count)));
         let voters = removal.voters.unwrap_or_default();
         let plan = Leave {
             request: request.request_id.clone(),

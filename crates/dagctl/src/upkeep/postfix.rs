@@ -42,6 +42,8 @@ const OTHERS: [&str; 5] = [
 ];
 const SNI_MAP: &str = "holdfast-sni";
 const QUEUE_INTERVAL: Duration = Duration::from_secs(30);
+/// A younger message in the queue is probably being delivered.
+const IN_TRANSIT: Duration = Duration::from_secs(3);
 /// How many deferred messages are retried after each reading of the queue.
 const RETRIED: usize = 10;
 const TIME_LIMIT: Duration = Duration::from_secs(30);
@@ -50,8 +52,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub struct Watch {
     was_stopped: bool,
-    /// When the queue was read, with the number of late messages and the age of the oldest.
-    queue: Option<(Instant, (u64, u64))>,
+    /// When the queue was read, with the number of late messages, the age of the oldest, and the number of waiting ones.
+    queue: Option<(Instant, (u64, u64, u64))>,
     /// The messages that were retried then.
     retried: Vec<String>,
     /// When the gateway created its socket for lookups, as of the previous look.
@@ -74,12 +76,15 @@ impl Watch {
         if self.queue.is_none_or(|(read, _)| read.elapsed() >= QUEUE_INTERVAL) {
             let now = jiff::Timestamp::now().as_second().unsigned_abs();
             let queue = Queue::parse(&run(&["postqueue", "-j"]).await?);
-            self.queue = Some((Instant::now(), queue.late(now, limit)));
+            let ((late, oldest_ms), (waiting, _)) =
+                (queue.late(now, limit), queue.late(now, IN_TRANSIT));
+            self.queue = Some((Instant::now(), (late, oldest_ms, waiting)));
             if !is_stopped {
                 self.retry(&queue.deferred()).await?;
             }
         }
-        let (late_messages, oldest_ms) = self.queue.map(|it| it.1).unwrap_or_default();
+        let (late_messages, oldest_ms, waiting_messages) =
+            self.queue.map(|it| it.1).unwrap_or_default();
         let words = |name: &str| settings[name].split([',', ' ', '\t']).filter(|it| !it.is_empty());
         let digest = |name| {
             let hash = blake3::hash(words(name).collect::<Vec<_>>().join(" ").as_bytes());
@@ -91,6 +96,7 @@ impl Watch {
             running,
             late_messages,
             oldest_ms,
+            waiting_messages,
             settings: compared.into_iter().chain(counted).collect(),
         }))
     }

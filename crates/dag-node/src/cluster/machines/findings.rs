@@ -88,6 +88,12 @@ impl Node {
         entry.report.problems.is_empty().then_some(entry.report.postfix.is_some())
     }
 
+    /// The messages in a server's Postfix that wait for its gateway, if its upkeep service is reporting them.
+    pub fn waiting_in_postfix(&self, node: u64) -> Option<u64> {
+        let entry = self.current_machines().into_iter().find(|it| it.report.node_id == node)?;
+        entry.report.postfix.as_ref().filter(|_| entry.is_fresh()).map(|it| it.waiting_messages)
+    }
+
     fn is_up(&self, id: u64) -> bool {
         id == self.id().0 || self.reports.of(NodeId(id)).is_some_and(|it| it.is_fresh())
     }
