@@ -20,6 +20,7 @@ use crate::failure::{Failure, Result};
 
 /// The names of certificates for mail clients start with this. Their content is the key, and then the chain.
 pub const CERTIFICATE: &str = "mail-";
+const DEFAULT: &str = "front-tls/mail.pem";
 const DIRECTORY: &str = "front-tls/sni";
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -71,6 +72,12 @@ impl<'a> Store<'a> {
         let version = now.max(old.map_or(0, |it| it.version + 1));
         self.accept(SharedFile { name: name.into(), version, secret, content: content.into() })
             .await
+    }
+
+    /// Whether this machine's gateway has taken this certificate for the clients that send no SNI.
+    pub fn is_default_certificate(&self, name: &str) -> Result<bool> {
+        let default = place::read(&self.0.config(DEFAULT))?;
+        Ok(self.get(name)?.zip(default).is_some_and(|(file, default)| file.content == default))
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -160,7 +167,7 @@ async fn install_certificate(place: &Place, name: &str, content: &[u8]) -> Resul
         let old = place::read(&default)?.as_deref().and_then(leaf);
         let is_successor =
             old.is_none_or(|old| old.hosts.first().is_none_or(|host| new.covers(host)));
-        if is_successor && default == place.config("front-tls/mail.pem") {
+        if is_successor && default == place.config(DEFAULT) {
             place::write(&default.with_extension("key"), content, access)?;
             place::write(&default, content, access)?;
         }

@@ -80,6 +80,13 @@ pub async fn run(command: Running, target: &TargetArgs, admin: &Admin, form: For
             Failure::new(Exit::Failed, format!("No certificate for {name:.80?} was installed."));
         return Err(failure.next("dagctl cert list"));
     }
+    if content.is_empty() && store.is_default_certificate(&file)? {
+        let what = format!("Cannot remove the certificate for {name}; nothing was changed.");
+        let why = "it is the default certificate, which clients get if no other one fits";
+        return Err(Failure::new(Exit::Refused, what)
+            .why(why)
+            .next("dagctl cert install CHAIN KEY"));
+    }
     store.put(&file, true, content).await?;
     let servers = shared::spread(&place, admin).await?;
     let changed = Changed { certificates: vec![name.clone()], servers };
