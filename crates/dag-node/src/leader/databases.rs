@@ -73,6 +73,9 @@ impl Leader {
         let database = named(&lead.state, &request.database_name)?.id();
         let anywhere = self.anywhere();
         anywhere.check_versions().await?;
+        if lead.state.is_fenced(database) || self.node.reports.active(database).is_none() {
+            self.leave_to_a_data_node(&lead.state).await?;
+        }
         if lead.state.is_fenced(database) {
             anywhere.level_directory(deadline).await?;
             if !self.node.is_emptied(&lead.state, database)? {
@@ -98,6 +101,21 @@ impl Leader {
         let order = Order::RemoveDatabase(RemoveDatabase { database: database.0 });
         self.order(order, &caller).await?;
         Ok(api::RemoveDatabaseResponse {})
+    }
+
+    /// Only the directory knows whether a database without an active copy is empty, and a witness has none. It therefore
+    /// steps down, and the caller retries at the next leader.
+    async fn leave_to_a_data_node(&self, state: &ControlState) -> Result<(), Problem> {
+        if !state.node(self.node.id()).is_some_and(|it| it.witness) {
+            return Ok(());
+        }
+        tracing::info!(
+            "the witness is stepping down as control leader to let a database be removed"
+        );
+        if let Err(error) = self.node.group(DatabaseId::CONTROL)?.give_way().await {
+            tracing::error!(%error, "failed to step down as control leader");
+        }
+        Err(status::not_active(DatabaseId::CONTROL, None))
     }
 
     /// No copy can run, and the directory has no entry for it, as after a restore of its mailboxes from a backup. It
@@ -136,7 +154,6 @@ impl Leader {
         let mut copies = reports.copies.iter().filter(of_it).peekable();
         let is_there = copies.peek().is_some();
         let all_failed = copies.all(|copy| copy.status == CopyStatus::Failed);
-        // A witness leads the control group now and then, and has no directory to look into.
         Ok(is_there && all_failed && mailboxes_in(&self.node, database)?.0.is_empty())
     }
 }

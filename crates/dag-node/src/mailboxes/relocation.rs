@@ -24,7 +24,7 @@ use std::time::Duration;
 use active_manager::damage::BodyVerdict;
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId, NodeId};
 use directory::{Claim, EndMove, MoveRecord, Order, Relocate, moves};
 use mailbox::command::{
     AdoptMailbox, AdoptRows, BODIES_ARE_REPLACED, ChangeAddresses, CreateMailbox, LeaveMailbox,
@@ -68,6 +68,10 @@ pub async fn run(node: Arc<Node>) {
         for moving in pending(&node) {
             let Some(source) = source(&node, &moving).await else { continue };
             let relocation = Relocation::new(&node, &anywhere, source, &moving);
+            // Moves take turns, so one that has said that it waits for a site must not use its turn for that.
+            if moving.is_relocated && !moving.trouble.is_empty() && relocation.lacks_a_site() {
+                continue;
+            }
             if let Err(problem) = relocation.carry_on().await {
                 tracing::warn!(db = %relocation.from, %problem, "a mailbox move has not \
                     completed yet");
@@ -451,7 +455,7 @@ impl<'a> Relocation<'a> {
         let (_, index) = self.anywhere.mailbox(self.to, mark.into(), by()).await?;
         let until = by();
         while !self.is_in_each_site(index) {
-            if Instant::now() >= until {
+            if Instant::now() >= until || self.lacks_a_site() {
                 let text = format!(
                     "the mailbox lives in {} now; its rows stay in {} as well until a copy in each \
                      site has them",
@@ -466,7 +470,30 @@ impl<'a> Relocation<'a> {
         self.end().await
     }
 
+    /// Whether no node with a copy of the target responds in one of its sites.
+    fn lacks_a_site(&self) -> bool {
+        let responds = |node| self.node.reports.of(node).is_some_and(|it| it.is_fresh());
+        matches!(self.source, Source::Copy(_))
+            && !self.holds_in_each_site(|node| node == self.node.id() || responds(node))
+    }
+
     fn is_in_each_site(&self, index: u64) -> bool {
+        self.holds_in_each_site(|node| {
+            let applied = if node == self.node.id() {
+                let own = self.node.group(self.to).ok().and_then(|group| group.status().applied);
+                own.map_or(0, |at| at.index)
+            } else {
+                let report = self.node.reports.of(node);
+                let copies = report.iter().flat_map(|report| &report.copies);
+                let mut of_it = copies.filter(|copy| copy.database_id == self.to.0);
+                of_it.next().map_or(0, |copy| copy.applied_index)
+            };
+            applied >= index
+        })
+    }
+
+    /// Whether each site of the target has a copy whose node meets the condition.
+    fn holds_in_each_site(&self, condition: impl Fn(NodeId) -> bool) -> bool {
         let Some(control) = self.node.control() else { return false };
         let Some(record) = control.database(self.to) else { return false };
         let mut sites: BTreeMap<&str, bool> = BTreeMap::new();
@@ -474,16 +501,7 @@ impl<'a> Relocation<'a> {
             let Some(node) = control.nodes.iter().find(|node| node.id() == replica.node()) else {
                 continue;
             };
-            let applied = if node.id() == self.node.id() {
-                let own = self.node.group(self.to).ok().and_then(|group| group.status().applied);
-                own.map_or(0, |at| at.index)
-            } else {
-                let report = self.node.reports.of(node.id());
-                let copies = report.iter().flat_map(|report| &report.copies);
-                let mut of_it = copies.filter(|copy| copy.database_id == self.to.0);
-                of_it.next().map_or(0, |copy| copy.applied_index)
-            };
-            *sites.entry(&node.site).or_default() |= applied >= index;
+            *sites.entry(&node.site).or_default() |= condition(node.id());
         }
         !sites.is_empty() && sites.values().all(|has| *has)
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
+use cluster::sites::{self, BETA};
 use cluster::trial::client;
 use cluster::{ANN, ask, mail, setup, wait};
 use dag_client::Client;
@@ -15,6 +16,7 @@ use local_cluster::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
 use tokio::task::JoinHandle;
 
+use crate::store::sent::insist;
 use crate::store::snapshots;
 
 const CALM: Duration = Duration::from_secs(60);
@@ -83,6 +85,24 @@ async fn a_small_mailbox_moves_in_a_few_commands() -> anyhow::Result<()> {
     let commands = mark()? - before;
     ensure!(commands <= 8, "the move took {commands} commands");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_that_waits_for_a_site_does_not_hold_up_the_next() -> anyhow::Result<()> {
+    let mut cluster = Scratch::shape("two-site-witness").formed().await?;
+    sites::fill(&cluster)?;
+    let addresses = [1, 2, 3].map(|number| format!("user{number}@example.org"));
+    cluster.kill_all(&BETA.names())?;
+    for address in &addresses {
+        insist(&cluster, &format!("mailbox create {address} --db DB1"))?;
+        insist(&cluster, &format!("mailbox move {address} --to DB2 --no-wait"))?;
+    }
+    let have_arrived =
+        || Ok(ask::items(&ask::json(&cluster, "mailbox list --db DB2")?).count() == 3);
+    ask::eventually("all mailboxes are served by DB2", CALM, have_arrived)?;
+    cluster.restart(&BETA.names()).await?;
+    insist(&cluster, &format!("mailbox move {} --to DB2", sites::ANNA))?;
+    remove_when_empty(&cluster, "DB1").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -230,6 +250,25 @@ async fn database_lost() -> anyhow::Result<()> {
     cluster.dagctl(["db", "remove", "DB1", "--skip", "copies-readable", "--timeout", "60"])?;
     ask::wait_healthy(&cluster, CALM)?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_database_is_removed_while_the_witness_leads() -> anyhow::Result<()> {
+    let mut cluster = setup::with_databases(Scratch::shape("two-servers"), "DB1 DB2").await?;
+    cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
+    let snapshot = ask::json(&cluster, "snapshot create DB1")?;
+    let snapshot = snapshot["snapshot_id"].as_str().context("a snapshot has an id")?;
+    delete_old_logs(&mut cluster).await?;
+    insist(&cluster, &format!("db restore DB1 --from-snapshot {snapshot} --to DB2 --apply"))?;
+    // The witness wins the election because n2 has missed an entry.
+    cluster.kill("n2")?;
+    insist(&cluster, "dag set --snapshot-every 0")?;
+    cluster.kill("n1")?;
+    cluster.restart(&["n2".into()]).await?;
+    ask::eventually("the witness leads", CALM, || Ok(ask::control_leader(&cluster)? == "w"))?;
+    cluster.restart(&["n1".into()]).await?;
+    ask::json(&cluster, "db remove DB1 --skip copies-readable --timeout 60")?;
+    ask::wait_healthy(&cluster, CALM).map(drop)
 }
 
 /// "Old logs" of DB1, deleted on every node by somebody who needed room.
