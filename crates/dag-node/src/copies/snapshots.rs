@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use active_manager::control::command::SnapshotNote;
 use dag_api::{Problem, Reason};
@@ -32,6 +32,7 @@ use tokio::sync::watch;
 
 use crate::access::Caller;
 use crate::cluster::notes::Notes;
+use crate::cluster::reports::STALE;
 use crate::copies::seeds::giver;
 use crate::node::Node;
 use mounts::Mounts;
@@ -223,6 +224,7 @@ impl Snapshots {
         read: impl FnMut(u64) + Send,
     ) -> Result<SnapshotManifest, Problem> {
         check_fit(node, wish.database)?;
+        catch_up(node, wish.database).await?;
         self.take_of_open(node, wish, read).await
     }
 
@@ -464,6 +466,27 @@ fn check_fit(node: &Node, database: DatabaseId) -> Result<(), Problem> {
     let Some(why) = giver::unfit(node, database) else { return Ok(()) };
     let text = format!("check snapshot-copy failed: {why}; choose another node with --node");
     Err(Problem::new(Reason::CheckFailed, text).check("snapshot-copy").database(database))
+}
+
+/// Waits until this copy has what the active one has acknowledged, because a passive copy applies entries a moment later.
+/// Without an active copy, the snapshot has what this one has.
+async fn catch_up(node: &Node, database: DatabaseId) -> Result<(), Problem> {
+    const PATIENCE: Duration = Duration::from_secs(30);
+    node.ask_all(STALE).await;
+    let report = node.reports.active(database).and_then(|active| node.reports.of(active));
+    let copies = report.iter().flat_map(|it| it.copies_of(database));
+    let Some(wanted) = copies.map(|it| it.applied_index).max() else { return Ok(()) };
+    let (group, end) = (node.group(database)?, Instant::now() + PATIENCE);
+    while group.status().applied.is_none_or(|at| at.index < wanted) {
+        if Instant::now() >= end {
+            let text = "check snapshot-copy failed: it is behind the active copy; choose another node with --node";
+            return Err(Problem::new(Reason::CheckFailed, text)
+                .check("snapshot-copy")
+                .database(database));
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    Ok(())
 }
 
 /// A checkpoint flushes the state, and before any flush the log is durable.
