@@ -177,7 +177,13 @@ impl Case<'_> {
             Loss::Nothing => format!("{what}, which loses no mail"),
             Loss::After(time) => {
                 let age = span(Millis(self.reports.at_ms).saturating_sub(time));
-                format!("{what}, which has all mail up to {age} ago")
+                let moves = match source {
+                    Source::Snapshot => {
+                        ", except for mailboxes that were moved into the database since"
+                    }
+                    _ => "",
+                };
+                format!("{what}, which has all mail up to {age} ago{moves}")
             }
             Loss::Unknown if source == Source::Nodes => format!("{what}, which may have more mail"),
             Loss::Unknown => format!("{what}, which may lose mail"),

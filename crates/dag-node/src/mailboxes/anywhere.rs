@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use dag_api::admin::v1::ProposeCommandRequest;
 use dag_api::{Problem, Reason, Retry};
-use dag_types::{DagVersion, DatabaseId};
-use mailbox::command::StageChunk;
+use dag_types::{DagVersion, DatabaseId, MailboxId};
+use mailbox::command::{CreateMailbox, StageChunk};
+use mailbox::records::MailboxSettings;
 use mailbox::{Operation, Outcome, Response};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -120,6 +121,26 @@ impl Anywhere {
             outcome => Some(Ok(outcome)),
         });
         answer.ok_or_else(|| unreadable(database))
+    }
+
+    /// The command that replaces a lost mailbox with an empty one. It has the DAG's defaults, as a new mailbox does.
+    pub fn recreation(
+        &self,
+        id: MailboxId,
+        addresses: Vec<String>,
+        is_held: bool,
+    ) -> CreateMailbox {
+        let defaults =
+            self.node.control().map(|it| (it.settings.retention_ms, it.settings.quota_bytes));
+        let (retention_ms, quota_bytes) = defaults.unwrap_or_default();
+        let settings = MailboxSettings {
+            retention_ms,
+            quota_bytes,
+            litigation_hold: is_held,
+            ..Default::default()
+        };
+        let settings = Some(settings).filter(|it| *it != MailboxSettings::default());
+        CreateMailbox { settings, ..CreateMailbox::new(id, addresses) }
     }
 
     /// Refuses where a node could not read commands and orders that change mailboxes as a whole.

@@ -16,8 +16,7 @@ use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
 use directory::holds::{self, ConfirmHolds, SetHolds};
 use directory::{MailboxRecord, Order, moves, stamps};
-use mailbox::command::{CreateMailbox, SettingsChange, UndeleteMailbox, UpdateMailbox, id_bytes};
-use mailbox::records::MailboxSettings;
+use mailbox::command::{SettingsChange, UndeleteMailbox, UpdateMailbox, id_bytes};
 use mailbox::{Operation, query};
 use replication::Group;
 use tokio::time::Instant;
@@ -150,10 +149,9 @@ fn differences(
 /// The database may have gone back to before the mailbox was created or undeleted.
 async fn put_back(anywhere: &Anywhere, record: &MailboxRecord) -> Result<(), Problem> {
     let (id, database) = (record.id(), record.database());
-    let settings = Some(MailboxSettings { litigation_hold: true, ..MailboxSettings::default() });
-    let create = CreateMailbox::new(id, record.texts().map(String::from).collect());
+    let create = anywhere.recreation(id, record.texts().map(String::from).collect(), true);
     let hold = SettingsChange { litigation_hold: Some(true), ..SettingsChange::default() };
-    anywhere.unless_moving(database, CreateMailbox { settings, ..create }).await?;
+    anywhere.unless_moving(database, create).await?;
     anywhere.unless_moving(database, UndeleteMailbox::new(id)).await?;
     anywhere.unless_moving(database, UpdateMailbox::new(id, hold)).await?;
     tracing::info!(db = %database, "put a litigation hold back");

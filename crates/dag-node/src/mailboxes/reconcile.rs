@@ -28,7 +28,7 @@ use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
 use directory::merge::OldEntry;
 use directory::{MailboxRecord, moves, stamps};
-use mailbox::command::{ChangeAddresses, CreateMailbox, DeleteMailbox, UndeleteMailbox};
+use mailbox::command::{ChangeAddresses, DeleteMailbox, UndeleteMailbox};
 use mailbox::{Operation, Outcome, query};
 use replication::Group;
 use tokio::time::Instant;
@@ -270,7 +270,9 @@ async fn mend(
     difference: &Difference,
 ) -> Result<(), Problem> {
     let operation: Operation = match difference {
-        Difference::Missing { addresses } => CreateMailbox::new(mailbox, addresses.clone()).into(),
+        Difference::Missing { addresses } => {
+            anywhere.recreation(mailbox, addresses.clone(), false).into()
+        }
         Difference::Addresses { add } => {
             ChangeAddresses::new(mailbox, add.clone(), Vec::new()).into()
         }

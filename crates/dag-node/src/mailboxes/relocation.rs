@@ -32,7 +32,6 @@ use mailbox::command::{
 };
 use mailbox::limits::SWEEP_ROWS;
 use mailbox::query::{self, ChangedRows, Shipment};
-use mailbox::records::MailboxSettings;
 use mailbox::{Operation, Outcome, keys};
 use replication::Group;
 use seeding::snapshot::SnapshotId;
@@ -273,10 +272,9 @@ impl<'a> Relocation<'a> {
         match then.filter(|mailbox| mailbox.deleted.is_none()) {
             None => {
                 self.purge(self.to, 0).await?;
-                let create = CreateMailbox::new(self.mailbox, addresses);
-                let hold = MailboxSettings { litigation_hold: true, ..MailboxSettings::default() };
-                let settings = self.node.has_recorded_hold(self.mailbox)?.then_some(hold);
-                let create = CreateMailbox { move_id: self.id, settings, ..create };
+                let is_held = self.node.has_recorded_hold(self.mailbox)?;
+                let create = self.anywhere.recreation(self.mailbox, addresses, is_held);
+                let create = CreateMailbox { move_id: self.id, ..create };
                 match self.anywhere.mailbox(self.to, create.into(), by()).await? {
                     (Outcome::Rejected(refused), _)
                         if refused.reason() != mailbox::Reason::MailboxExists =>

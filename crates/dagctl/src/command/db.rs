@@ -1,5 +1,6 @@
 //! `dagctl db`: mailbox databases.
 
+mod arrivals;
 pub(super) mod bulk;
 mod compress;
 mod deep;

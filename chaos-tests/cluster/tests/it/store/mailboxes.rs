@@ -253,6 +253,36 @@ async fn database_lost() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_names_the_mailboxes_that_it_empties() -> anyhow::Result<()> {
+    let mut cluster = setup::with_databases(Scratch::shape("three-node"), "DB1 DB2").await?;
+    let mail = client(&cluster, CALM)?;
+    ask::json(&cluster, "dag set --retention 14")?;
+    ask::json(&cluster, &format!("mailbox create {ANN} --db DB2"))?;
+    deliver_one(&mail, "old", ANN, mixed(1)).await?;
+    let take = |database| {
+        let taken = ask::json(&cluster, &format!("snapshot create {database}"))?;
+        anyhow::Ok(taken["snapshot_id"].as_str().context("a snapshot has an id")?.to_owned())
+    };
+    let (new_home, old_home) = (take("DB1")?, take("DB2")?);
+    ask::json(&cluster, &format!("mailbox move {ANN} --to DB1"))?;
+    delete_old_logs(&mut cluster).await?;
+    let is_mounted = |copy: &serde_json::Value| copy["status"] == "Mounted";
+    ask::wait_for(&cluster, "the directory", CALM, |it| {
+        ask::copies(it, "directory").any(is_mounted)
+    })?;
+    let restore = format!("db restore DB1 --from-snapshot {new_home} --timeout 60");
+    for option in ["--to DB2", "--plan", "--apply"] {
+        let (_, words) = snapshots::ended(&cluster, &format!("{restore} {option}"))?;
+        ensure!(words.contains(&format!("{ANN}, from DB2")), "{option}: {words}");
+    }
+    insist(&cluster, &format!("mail restore {ANN} --from-snapshot {old_home}"))?;
+    ensure!(mail.inbox(ANN).await?.exists == 1);
+    let settings = mail.mailbox(ANN).await?.settings.unwrap_or_default();
+    ensure!(settings.retention_ms == 14 * 86_400_000, "{settings:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restored_database_is_removed_while_the_witness_leads() -> anyhow::Result<()> {
     let mut cluster = setup::with_databases(Scratch::shape("two-servers"), "DB1 DB2").await?;
     cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{Change, ChangeArgs, Object};
+use crate::command::db::arrivals::{self, Arrival};
 use crate::command::db::reform_all;
 use crate::command::db::reform_source::SourceFindings;
 use crate::exit::Exit;
@@ -75,6 +76,8 @@ pub(super) struct Forming {
     pub(super) token: String,
     /// The sources that lose less, for people.
     pub(super) better_sources: Vec<String>,
+    /// The mailboxes that were moved into the database too late to be in its source; null: not known.
+    pub(super) emptied_mailboxes: Option<Vec<Arrival>>,
     /// Null if the source was not read.
     source: Option<SourceFindings>,
     /// For people: when the snapshot was taken that it goes on from.
@@ -108,14 +111,20 @@ impl Object for Forming {
 
     fn headline(&self) -> String {
         let Self { database, generation, verdict, verdict_reason, .. } = self;
-        let better =
-            if self.formed { String::new() } else { self.caveat() + &lines(&self.better_sources) };
+        let emptied = match self.verdict == "ZERO" || self.no_loss_found {
+            true => String::new(),
+            false => arrivals::lines(self.emptied_mailboxes.as_deref()),
+        };
+        let better = match self.formed {
+            true => emptied,
+            false => emptied + &self.caveat() + &lines(&self.better_sources),
+        };
         let source = self.source.as_ref().map(SourceFindings::lines).unwrap_or_default();
         match (&self.taken, self.formed) {
             (Some(taken), true) => {
                 format!(
                     "{database} was restored to its state at {taken}; its other copies are \
-                     reseeded from it"
+                     reseeded from it{better}"
                 )
             }
             (Some(taken), false) => {
@@ -194,6 +203,10 @@ async fn run_one(
         true => change.object.better_sources = better(&status, &database, Source::Salvage, None),
         false => change.object.compare(&status),
     }
+    if change.object.emptied_mailboxes.is_none() {
+        change.object.emptied_mailboxes =
+            arrivals::since(answer.missing_after_ms, &database, &status, admin).await;
+    }
     let again = format!("dagctl db {verb} {database}");
     change.apply = format!("{again} --apply {}", answer.token);
     change.look = format!("{again} --plan");
@@ -246,6 +259,7 @@ pub(super) fn change(
         missing: names.list(&answer.missing),
         token: answer.token.clone(),
         better_sources: Vec::new(),
+        emptied_mailboxes: (answer.verdict() == LossVerdict::Zero).then(Vec::new),
         source: answer.source.as_ref().map(SourceFindings::of),
         taken: None,
     };

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, plan_result};
+use crate::command::db::arrivals::{self, Arrival};
 use crate::command::db::reform;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -61,6 +62,8 @@ struct Restored {
     applied: bool,
     /// The sources that lose less, for people.
     better_sources: Vec<String>,
+    /// The mailboxes that were moved into the database after the snapshot; null: not known.
+    emptied_mailboxes: Option<Vec<Arrival>>,
 }
 
 /// Shows what would come back, or brings it.
@@ -90,7 +93,9 @@ pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
         };
         insist(&holder, &what, &request, Client::restore_database).await
     };
-    let better_sources = better_than(&snapshot, &admin.get_status().await?);
+    let status = admin.get_status().await?;
+    let better_sources = better_than(&snapshot, &status);
+    let emptied_mailboxes = emptied_by(&snapshot, &status, admin).await;
     let state = ask(!args.apply).await?;
     let left = |state: &RestoreDatabaseResponse| {
         let joint = if state.trouble.is_empty() { "" } else { "; " };
@@ -107,6 +112,7 @@ pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
         waiting_mailboxes: state.waiting,
         applied: args.apply,
         better_sources,
+        emptied_mailboxes,
     };
     form.print(&restored, page)?;
     if args.apply {
@@ -133,6 +139,15 @@ async fn from_backup(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
 fn better_than(snapshot: &Snapshot, status: &GetStatusResponse) -> Vec<String> {
     let taken = snapshot.take_time.as_ref().map(millis);
     better(status, &snapshot.database_name, Source::Snapshot, taken)
+}
+
+async fn emptied_by(
+    snapshot: &Snapshot,
+    status: &GetStatusResponse,
+    admin: &Admin,
+) -> Option<Vec<Arrival>> {
+    let taken_ms = millis(snapshot.take_time.as_ref()?);
+    arrivals::since(taken_ms, &snapshot.database_name, status, admin).await
 }
 
 fn taken(snapshot: &Snapshot) -> Option<String> {
@@ -164,6 +179,7 @@ async fn in_place(
     let status = admin.get_status().await?;
     let mut change = reform::change(database, &plan, &Names::of(&status));
     change.object.better_sources = better_than(snapshot, &status);
+    change.object.emptied_mailboxes = emptied_by(snapshot, &status, admin).await;
     change.object.taken = Some(taken(snapshot).unwrap_or_else(|| "an unknown time".into()));
     change.apply = format!("dagctl db restore {database} --from-snapshot {id} --apply");
     change.look = format!("dagctl copies {database}");
@@ -178,13 +194,16 @@ async fn in_place(
 fn page(restored: &Restored) -> String {
     let taken = restored.taken.as_deref().unwrap_or("an unknown time");
     let Restored { database, to, waiting_mailboxes, .. } = restored;
+    let emptied = arrivals::lines(restored.emptied_mailboxes.as_deref());
     match restored.applied {
         true => {
-            format!("The mailboxes of {database} were restored to {to}, as they were at {taken}")
+            format!(
+                "The mailboxes of {database} were restored to {to}, as they were at {taken}{emptied}"
+            )
         }
         false => format!(
             "Nothing was changed. {waiting_mailboxes} mailboxes of {database} would be restored \
-             to {to} as they were at {taken}; all later messages and changes would be lost\n{}{}",
+             to {to} as they were at {taken}; all later messages and changes would be lost{emptied}\n{}{}",
             dag_admin::plan::RIGHTS_RETURN,
             lines(&restored.better_sources)
         ),
