@@ -10,6 +10,7 @@ use dag_admin::failure::Result;
 use dag_api::admin::v1::GetSettingsRequest;
 use dag_types::MailboxId;
 use futures::stream::{self, FuturesUnordered, StreamExt as _};
+use mailbox::records::MailboxSettings;
 use tokio::sync::Semaphore;
 
 use super::holding;
@@ -110,7 +111,7 @@ impl Job<'_> {
             job: self,
             highest,
             latest: self.latest(report).await?,
-            retention_ms: self.retention_ms().await?,
+            defaults: self.defaults().await?,
             progress,
             in_flight: Semaphore::new(IN_FLIGHT_BYTES),
         };
@@ -188,11 +189,13 @@ impl Job<'_> {
         Ok(points)
     }
 
-    async fn retention_ms(&self) -> Result<u64> {
+    async fn defaults(&self) -> Result<MailboxSettings> {
         let (admin, request) = (self.service.admin(), GetSettingsRequest {});
         let response =
             admin.ask("Cannot read the settings.", &request, Client::get_settings).await?;
-        Ok(response.settings.unwrap_or_default().retention_ms())
+        let settings = response.settings.unwrap_or_default();
+        let (retention_ms, quota_bytes) = (settings.retention_ms(), settings.quota_bytes());
+        Ok(MailboxSettings { retention_ms, quota_bytes, ..MailboxSettings::default() })
     }
 }
 

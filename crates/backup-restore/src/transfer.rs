@@ -45,8 +45,8 @@ pub(crate) struct Context<'a> {
     pub highest: Highest,
     /// The later points whose holds stay, each with the view of the repository that has it.
     pub latest: Vec<(Repository, Point)>,
-    /// The retention period of a mailbox that has no saved settings.
-    pub retention_ms: u64,
+    /// For a mailbox that has no saved settings.
+    pub defaults: MailboxSettings,
     pub progress: &'a dyn Fn(Event<'_>),
     pub in_flight: Semaphore,
 }
@@ -185,8 +185,7 @@ impl<'a> Transfer<'a> {
     async fn fill(&self, mut attempt: u64, restored: &mut Restored) -> Result<(), Fault> {
         let mailbox = self.task.mailbox;
         let how = self.preparation(restored).await?;
-        let retention_ms = self.context.retention_ms;
-        let mut settings = MailboxSettings { retention_ms, ..MailboxSettings::default() };
+        let mut settings = self.context.defaults.clone();
         if let Some(state) = &mailbox.state {
             let adopted = async {
                 let (outgoing, bodies) = self.read(state, how.clone()).await?;

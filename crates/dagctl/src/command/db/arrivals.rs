@@ -59,5 +59,5 @@ pub(super) fn lines(arrivals: Option<&[Arrival]>) -> String {
     if arrivals.len() > NAMED_MAX {
         text += &format!("\n  and {} more, which `-o json` lists", arrivals.len() - NAMED_MAX);
     }
-    text + "\n`dagctl mail restore` gets their mail from the backup, or from a snapshot of the database that they left."
+    text + "\n`dagctl mail restore` gets their mail from a snapshot of the database that they left, or from the backup with `--at` and a time before the loss."
 }
