@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use active_manager::control::ReplicaRecord;
-use dag_types::{DagVersion, DatabaseId, NodeId, ReplicaId};
+use dag_types::{DagVersion, DatabaseId, LogId, NodeId, ReplicaId};
 
 use crate::operator::running;
 use crate::seeds::Wished;
@@ -24,6 +24,8 @@ const DIFFERING_MAX: usize = 6;
 const ROUND_MS: u64 = 5_000;
 /// How long a seed that was asked for may take to begin.
 const BEGIN_MS: u64 = 1_000;
+/// How far a copy may be behind an active one that keeps writing.
+const PACE_MS: u64 = 1_000;
 /// How long one step may take.
 const STEP_MS: u64 = 80_000;
 
@@ -57,7 +59,8 @@ pub fn heal(world: &mut World) -> bool {
         return false;
     }
     for database in databases(world).collect::<Vec<_>>() {
-        if !world.until(SERVE_MS, |world| is_level(world, database)) {
+        if !world.until(SERVE_MS, |world| is_level(world, database)) && !keeps_pace(world, database)
+        {
             let how = standing(world, database);
             world.find(format!("L3: copies of database {database} do not catch up: {how}"));
             return false;
@@ -260,8 +263,21 @@ where
 
 /// Whether a copy serves, and all copies that should hold the database hold what it holds.
 pub fn is_level(world: &World, database: DatabaseId) -> bool {
-    let Some(leader) = world.serving(database) else { return false };
-    let last = world.nodes[&leader].group(database).and_then(|group| group.last());
+    last_entry(world, database).is_some_and(|last| all_have_applied(world, database, last))
+}
+
+/// A passive copy learns of a commit with the next entry. While clients write without a pause, the copies are therefore
+/// never level, but each applies the active copy's last entry a moment later.
+fn keeps_pace(world: &mut World, database: DatabaseId) -> bool {
+    last_entry(world, database)
+        .is_some_and(|last| world.until(PACE_MS, |world| all_have_applied(world, database, last)))
+}
+
+fn last_entry(world: &World, database: DatabaseId) -> Option<LogId> {
+    world.nodes[&world.serving(database)?].group(database)?.last()
+}
+
+fn all_have_applied(world: &World, database: DatabaseId, last: LogId) -> bool {
     let Some(state) = world.control() else { return false };
     let record = state.database(database);
     record.is_some_and(|record| {
@@ -269,7 +285,7 @@ pub fn is_level(world: &World, database: DatabaseId) -> bool {
             let node = copy.node().0;
             let level = || {
                 let group = world.nodes[&node].group(database);
-                group.is_some_and(|group| group.status().applied >= last)
+                group.is_some_and(|group| group.status().applied >= Some(last))
             };
             world.failed.contains_key(&(node, database)) || level()
         })
