@@ -27,6 +27,7 @@ async fn the_mailboxes_of_a_lost_database_are_restored_into_another() -> anyhow:
         0,
         "",
     )?;
+    ask::json(&cluster, "dag set --quota 1GB")?;
     ask::json(&cluster, "mailbox create dan@example.org --db DB1")?;
     ask::json(&cluster, &format!("mailbox delete {CAT}"))?;
     ask::json(&cluster, &format!("mailbox move {BOB} --to DB2"))?;
@@ -52,6 +53,8 @@ async fn the_mailboxes_of_a_lost_database_are_restored_into_another() -> anyhow:
     cluster.restart(&["n3".to_owned()]).await?;
     ensure!(deliver(&mail, "new", ANN).await? > lost_uid);
     deliver(&mail, "new", "dan@example.org").await?;
+    let settings = mail.mailbox("dan@example.org").await?.settings.unwrap_or_default();
+    ensure!(settings.quota_bytes == 1_000_000_000, "{settings:?}");
     ann.expect(&mail, &["held", "new"]).await?;
     ensure!(crate::operations::users::admits(&mail, ANN, "after the point").await?);
     bob.expect(&mail, &[]).await?;
