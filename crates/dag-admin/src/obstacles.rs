@@ -1,6 +1,9 @@
 //! What a command waits for: a database without a majority, a control group without a leader, nodes
-//! that have just started.
+//! that have just started, a full disk.
 
+use std::collections::BTreeSet;
+
+use dag_api::Reason;
 use dag_api::admin::v1::{Database, GetStatusResponse, NodeState};
 
 use crate::names::Names;
@@ -34,6 +37,12 @@ pub fn obstacles(status: &GetStatusResponse) -> Vec<String> {
     found.extend(told.map(|database| without_active(status, database, &names)));
     if let Some(more) = stopped.count().checked_sub(TOLD).filter(|more| *more > 0) {
         found.push(format!("{more} more databases have no active copy"));
+    }
+    let full = status.warnings.iter().filter(|it| it.code == Reason::DiskLow.as_str());
+    let full: BTreeSet<u64> = full.map(|it| it.node_id).collect();
+    if !full.is_empty() {
+        let nodes = names.list(&Vec::from_iter(full)).join(", ");
+        found.push(format!("{nodes}: the disk has less free space than its reserve"));
     }
     found
 }

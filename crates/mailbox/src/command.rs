@@ -322,6 +322,10 @@ pub struct CreateMailbox {
     /// The attempt of a move that makes it, because there is nothing to bring; 0: none does.
     #[prost(uint64, tag = "4")]
     pub move_id: u64,
+    /// Unless this is 0, it replaces a lost mailbox with the same id, and its counters
+    /// [jump](crate::lost_numbers) with this random part.
+    #[prost(uint32, tag = "5")]
+    pub jump: u32,
 }
 
 /// Marks a mailbox as deleted: it answers nothing any more, and its rows stay until retention ends.
@@ -715,7 +719,7 @@ impl UidRange {
 impl CreateMailbox {
     /// A mailbox with the id that the directory reserved.
     pub fn new(mailbox: MailboxId, addresses: Vec<String>) -> Self {
-        Self { mailbox_id: id_bytes(mailbox), addresses, settings: None, move_id: 0 }
+        Self { mailbox_id: id_bytes(mailbox), addresses, settings: None, move_id: 0, jump: 0 }
     }
 }
 

@@ -140,7 +140,10 @@ impl Anywhere {
             ..Default::default()
         };
         let settings = Some(settings).filter(|it| *it != MailboxSettings::default());
-        CreateMailbox { settings, ..CreateMailbox::new(id, addresses) }
+        // Clients still know the EMAILIDs and mod-sequences of the lost one.
+        let can_jump = self.node.check_dag_version(DagVersion::PROPERTIES).is_ok();
+        let jump = if can_jump { self.node.random() as u32 | 1 } else { 0 };
+        CreateMailbox { settings, jump, ..CreateMailbox::new(id, addresses) }
     }
 
     /// Refuses where a node could not read commands and orders that change mailboxes as a whole.
@@ -188,7 +191,9 @@ impl Anywhere {
                         problem.reason.retry(),
                         Retry::Elsewhere | Retry::Later | Retry::SameId
                     );
-                    if !again || Instant::now() + PAUSE >= deadline {
+                    // Only an operator can make room, so the caller has to learn of it.
+                    let is_full = problem.reason == Reason::DiskLow;
+                    if !again || is_full || Instant::now() + PAUSE >= deadline {
                         return Err(problem);
                     }
                 }

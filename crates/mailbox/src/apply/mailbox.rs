@@ -12,7 +12,7 @@ use crate::records::{MailboxRecord, MailboxSettings, Marker};
 use crate::response::{MailboxCreated, MailboxDeleted, MailboxUpdated, Reason, Rejection};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
-use crate::{keys, limits};
+use crate::{keys, limits, lost_numbers};
 
 pub(super) fn create<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
@@ -37,6 +37,9 @@ pub(super) fn create<V: MailboxView>(
         transaction.insert(keys::address(id, &address), &Marker {});
     }
     transaction.database.mailboxes += 1;
+    if command.jump != 0 {
+        lost_numbers::jump_mailbox(transaction, id, mailbox, command.jump)?;
+    }
     Ok(MailboxCreated { inbox })
 }
 

@@ -159,6 +159,7 @@ impl Operation {
     /// Whether it has a field, or brings a row, that came with properties.
     fn needs_properties(&self) -> bool {
         match self {
+            Self::CreateMailbox(create) => create.jump != 0,
             Self::DeleteMailbox(delete) => delete.despite_hold,
             Self::AdoptRows(adopt) => adopt.rows.iter().any(|row| is_since_properties(&row.key)),
             Self::ReadHistories(read) => !read.emails.is_empty(),

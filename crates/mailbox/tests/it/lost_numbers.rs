@@ -1,7 +1,9 @@
 //! After a loss no number names anything else than before (RFC 9051 2.3.1.1, RFC 7162 3.1).
 
 use dag_types::{MailboxId, Millis};
-use mailbox::command::{FlagAction, JumpDatabase, JumpMailbox, StoreFlags, id_bytes};
+use mailbox::command::{
+    CreateMailbox, FlagAction, JumpDatabase, JumpMailbox, StoreFlags, id_bytes,
+};
 use mailbox::lost_numbers::jump;
 use mailbox::query::{self, ChangesSince, FeedPosition, FolderChanges, MessageFilter, Search};
 use mailbox::{Command, Outcome};
@@ -62,6 +64,17 @@ fn what_was_lost_and_what_comes_next_share_no_number() {
         panic!("it was told that number after the loss")
     };
     assert_eq!(told.changes.len(), 1);
+}
+
+#[test]
+fn a_recreated_mailbox_shares_no_number_with_the_lost_one() {
+    let mut lost = anna_and_ben();
+    let gone = lost.append(append(ANNA, INBOX, "gone"));
+    let mut world = World::default();
+    world.run(CreateMailbox { jump: 7, ..CreateMailbox::new(id(ANNA), Vec::new()) });
+    let new = world.append(append(ANNA, INBOX, "new"));
+    assert!(new.email_id > gone.email_id && new.modseq > gone.modseq, "{new:?}");
+    assert!(matches!(changes(&world, gone.modseq), ChangesSince::TooOld { .. }));
 }
 
 #[test]

@@ -259,6 +259,7 @@ async fn a_restore_names_the_mailboxes_that_it_empties() -> anyhow::Result<()> {
     ask::json(&cluster, "dag set --retention 14")?;
     ask::json(&cluster, &format!("mailbox create {ANN} --db DB2"))?;
     deliver_one(&mail, "old", ANN, mixed(1)).await?;
+    let known = mail.inbox(ANN).await?.highest_modseq;
     let take = |database| {
         let taken = ask::json(&cluster, &format!("snapshot create {database}"))?;
         anyhow::Ok(taken["snapshot_id"].as_str().context("a snapshot has an id")?.to_owned())
@@ -276,7 +277,8 @@ async fn a_restore_names_the_mailboxes_that_it_empties() -> anyhow::Result<()> {
         ensure!(words.contains(&format!("{ANN}, from DB2")), "{option}: {words}");
     }
     insist(&cluster, &format!("mail restore {ANN} --from-snapshot {old_home}"))?;
-    ensure!(mail.inbox(ANN).await?.exists == 1);
+    let inbox = mail.inbox(ANN).await?;
+    ensure!(inbox.exists == 1 && inbox.highest_modseq > known + (1 << 40), "{inbox:?}");
     let settings = mail.mailbox(ANN).await?.settings.unwrap_or_default();
     ensure!(settings.retention_ms == 14 * 86_400_000, "{settings:?}");
     Ok(())

@@ -1,4 +1,4 @@
-//! Restores that cannot finish at first, because a mailbox's backup is damaged.
+//! Restores that cannot finish at first, because a mailbox's backup is damaged or a disk is full.
 
 use cluster::front::{Front, Wire};
 
@@ -9,6 +9,22 @@ const MESSAGE: &str = "Subject: held\r\n\r\nText.";
 /// The reply to a recipient.
 fn recipient(front: &Front, address: &str) -> anyhow::Result<String> {
     Wire::lmtp(front.host)?.codes(&format!("MAIL FROM:<>\r\nRCPT TO:<{address}>"), 2)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_onto_a_full_disk_says_so_and_resumes_when_there_is_room() -> anyhow::Result<()> {
+    let (old, mail) = filled_dag().await?;
+    let (backup, saved) = (Backup::init(&old)?, Contents::read(&mail, ANN).await?);
+    backup.once()?;
+    let mut new = Scratch::shape("single-node").set("budget.disk_reserve=1024TiB").up().await?;
+    let ran = run(&backup, &new, "dag restore --apply --timeout 10")?;
+    let told = "n1: the disk has less free space than its reserve";
+    ensure!(ran.code != Some(0) && ran.errors.contains(told), "{ran:#?}");
+    ensure!(ran.errors.contains("DISK_LOW"), "{ran:#?}");
+    new.set(&"budget.disk_reserve=1MiB".parse()?)?;
+    cluster::node::crash_all(&mut new).await?;
+    run(&backup, &new, "dag restore --apply")?.expect(0, "")?;
+    saved.expect(&client(&new, CALM)?, &[]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
