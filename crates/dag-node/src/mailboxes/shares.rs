@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dag_api::Problem;
-use dag_types::{DagVersion, DatabaseId};
+use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::Order;
 use directory::shares::{self, Entry, IndexShares};
 use mailbox::keys::table;
@@ -62,6 +62,23 @@ pub(super) async fn compare(
         anywhere.directory(Order::IndexShares(order), Instant::now() + STEP).await?;
     }
     Ok(unused)
+}
+
+/// Writes the entries of a mailbox that is being restored, so that its folders are listed as soon as it is back.
+pub(super) async fn index(anywhere: &Anywhere, view: Arc<dyn StateRead>, id: MailboxId) {
+    let start = [&[table::RIGHTS][..], &id.0].concat();
+    let read = move || query::list_rights(&View(&*view), &start);
+    let Some(Ok(page)) = anywhere.node().blocking(read).await else { return };
+    let own = page.items.iter().take_while(|(owner, _)| *owner == id);
+    let entries = own.flat_map(|(_, rights)| &rights.entries);
+    let entries: BTreeSet<Entry> =
+        entries.filter_map(|it| shares::entry(&it.identifier, id)).take(CHANGED).collect();
+    if !entries.is_empty() && anywhere.node().check_dag_version(DagVersion::PROPERTIES).is_ok() {
+        let add = entries.iter().map(|entry| Bytes::copy_from_slice(entry)).collect();
+        let order = Order::IndexShares(IndexShares { add, remove: Vec::new() });
+        // If this fails, the next comparison adds them.
+        drop(anywhere.directory(order, Instant::now() + STEP).await);
+    }
 }
 
 /// The entries that are missing, and those without a right.

@@ -3,8 +3,6 @@
 mod dovecot;
 mod rights;
 
-use std::time::Duration;
-
 use anyhow::ensure;
 use cluster::front::{Front, Wire};
 use cluster::mail::purge;
@@ -155,12 +153,9 @@ async fn a_restored_mailbox_is_shared_again_and_accounts_keep_their_groups() -> 
     backup.once()?;
     let new = Scratch::shape("single-node").up().await?;
     backup.dagctl_on(&new, "dag restore --apply")?;
-    wait::until(Duration::from_secs(60), || {
-        let shares = ask::json(&new, "mailbox share bob@example.org")?;
-        wait::expect(shares[0]["owner"] == ANN && shares[0]["rights"] == "lr", || {
-            shares.to_string()
-        })
-    })
+    let shares = ask::json(&new, "mailbox share bob@example.org")?;
+    ensure!(shares[0]["owner"] == ANN && shares[0]["rights"] == "lr", "{shares}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

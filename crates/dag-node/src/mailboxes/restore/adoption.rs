@@ -131,6 +131,8 @@ impl Restore {
         let verify = move || verify(View(&*view), (database, id), &record, &request.digest);
         let summary = self.apart(verify).await?;
         self.node.audit_done(caller, "restore from backup", &[self.audited(database, id)]).await;
+        crate::mailboxes::shares::index(&self.anywhere, self.node.group(database)?.view(), id)
+            .await;
         let adopt = AdoptMailbox {
             mailbox_id: id_bytes(id),
             record: self.node.with_recorded_hold(id, request.record)?,
