@@ -2,6 +2,7 @@
 //!
 //! | module | job |
 //! | --- | --- |
+//! | `allocator` | returns the largest buffers to the kernel at once |
 //! | `arguments` | the command line, on which a private key is rejected |
 //! | `program`, `user` | start-up, `--check` and exit codes; the user as whom files are checked |
 //! | `keys` | the warning about private keys that all users can read |
@@ -9,8 +10,9 @@
 //! | [`log`], `journal` | the log; its priorities under systemd |
 //! | [`http`] | listeners, `/metrics`, and single requests |
 //! | [`inventory`] | what nodes and gateways report about their machines |
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
+mod allocator;
 mod arguments;
 pub mod http;
 pub mod inventory;
@@ -23,6 +25,7 @@ mod program;
 mod signals;
 mod user;
 
+pub use allocator::SplitAllocator;
 pub use arguments::{parse_arguments, reject_keys};
 pub use keys::warn_about_exposed_keys;
 pub use program::{

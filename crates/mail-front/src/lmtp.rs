@@ -14,6 +14,7 @@ use dag_api::limits::MESSAGE_BYTES_MAX;
 use crate::connection::Connection;
 use crate::delivery::Envelope;
 use crate::gateway::Gateway;
+use crate::log_limit::LogLimit;
 use crate::settings::Service;
 use command::Command;
 use dots::Unstuffer;
@@ -34,14 +35,16 @@ struct Session<'a> {
 
 pub async fn serve(gateway: &Gateway, connection: &mut Connection) -> io::Result<()> {
     if !connection.is_admitted && !gateway.settings.lmtp.senders.contains(connection.peer) {
+        static WARNINGS: LogLimit = LogLimit::new();
         // A load balancer has its own address only in its health checks.
         let balancers = &gateway.settings.proxy_protocol;
         if !(balancers.listeners.contains(&Service::Lmtp)
             && balancers.from.contains(connection.peer))
+            && WARNINGS.allows()
         {
             tracing::warn!(
                 peer = %connection.peer,
-                "rejected a client that is not listed in lmtp.senders"
+                "rejected a client that is not listed in lmtp.senders; further ones are not logged for a minute"
             );
         }
         let why = format!("{} is not listed in lmtp.senders", connection.peer);

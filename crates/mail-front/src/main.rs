@@ -19,6 +19,7 @@
 //! | [`inventory`] | what the nodes compare with the other gateways |
 //! | [`folders`] | a mailbox's folders by their paths |
 //! | [`probe`] | what differs for the console's probes |
+//! | [`log_limit`] | how often strangers can cause a log line |
 //! | [`metrics`], [`web`] | `/metrics`, `/livez`, `/readyz` |
 #![forbid(unsafe_code)]
 
@@ -33,6 +34,7 @@ mod gateway;
 mod imap;
 mod inventory;
 mod lmtp;
+mod log_limit;
 mod login_result;
 mod managesieve;
 mod managesieve_words;
@@ -61,13 +63,13 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 use clap::Parser;
-use daemon::{Misconfigured, PanicPolicy, Program};
+use daemon::{Misconfigured, PanicPolicy, Program, SplitAllocator};
 
 use crate::gateway::Gateway;
 use crate::settings::Settings;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: SplitAllocator<mimalloc::MiMalloc> = SplitAllocator(mimalloc::MiMalloc);
 
 const EXAMPLES: &str = "\
 Examples:

@@ -1,26 +1,24 @@
 //! The password that opens the probe mailboxes, and no other.
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use tokio::task::block_in_place;
 
+use crate::log_limit::LogLimit;
+
 /// Failed probe logins have no growing penalty, so the password must be too long to guess.
 const CHARACTERS_MIN: usize = 16;
-/// Between two log lines about failed probe logins.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct ProbePassword {
     file: Option<PathBuf>,
-    last_warning: Mutex<Option<Instant>>,
+    warnings: LogLimit,
 }
 
 impl ProbePassword {
     pub fn open(file: Option<&Path>) -> anyhow::Result<Self> {
         file.map(read).transpose()?;
-        Ok(Self { file: file.map(Path::to_owned), last_warning: Mutex::default() })
+        Ok(Self { file: file.map(Path::to_owned), warnings: LogLimit::new() })
     }
 
     pub fn is_set(&self) -> bool {
@@ -30,9 +28,7 @@ impl ProbePassword {
     /// Reads the file each time, so that a new password applies immediately.
     pub fn accepts(&self, password: &[u8]) -> bool {
         let Err(error) = self.check(password) else { return true };
-        let mut last = self.last_warning.lock().expect("no panic while held");
-        if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
-            *last = Some(Instant::now());
+        if self.warnings.allows() {
             let error = format!("{error:#}");
             tracing::warn!(error, "rejected a probe; further ones are not logged for a minute");
         }
