@@ -59,8 +59,8 @@ async fn a_silent_port_and_half_a_handshake_are_named_and_passed_over() -> anyho
     }
     let wrong_port = format!("status --nodes {}", cluster.node("n1")?.clients);
     expect(cluster.command_as("operator", &wrong_port), 6, &["not a node's `listen.admin`"])?;
-    let unanswered =
-        ["AT RISK: ", "did not respond to this command", &format!("No status from {mute}")];
+    // Every member has responded, so the silent address belongs to none.
+    let unanswered = ["WELL: ", &format!("No status from {mute}")];
     expect(
         cluster.command_as("operator", &format!("status --nodes {mute},{live}")),
         0,

@@ -81,7 +81,8 @@ async fn node_lost() -> anyhow::Result<()> {
     ask::wait_for(&trial.cluster, "another node serves", Duration::from_secs(30), served)?;
     // A failover can end before the node is reported as unreachable. A move back is rejected in both states.
     let move_back = format!("db move DB1 --to {lost}");
-    ask::refused_by_check(&trial.cluster, &move_back, "copy-status")?;
+    ask::refused_by_check(&trial.cluster, &move_back, "copy-status")
+        .or_else(|_| ask::refused_by_check(&trial.cluster, &move_back, "reachable"))?;
     let missed = |status: &serde_json::Value| crate::store::members::misses(status, &lost);
     ask::wait_for(&trial.cluster, "the node is missed", Duration::from_secs(30), missed)?;
     ask::refused_by_check(&trial.cluster, &move_back, "reachable")?;
