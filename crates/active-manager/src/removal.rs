@@ -187,10 +187,13 @@ pub(crate) fn nothing_runs(state: &ControlState, node: NodeId) -> Check {
 /// What operations about the list of nodes are about: one of them at a time.
 pub const MEMBERS: &str = "the list of nodes";
 
+/// The name of [`queue_is_empty`].
+pub const QUEUE_IS_EMPTY: &str = "postfix-queue-empty";
+
 /// A removed server's gateway loses its roles, so the messages that wait for it would never be delivered.
 pub fn queue_is_empty(server: &str, waiting: u64) -> Check {
     let (value, limit) = (format!("{waiting} waiting"), "no mail that waits for its gateway");
-    Check::new("postfix-queue-empty", waiting == 0, value, limit).advice(format!(
+    Check::new(QUEUE_IS_EMPTY, waiting == 0, value, limit).advice(format!(
         "start the gateway on {server} and run `postqueue -f` there; the count follows within a minute"
     ))
 }

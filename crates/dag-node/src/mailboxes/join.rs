@@ -61,7 +61,9 @@ impl Node {
                 Problem::new(Reason::CheckFailed, "the target is deleted").check("target-live");
             return Err(problem.next(format!("dagctl mailbox undelete {}", target.id())));
         }
+        let scripts = move |view: View<'_>| query::list_scripts(&view, id);
         let mut response = api::JoinMailboxesResponse {
+            scripts: self.on_view(source.database(), &view, scripts).await?.len() as u64,
             source_id: source.id().to_string(),
             target_id: target.id().to_string(),
             source_addresses: source.texts().map(String::from).collect(),

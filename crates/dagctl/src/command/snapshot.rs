@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use dag_admin::admin::{get_node, members};
 use dag_admin::folders::path;
 use dag_admin::member::Member;
 use dag_admin::plan::explain_unsupported;
@@ -255,13 +256,21 @@ async fn show_all(database: Option<String>, admin: &Admin, form: Form) -> Result
     Ok(())
 }
 
-/// The copy that a snapshot is taken of: the last by preference that is passive and well.
-fn choose(status: &api::GetStatusResponse, database: &str) -> Option<u64> {
-    let of_it = || status.copies.iter().filter(|copy| copy.database_name == database);
-    let passive = of_it().filter(|copy| copy.status() == api::CopyStatus::Healthy);
-    let passive = passive.max_by_key(|copy| copy.activation_preference);
-    let alone = || of_it().find(|copy| copy.status() == api::CopyStatus::Mounted);
-    passive.or_else(alone).map(|copy| copy.node_id)
+/// The copy that a snapshot is taken of: the last by preference that is passive and well, or else the active one.
+async fn choose(status: &api::GetStatusResponse, database: &str, admin: &Admin) -> Option<u64> {
+    use api::CopyStatus::{Healthy, Mounted};
+    let of_it = status.copies.iter().filter(|copy| copy.database_name == database);
+    let mut copies: Vec<_> = of_it.filter(|it| matches!(it.status(), Healthy | Mounted)).collect();
+    copies.sort_by_key(|copy| (copy.status() == Healthy, copy.activation_preference));
+    // The status does not show yet that a node has just stopped.
+    let members = members(status);
+    for copy in copies.iter().rev() {
+        let Some(node) = members.iter().find(|it| it.id == Some(copy.node_id)) else { continue };
+        if get_node(admin.way(), &node.admin).await.is_ok() {
+            return Some(copy.node_id);
+        }
+    }
+    copies.last().map(|copy| copy.node_id)
 }
 
 async fn create(
@@ -276,12 +285,12 @@ async fn create(
     request.database_name.clone_from(&names::database(&status, &request.database_name)?.name);
     let chosen = match &node {
         Some(node) => Some(Names::of(&status).number(node)?),
-        None => choose(&status, &request.database_name),
+        None => choose(&status, &request.database_name, admin).await,
     };
     let holder = holders(admin).await?.into_iter().find(|holder| Some(holder.id) == chosen);
     let holder = holder.ok_or_else(|| {
         Failure::new(Exit::Failed, &what)
-            .why("none of its copies is known to be healthy")
+            .why("none of its copies is known to be healthy; to save one anyway, add --node")
             .next(format!("dagctl copies {}", request.database_name))
     })?;
     if plan {

@@ -143,8 +143,14 @@ async fn restore(
         .scripts
         .keys()
         .map(|name| format!("the missing script \"{name}\" is restored, and is not active."));
+    let is_empty = args.backup.from_backup && plan.folders.iter().all(|it| it.in_snapshot == 0);
+    let earlier = is_empty.then(|| {
+        "this restore point has no such messages. Choose one from before the loss with --at; \
+         `dagctl backup history` lists them."
+            .to_owned()
+    });
     let notes: Vec<String> =
-        plan.folders.iter().flat_map(FolderPlan::notes).chain(scripts).collect();
+        plan.folders.iter().flat_map(FolderPlan::notes).chain(scripts).chain(earlier).collect();
     let noted: String = notes.iter().map(|note| format!("\nNote: {note}")).collect();
     if args.plan {
         let head = if args.backup.from_backup { "IN BACKUP" } else { "IN SNAPSHOT" };

@@ -109,6 +109,8 @@ fn warnings(join: &JoinMailboxesResponse) -> Vec<String> {
     let mut warnings: Vec<String> =
         addresses.map(|it| format!("{it} no longer receives mail")).collect();
     warnings.extend(join.on_hold.then(|| "the litigation hold applies to both mailboxes".into()));
+    let scripts = format!("Sieve scripts that stay with the deleted mailbox: {}", join.scripts);
+    warnings.extend((join.scripts > 0).then_some(scripts));
     let count = join.unmerged_properties;
     warnings
         .extend((count > 0).then(|| {

@@ -3,10 +3,12 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use active_manager::removal::QUEUE_IS_EMPTY;
+use dag_admin::check::{CheckLine, check};
 use dag_admin::dag_file::DagFile;
 use dag_admin::identity::who_am_i;
 use dag_api::Reason;
-use dag_api::admin::v1::{JoinKind, JoinNodeRequest, RemoveNodeRequest};
+use dag_api::admin::v1::{JoinKind, JoinNodeRequest, NodeIdentity, RemoveNodeRequest};
 use enrolment::layout::ROOT_PREFIX;
 use serde::Serialize;
 
@@ -238,6 +240,15 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
 pub async fn remove_with_site(node: &str, reason: &str, admin: &Admin, form: Form) -> Result {
     let how = ChangeArgs { plan: false, reason: reason.into() };
     leave(RemoveArgs { node: node.into(), how }, true, admin, form).await
+}
+
+/// The checks of a node's removal that the removal of its copies does not help it to pass.
+pub async fn checks_before_site(node: &NodeIdentity, admin: &Admin) -> Result<Vec<CheckLine>> {
+    let (node_id, doing) = (node.node_id, format!("Cannot plan the removal of {}.", node.name));
+    let request =
+        RemoveNodeRequest { node_id, with_site: true, plan_only: true, ..Default::default() };
+    let answer = admin.change(&doing, ATTEMPT, &request, Client::remove_node).await?;
+    Ok(answer.checks.iter().filter(|it| it.name == QUEUE_IS_EMPTY).map(check).collect())
 }
 
 async fn leave(

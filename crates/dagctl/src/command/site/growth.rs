@@ -136,10 +136,16 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
     check_removal(&status, site, args.accept_loss)?;
     let servers = servers_of(&status, site).iter().map(|it| it.name.clone()).collect();
     let outcome = Outcome { site, servers, copies: copies_in(&status, site) };
+    let mut checks = Vec::new();
+    for server in servers_of(&status, site) {
+        checks.extend(members::checks_before_site(server, admin).await?);
+    }
     if args.how.plan {
         form.print(&outcome, |it| format!("Removing site {site} removes {it}."))?;
-        return Err(plan_result(&[], site, "be removed", &typed_command()));
+        return Err(plan_result(&checks, site, "be removed", &typed_command()));
     }
+    let cannot = format!("Cannot remove the site {site}; nothing was changed.");
+    dag_admin::check::refused(&checks, cannot).map_or(Ok(()), Err)?;
     for copy in &outcome.copies {
         let words = ["remove", copy, "--reason", &args.how.reason];
         patiently(async || seed::run(subcommand(&words)?, admin, inner(form)).await)
