@@ -161,7 +161,10 @@ impl Validity {
             tokio::select! {
                 () = self.dialer.stop.cancelled() => return None,
                 changed = self.recheck.changed() => {
-                    if changed.is_err() || self.dialer.registry.local() != self.said {
+                    // This number grows with the control log, and what was said of it stays true.
+                    let registered_at = self.said.registered_at;
+                    let local = PeerIdentity { registered_at, ..self.dialer.registry.local() };
+                    if changed.is_err() || local != self.said {
                         return None;
                     }
                     if let Err(refusal) = self.dialer.registry.admit(&self.peer) {
