@@ -17,6 +17,8 @@
 //! What is under way differs for a moment as well, so removals and the reversal of a deletion are done only where they are seen twice. And
 //! nothing is deleted where the directory itself went on from an older state: it may not know who lives here.
 //!
+//! A mailbox that is moving is left to its move, and the comparison is repeated when that has ended.
+//!
 //! Holds cannot wait for this comparison, and are put back by [`super::holds`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,6 +87,7 @@ enum Course {
 pub async fn run(node: Arc<Node>) {
     let anywhere = Anywhere::new(node.clone());
     let mut known: BTreeMap<(DatabaseId, Generation, Generation), Course> = BTreeMap::new();
+    let mut passed_over: BTreeMap<DatabaseId, Vec<MailboxId>> = BTreeMap::new();
     while !node.stopping.is_cancelled() {
         if !node.pause(LOOK).await {
             return;
@@ -101,6 +104,10 @@ pub async fn run(node: Arc<Node>) {
                 known.remove(&which);
                 continue;
             };
+            let moving = passed_over.entry(record.id()).or_default();
+            if moving.iter().any(|mailbox| has_settled(&node, *mailbox)) {
+                known.remove(&which);
+            }
             let before = match known.get(&which) {
                 Some(Course::Done) => continue,
                 Some(Course::Doubtful(_, since)) if since.elapsed() < DOUBT => continue,
@@ -108,7 +115,7 @@ pub async fn run(node: Arc<Node>) {
                 None => None,
             };
             let deletes = deletes(&control, record);
-            match compare(&anywhere, &node, &group, (before, deletes)).await {
+            match compare(&anywhere, &node, &group, (before, deletes), moving).await {
                 Ok(doubtful) if before.is_some() || doubtful.is_empty() => {
                     known.insert(which, Course::Done);
                 }
@@ -128,6 +135,11 @@ fn serving(node: &Node, database: DatabaseId) -> Option<Group> {
     node.group(database).ok().filter(|group| group.serving().is_ok())
 }
 
+fn has_settled(node: &Node, mailbox: MailboxId) -> bool {
+    let directory = node.group(DatabaseId::DIRECTORY).map(|group| group.view());
+    directory.is_ok_and(|it| matches!(moves::of(&View(&*it), &mailbox.0), Ok(None)))
+}
+
 fn directory_generation(control: &ControlState) -> Generation {
     control.database(DatabaseId::DIRECTORY).map_or(Generation::FIRST, DatabaseRecord::generation)
 }
@@ -138,12 +150,13 @@ fn deletes(control: &ControlState, record: &DatabaseRecord) -> bool {
     is_whole && record.replicas.iter().any(|copy| !copy.from_snapshot.is_empty())
 }
 
-/// Mends what differs; gives what has to be seen once more.
+/// Mends what differs; gives what has to be seen once more. `passed_over` gets the missing mailboxes that were left to a move.
 async fn compare(
     anywhere: &Anywhere,
     node: &Arc<Node>,
     group: &Group,
     (before, deletes): (Option<&Differences>, bool),
+    passed_over: &mut Vec<MailboxId>,
 ) -> Result<Differences, Problem> {
     let database = group.spec().database;
     let view = group.view();
@@ -161,20 +174,26 @@ async fn compare(
         let records = directory::query::all(&View(&*directory)).map_err(unreadable)?;
         let moving = moves::all(&View(&*directory)).map_err(unreadable)?;
         let moving = moving.iter().filter_map(|moving| MailboxId::from_slice(&moving.mailbox));
-        let mut found = differences(database, &here, &records, &moving.collect());
+        let moving: BTreeSet<MailboxId> = moving.collect();
+        let listed = records.iter().filter(|it| it.database() == database).map(MailboxRecord::id);
+        let absent = |id: &MailboxId| here.get(id).is_none_or(|it| it.deleted);
+        let passed_over: Vec<_> = listed.filter(|id| moving.contains(id) && absent(id)).collect();
+        let mut found = differences(database, &here, &records, &moving);
         for (id, difference) in unlisted(&here, &records) {
             match stamps::of(&View(&*directory), &id.0).map_err(unreadable)?.was_purged() {
                 true => found.extend([(id, Difference::Purged)]),
                 false => found.extend(may_lack.then_some((id, difference))),
             }
         }
-        Ok(found)
+        Ok((found, passed_over))
     });
-    let found: Result<Differences, Problem> = found.await.ok_or_else(|| {
+    let found: Result<(Differences, _), Problem> = found.await.ok_or_else(|| {
         Problem::new(Reason::Internal, "the comparison of mailboxes stopped without a result")
     })?;
+    let (found, moving) = found?;
+    *passed_over = moving;
     let (doubtful, certain): (Differences, Differences) =
-        found?.into_iter().partition(|(_, difference)| difference.is_doubtful());
+        found.into_iter().partition(|(_, difference)| difference.is_doubtful());
     let again = doubtful.iter().filter(|found| {
         before.is_some_and(|before| before.contains(found))
             && (deletes || found.1 != Difference::Stranger)

@@ -8,7 +8,7 @@
 //! | seal | source | nothing changes the mailbox; calls are told to locate it again |
 //! | adopt | target | the last changes, and the mailbox is whole |
 //! | relocate | directory | it lives there |
-//! | leave | source | when a copy in each site has it: the rows here go |
+//! | leave | source | when a copy in each site has it: the rows here go. A target that has lost it gets it again first |
 //!
 //! A mailbox whose database is lost comes from a snapshot instead, carried on by the node that has it: nothing
 //! is sealed or left then, and the mailbox's counters jump over what was lost.
@@ -32,6 +32,7 @@ use mailbox::command::{
 };
 use mailbox::limits::SWEEP_ROWS;
 use mailbox::query::{self, ChangedRows, Shipment};
+use mailbox::response::Presence;
 use mailbox::{Operation, Outcome, keys};
 use replication::Group;
 use seeding::snapshot::SnapshotId;
@@ -308,11 +309,9 @@ impl<'a> Relocation<'a> {
             }
             record => record,
         };
-        let record = match (record, &self.source) {
-            (Some(record), Source::Snapshot(_)) => {
-                Some(self.node.with_recorded_hold(self.mailbox, record)?)
-            }
-            (record, _) => record,
+        let record = match record {
+            Some(record) if jump != 0 => Some(self.node.with_recorded_hold(self.mailbox, record)?),
+            record => record,
         };
         let database = query::get_database(&View(&**rows));
         let database = database.map_err(|fault| status::fault(&fault, self.from))?;
@@ -445,12 +444,14 @@ impl<'a> Relocation<'a> {
 
     /// Lets the rows here go, once the loss of a site cannot take the others.
     async fn leave(&self) -> Result<(), Problem> {
-        if matches!(self.source, Source::Snapshot(_)) {
-            return self.end().await;
-        }
+        let Source::Copy(group) = &self.source else { return self.end().await };
         // Changes nothing, and is the youngest entry: whoever has applied it has the whole mailbox.
-        let mark = ChangeAddresses::new(self.mailbox, Vec::new(), Vec::new());
-        let (_, index) = self.anywhere.mailbox(self.to, mark.into(), by()).await?;
+        let mark = || ChangeAddresses::new(self.mailbox, Vec::new(), Vec::new()).into();
+        let (outcome, mut index) = self.anywhere.mailbox(self.to, mark(), by()).await?;
+        if matches!(outcome, Outcome::Rejected(_)) && self.has_the_only_rows(group).await? {
+            self.copy_again(&group.view()).await?;
+            (_, index) = self.anywhere.mailbox(self.to, mark(), by()).await?;
+        }
         let until = by();
         while !self.is_in_each_site(index) {
             if Instant::now() >= until || self.lacks_a_site() {
@@ -466,6 +467,26 @@ impl<'a> Relocation<'a> {
         self.change(self.from, LeaveMailbox::new(self.mailbox)).await?;
         self.purge(self.from, 0).await?;
         self.end().await
+    }
+
+    /// Whether the target has gone back to before the move, while the mailbox lives and its rows are still here.
+    async fn has_the_only_rows(&self, group: &Group) -> Result<bool, Problem> {
+        self.anywhere.level_directory(by()).await?;
+        let directory = self.node.group(DatabaseId::DIRECTORY)?.view();
+        let listed = directory::query::by_id(&View(&*directory), self.mailbox);
+        let listed = listed.map_err(|fault| status::directory_fault(&fault))?;
+        let is_here = query::has_all_rows(&View(&*group.view()), self.mailbox);
+        Ok(is_here.map_err(|fault| status::fault(&fault, self.from))?
+            && listed.is_some_and(|it| it.is_live() && it.database() == self.to)
+            && self.anywhere.history(self.to, self.mailbox).await?.presence() == Presence::Absent)
+    }
+
+    /// Unlike [`Self::clear`], this cannot remove a live mailbox, which may have received mail by now.
+    async fn copy_again(&self, rows: &Rows) -> Result<(), Problem> {
+        tracing::warn!(db = %self.to, "a mailbox that was moved here is lost, and is copied again");
+        self.purge(self.to, 0).await?;
+        self.send(None, rows, &mut Progress::begin(self.messages(rows)?)).await?;
+        self.adopt(rows, self.id as u32 | 1).await
     }
 
     /// Whether no node with a copy of the target responds in one of its sites.

@@ -106,6 +106,30 @@ async fn a_move_that_waits_for_a_site_does_not_hold_up_the_next() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_move_that_waits_for_a_site_copies_again_what_its_target_loses() -> anyhow::Result<()> {
+    let mut cluster = Scratch::shape("two-site-witness").formed().await?;
+    for database in ["DB1", "DB2"] {
+        cluster.dagctl(["db", "create", database, "--copies", "a1,a2,b1"])?;
+    }
+    insist(&cluster, &format!("mailbox create {ANN} --db DB2"))?;
+    let mail = client(&cluster, CALM)?;
+    let old = deliver_one(&mail, "old", ANN, mixed(1)).await?.result.uid;
+    let snapshot = ask::json(&cluster, "snapshot create DB1 --node a1")?["snapshot_id"].clone();
+    cluster.kill_all(&BETA.names())?;
+    insist(&cluster, &format!("mailbox move {ANN} --to DB1 --no-wait"))?;
+    let has_arrived = || Ok(ask::json(&cluster, "mailbox list")?[0]["database"] == "DB1");
+    ask::eventually("DB1 serves the mailbox", CALM, has_arrived)?;
+    let lost = deliver_one(&mail, "lost", ANN, mixed(2)).await?.result.uid;
+    delete_old_logs(&mut cluster).await?;
+    let snapshot = snapshot.as_str().context("a snapshot has an id")?;
+    insist(&cluster, &format!("db restore DB1 --from-snapshot {snapshot} --apply"))?;
+    let new = deliver_one(&mail, "new", ANN, mixed(3)).await?.result.uid;
+    let listed = mail.list_all(ANN, &mail.inbox(ANN).await?.folder_id).await?;
+    ensure!(new > lost && listed.iter().map(|it| it.uid).eq([old, new]), "{listed:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn mailbox_moved() -> anyhow::Result<()> {
     let mut cluster = Scratch::shape("two-site-witness").formed().await?;
     for database in ["DB1", "DB2"] {
@@ -309,8 +333,8 @@ pub async fn delete_old_logs(cluster: &mut ScratchCluster) -> anyhow::Result<()>
     let folders: Vec<_> =
         cluster.nodes().iter().map(|node| node.folder.join("copies/16")).collect();
     cluster.kill_all(&all)?;
-    for folder in folders {
-        for copy in std::fs::read_dir(&folder)? {
+    for folder in folders.iter().filter(|it| it.exists()) {
+        for copy in std::fs::read_dir(folder)? {
             let log = copy?.path().join("log");
             if log.is_dir() {
                 std::fs::remove_dir_all(&log)?;
