@@ -73,6 +73,9 @@ impl Error {
             Some(Reason::InvalidRequest) if error.to_string().contains("FOLDER_LOOP") => {
                 (Refusal::Invalid, "a folder cannot be moved into itself")
             }
+            Some(Reason::InvalidRequest) if check == Some("query") => {
+                (Refusal::Invalid, "a search can have at most 10,000 conditions")
+            }
             Some(Reason::InvalidRequest) => {
                 let why = format!("the command has an invalid {}", check.unwrap_or("argument"));
                 return Self::Refused(Refusal::Invalid, why.replace('_', " "));
