@@ -46,7 +46,11 @@ impl<'a> Operator<'a> {
                 false => (&verdict["causes"][0], verdict),
             };
             let is_served = verdict["state"] == "well" || verdict["state"] == "at_risk";
-            let is_well = |it: &Value| it["status"] == "Healthy" || it["status"] == "Mounted";
+            // A repair that is in progress is no finding yet.
+            let is_well = |it: &Value| {
+                (it["status"] == "Healthy" || it["status"] == "Mounted")
+                    && it["damage"]["unrepaired_bodies"].as_u64().unwrap_or(0) == 0
+            };
             if is_served && first["severity"] != "ERROR" {
                 if ask::items(&status["copies"]).all(is_well) && damage::is_scrubbed(&status, begun)
                 {

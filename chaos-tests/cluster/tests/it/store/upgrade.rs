@@ -58,15 +58,17 @@ pub async fn exchange(trial: &mut Trial, node: &str, programs: &Path) -> anyhow:
     trial.cluster.use_daemons(programs)?;
     let is_witness = trial.cluster.node(node)?.witness;
     if !is_witness {
-        trial.cluster.dagctl([
-            "node",
-            "drain",
-            node,
-            "--skip",
-            "move-block-time",
-            "--timeout",
-            "60",
-        ])?;
+        let drain = ["node", "drain", node, "--skip", "move-block-time", "--timeout", "60"];
+        match trial.cluster.dagctl(drain) {
+            // The first release fails a drain if a database has no active copy at that moment.
+            Err(error) if error.to_string().contains("is mounted nowhere") => {
+                ask::wait_for(&trial.cluster, "the directory", CALM, |status| {
+                    ask::copies(status, "directory").any(|copy| copy["status"] == "Mounted")
+                })?;
+                trial.cluster.dagctl(drain)
+            }
+            drained => drained,
+        }?;
     }
     ensure!(trial.cluster.stop(node)?, "{node} stops by itself");
     trial.cluster.restart(&[node.to_owned()]).await?;
