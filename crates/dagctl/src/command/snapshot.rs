@@ -256,21 +256,25 @@ async fn show_all(database: Option<String>, admin: &Admin, form: Form) -> Result
     Ok(())
 }
 
-/// The copy that a snapshot is taken of: the last by preference that is passive and well, or else the active one.
-async fn choose(status: &api::GetStatusResponse, database: &str, admin: &Admin) -> Option<u64> {
+/// The nodes on which a snapshot is taken: those with a healthy passive copy, the last by preference first, and
+/// then the active one.
+fn candidates(status: &api::GetStatusResponse, database: &str) -> Vec<u64> {
     use api::CopyStatus::{Healthy, Mounted};
     let of_it = status.copies.iter().filter(|copy| copy.database_name == database);
     let mut copies: Vec<_> = of_it.filter(|it| matches!(it.status(), Healthy | Mounted)).collect();
     copies.sort_by_key(|copy| (copy.status() == Healthy, copy.activation_preference));
-    // The status does not show yet that a node has just stopped.
-    let members = members(status);
-    for copy in copies.iter().rev() {
-        let Some(node) = members.iter().find(|it| it.id == Some(copy.node_id)) else { continue };
+    copies.iter().rev().map(|copy| copy.node_id).collect()
+}
+
+/// The first candidate that responds, because the status does not show yet that a node has just stopped.
+async fn choose(status: &api::GetStatusResponse, database: &str, admin: &Admin) -> Option<u64> {
+    let (candidates, members) = (candidates(status, database), members(status));
+    for node in candidates.iter().filter_map(|id| members.iter().find(|it| it.id == Some(*id))) {
         if get_node(admin.way(), &node.admin).await.is_ok() {
-            return Some(copy.node_id);
+            return node.id;
         }
     }
-    copies.last().map(|copy| copy.node_id)
+    candidates.first().copied()
 }
 
 async fn create(
@@ -502,12 +506,12 @@ mod tests {
         use api::CopyStatus::{Failed, Healthy, Mounted};
         let of = |copies: &[api::DatabaseCopy]| {
             let copies = copies.to_vec();
-            choose(&api::GetStatusResponse { copies, ..Default::default() }, "DB1")
+            candidates(&api::GetStatusResponse { copies, ..Default::default() }, "DB1")
         };
         let all = [copy(1, Mounted, 1), copy(2, Healthy, 2), copy(3, Healthy, 3)];
-        assert_eq!(of(&all), Some(3));
-        assert_eq!(of(&[all[0].clone(), all[1].clone(), copy(3, Failed, 3)]), Some(2));
-        assert_eq!(of(&all[..1]), Some(1));
-        assert_eq!(of(&[copy(3, Failed, 3)]), None);
+        assert_eq!(of(&all), [3, 2, 1]);
+        assert_eq!(of(&[all[0].clone(), all[1].clone(), copy(3, Failed, 3)]), [2, 1]);
+        assert_eq!(of(&all[..1]), [1]);
+        assert!(of(&[copy(3, Failed, 3)]).is_empty());
     }
 }
