@@ -308,6 +308,20 @@ async fn a_restore_names_the_mailboxes_that_it_empties() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The first restore leaves a checkpoint of its generation on the node that seeds the others.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_restore_reseeds_the_other_copies_too() -> anyhow::Result<()> {
+    let mut cluster = setup::with_databases(Scratch::shape("three-node"), "DB1 DB2").await?;
+    let taken = ask::json(&cluster, "snapshot create DB1")?;
+    let snapshot = taken["snapshot_id"].as_str().context("a snapshot has an id")?;
+    for _ in 0..2 {
+        delete_old_logs(&mut cluster).await?;
+        insist(&cluster, &format!("db restore DB1 --from-snapshot {snapshot} --apply"))?;
+        ask::wait_healthy(&cluster, CALM)?;
+    }
+    ask::expect_equal(&cluster, "DB1", 3)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_database_is_removed_while_the_witness_leads() -> anyhow::Result<()> {
     let mut cluster = setup::with_databases(Scratch::shape("two-servers"), "DB1 DB2").await?;

@@ -200,7 +200,8 @@ fn begin(node: &Node, asking: Asking, request: &Request) -> Result<Begun, SeedFa
 }
 
 /// Gives up checkpoints that the log may no longer continue: a copy built from one would be sent whole a
-/// second time, as a snapshot. Log waits for checkpoints only while a seed is under way.
+/// second time, as a snapshot. Log waits for checkpoints only while a seed is under way. Checkpoints of an
+/// earlier copy on this node go too, because they share its directory.
 fn retire(
     node: &Node,
     asking: Asking,
@@ -212,12 +213,14 @@ fn retire(
         state.seeds.iter().filter(of_it).any(|seed| seed.replica() != asking.replica)
     });
     let group = node.member().ok().and_then(|member| member.registry.get(asking.database));
+    let own = group.as_ref().map(|group| (group.spec().generation, group.spec().replica));
     let begins = group.and_then(|group| group.status().purged);
     let outdated: Vec<CheckpointId> = source
         .checkpoints()
         .filter(|held| {
             let (id, position) = (held.checkpoint, held.position.0);
-            Some(position) < begins || (!others && known != Some(id))
+            let is_foreign = own != Some((held.origin.generation, held.origin.replica));
+            is_foreign || Some(position) < begins || (!others && known != Some(id))
         })
         .map(|held| held.checkpoint)
         .collect();
