@@ -51,8 +51,9 @@ pub(super) fn lines(arrivals: Option<&[Arrival]>) -> String {
     if arrivals.is_empty() {
         return String::new();
     }
-    let mut text =
-        format!("\nThese mailboxes were moved into the database since then, and lose {LOSS}:");
+    let mut text = format!(
+        "\nThese mailboxes were moved into the database since then. Unless their move is still waiting for a site, they lose {LOSS}:"
+    );
     for Arrival { address, moved_from } in arrivals.iter().take(NAMED_MAX) {
         text += &format!("\n  {address}, from {moved_from}");
     }

@@ -45,7 +45,9 @@ pub fn check_places(settings: &Settings, file: &Path, spare: Option<&Path>) -> R
             return Err(refusal(format!("{shown} must not be inside the repository")));
         }
         if !path.parent().is_some_and(Path::is_dir) {
-            return Err(refusal(format!("the directory of {shown} does not exist")));
+            return Err(refusal(format!(
+                "the directory of {shown} does not exist; create it first"
+            )));
         }
     }
     Ok(())
