@@ -439,6 +439,7 @@ impl Driver {
             Action::RemoveLearners { database, learners } => {
                 self.remove_learners(member, database, learners);
             }
+            Action::LeaveControlToVoters => self.leave_control_to_voters(member),
             Action::Stop { database } => self.stop(member, database).await,
             Action::LeftBehind { database, generation, replica, why } => {
                 self.fail(database, generation, replica, &why);
@@ -610,6 +611,18 @@ impl Driver {
             match group.remove_learners(&learners, Instant::now() + STEP).await {
                 Ok(()) => tracing::info!(db = %database, ?learners, "copies left the group"),
                 Err(error) => tracing::debug!(db = %database, %error, "copies not removed"),
+            }
+        });
+    }
+
+    fn leave_control_to_voters(&self, member: &Member) {
+        let Some(group) = member.registry.get(DatabaseId::CONTROL) else { return };
+        self.once(Step::Members(DatabaseId::CONTROL), async move {
+            tracing::info!(
+                "this node no longer votes, and gives up the control group's leadership"
+            );
+            if let Err(error) = group.step_down().await {
+                tracing::error!(%error, "failed to step down as leader");
             }
         });
     }

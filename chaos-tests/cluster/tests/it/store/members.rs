@@ -155,6 +155,29 @@ async fn a_removal_whose_list_is_on_no_majority_is_taken_back_or_cancelled() -> 
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_control_leader_that_loses_its_vote_with_a_site_steps_down() -> anyhow::Result<()> {
+    let mut cluster = Scratch::shape("two-site").formed().await?;
+    for _ in 0..40 {
+        ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+        let leader = ask::control_leader(&cluster)?;
+        if leader == "a2" {
+            break;
+        }
+        cluster.kill(&leader)?;
+        ask::wait_for(&cluster, "another leader", Duration::from_secs(30), |status| {
+            status["control_leader"].as_str().is_some_and(|it| it != leader)
+        })?;
+        cluster.restart(&[leader]).await?;
+    }
+    ensure!(ask::control_leader(&cluster)? == "a2", "a2 has won no election");
+    cluster.dagctl(["site", "remove", "beta"])?;
+    ask::wait_for(&cluster, "the only voter leads", Duration::from_secs(30), |status| {
+        status["control_leader"] == "a1" && status["control_voters"] == serde_json::json!(["a1"])
+    })?;
+    cluster.dagctl(["db", "create", "DB1"]).map(drop)
+}
+
 /// The checks take a node for one that answers for some seconds after its last word: it is frozen,
 /// and the control leader is asked before they are over.
 fn freeze_and_begin(cluster: &ScratchCluster, node: &str, leader: &str) -> anyhow::Result<Child> {

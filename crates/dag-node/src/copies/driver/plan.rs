@@ -141,6 +141,8 @@ pub enum Action {
         /// They vote no longer.
         learners: BTreeSet<ReplicaId>,
     },
+    /// Give up the leadership of the control group, in which this node no longer votes.
+    LeaveControlToVoters,
     /// Propose the DAG's first entry.
     CreateDag,
     /// Propose the registration of a start that was seen.
@@ -356,8 +358,18 @@ fn for_database(
         // A new leader of the control group may not have applied what its own log holds of its
         // members: it changes them only once an entry of its own term is behind the state.
         let level = database != DatabaseId::CONTROL || situation.read_in == running.term;
-        actions.extend(members(state, record, running).filter(|_| level));
+        let change = members(state, record, running).or_else(|| demoted(state, record, running));
+        actions.extend(change.filter(|_| level));
     }
+}
+
+/// Raft lets a leader stay in office after it has lost its vote. A move hands a database over
+/// itself, but no operation does that for the control group.
+fn demoted(state: &ControlState, record: &DatabaseRecord, running: &Running) -> Option<Action> {
+    let is_settled = !running.joint && state.running().next().is_none();
+    let is_learner = !running.voters.contains(&running.replica);
+    (record.id() == DatabaseId::CONTROL && is_settled && is_learner)
+        .then_some(Action::LeaveControlToVoters)
 }
 
 /// Whether the copy that runs here has left its place. Ids are given out in order, so a control log

@@ -397,6 +397,20 @@ fn the_control_groups_voters_and_members_follow_its_log() {
 }
 
 #[test]
+fn a_control_leader_without_a_vote_steps_down_after_the_last_operation() {
+    let mut case = leading_control();
+    let steps_down = |case: &Case| case.decide().contains(&Action::LeaveControlToVoters);
+    control_record(&mut case).replicas.iter_mut().for_each(|copy| copy.voter = copy.node == 2);
+    assert!(!steps_down(&case), "it first changes the voters");
+    case.running.get_mut(&DatabaseId::CONTROL).unwrap().voters = BTreeSet::from([ReplicaId(2)]);
+    assert!(steps_down(&case));
+    let state = OperationState::Running.into();
+    let running = Operation { operation: 7, state, ..Operation::default() };
+    case.control.as_mut().unwrap().operations.push(running);
+    assert!(!steps_down(&case));
+}
+
+#[test]
 fn a_change_of_voters_that_a_leader_left_half_done_is_ended_by_the_next_one() {
     let mut case = leading_control();
     let running = case.running.get_mut(&DatabaseId::CONTROL).unwrap();
