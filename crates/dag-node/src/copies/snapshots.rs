@@ -281,9 +281,11 @@ impl Snapshots {
             return Ok(());
         }
         let text = format!(
-            "the volume has {free} bytes free, and snapshots must leave {floor} free \
+            "the volume has {} free, and snapshots must leave {} free \
              (budget.snapshot_floor); free disk space, or take the snapshot on another node with \
-             --node"
+             --node",
+            units::show::bytes(free),
+            units::show::bytes(floor)
         );
         Err(Problem::new(Reason::CheckFailed, text).check("snapshot-floor").limit(free, floor))
     }

@@ -52,8 +52,9 @@ pub enum Refusal {
     Flushing,
     /// The volume is nearly full.
     #[error(
-        "the database's disk has {free} bytes free and {reserve} are reserved; free disk space or \
-         delete mail"
+        "the database's disk has {} free and {} are reserved; free disk space or delete mail",
+        units::show::bytes(*.free),
+        units::show::bytes(*.reserve)
     )]
     DiskLow {
         /// What is left.

@@ -121,8 +121,10 @@ pub enum PathRefusal {
     },
     /// There is not enough room.
     #[error(
-        "{path}: {free} bytes are free there, but {needed} are needed for the free-space reserve \
-         and the copy (unless its files can be hard-linked)"
+        "{path}: {} are free there, but {} are needed for the free-space reserve and the copy \
+         (unless its files can be hard-linked)",
+        units::show::bytes(*.free),
+        units::show::bytes(*.needed)
     )]
     TooSmall {
         /// What was asked for.

@@ -141,8 +141,8 @@ fn make_room(node: &Arc<Node>, shelves: &[(DatabaseId, Shelf)]) {
     node.snapshots.mounts.close(id);
     match shelf.remove(id) {
         Ok(true) => {
-            let why =
-                format!("its volume has less than {floor} bytes free (budget.snapshot_floor)");
+            let floor = units::show::bytes(floor);
+            let why = format!("its volume has less than {floor} free (budget.snapshot_floor)");
             tracing::warn!(db = %database, snapshot = %id, why, "removed a snapshot early to \
                 free disk space");
             node.snapshots.note(
