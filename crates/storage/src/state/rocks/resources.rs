@@ -113,9 +113,6 @@ impl SharedResources {
         options.set_block_based_table_factory(&self.table_options(family));
         self.set_memory(&mut options);
         set_no_stalls(&mut options);
-        // Most keys are random, so a row is rewritten in each level about as often as the next one
-        // is larger. RocksDB's factor of ten saves space, of which rows take little beside bodies.
-        options.set_max_bytes_for_level_multiplier(4.0);
         match family {
             Family::Records => set_records(&mut options),
             Family::Bodies => set_bodies(&mut options),
@@ -273,10 +270,9 @@ fn set_bodies(options: &mut Options) {
 }
 
 fn set_expiring(options: &mut Options) {
-    // These rows are seldom read, so the last level can afford the slower codec, at its fastest.
-    options.set_compression_type(DBCompressionType::Lz4);
-    options.set_bottommost_compression_type(DBCompressionType::Zstd);
-    options.set_bottommost_compression_options(-14, 1, 0, 0, true);
+    // These rows are seldom read, so they can afford the slower codec, at its fastest level.
+    options.set_compression_type(DBCompressionType::Zstd);
+    options.set_compression_options(-14, 1, 0, 0);
     options.set_target_file_size_base(16 * MIB as u64);
     options.set_max_bytes_for_level_base(32 * MIB as u64);
     // Expiry deletes from one end: runs of deletions are compacted away early, so that a scan
