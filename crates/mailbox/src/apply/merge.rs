@@ -34,7 +34,7 @@ use super::{
 };
 use crate::command::{
     CommonPast, Content, Expunge, FlagAction, MergeEmail, MergeExpunge, OldPlacement,
-    ReadHistories, StoreFlags, Transfer, UidRange, id_bytes,
+    PROPERTIES_MERGE, ReadHistories, StoreFlags, Transfer, UidRange, id_bytes,
 };
 use crate::keys::{self, Due, IdHash, table};
 use crate::records::{
@@ -261,10 +261,12 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
     }
 
     /// The same append: from the end of the log that this generation began with, or repeated by a client that got no
-    /// answer. Both come first behind the common past.
+    /// answer. Both come first behind the common past. A delivery that was restored from a backup is an append too.
     fn twin(&mut self, old: &MergeEmail) -> Result<Option<(u64, EmailRecord)>, V> {
         let Ok(digest) = old.blake3.as_ref().try_into() else { return Ok(None) };
-        if !old.delivery_id.is_empty() || !self.has(&keys::body_record(digest))? {
+        let may_be_appended =
+            old.delivery_id.is_empty() || self.transaction.version >= PROPERTIES_MERGE;
+        if !may_be_appended || !self.has(&keys::body_record(digest))? {
             return Ok(None);
         }
         let from = keys::after(&keys::email(self.mailbox, old.common.last_email));

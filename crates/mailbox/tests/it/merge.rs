@@ -293,6 +293,19 @@ fn an_expunge_takes_only_one_of_two_equal_appends() {
 }
 
 #[test]
+fn a_delivery_that_was_restored_from_a_backup_is_not_merged_again() {
+    let (mut dallas, mut serving) = parted();
+    for delivery in ["first", "second"] {
+        act(&mut dallas, deliver(delivery, &[ANNA], "saved"));
+    }
+    act(&mut serving, append(ANNA, INBOX, "saved"));
+    for _ in 0..2 {
+        merge_by(&dallas, &mut serving, COMMAND_VERSION);
+        assert_eq!(shown(&serving), shown(&dallas));
+    }
+}
+
+#[test]
 fn an_append_that_a_lost_branch_had_merged_too_comes_back_once() {
     let (mut dallas, mut los_angeles) = parted();
     for _ in 0..2 {

@@ -214,6 +214,38 @@ fn rights_that_both_sites_changed_end_no_wider_than_either() {
 }
 
 #[test]
+fn a_withdrawal_reaches_the_subfolders_that_the_other_site_has_created() {
+    for dallas_withdraws in [true, false] {
+        let shared = ["bob", "carl", "eve"].map(|who| grant(ARCHIVE, who, "lrw").into());
+        let (mut dallas, mut serving) = parted_after(shared.into());
+        let (withdrawing, creating) = match dallas_withdraws {
+            true => (&mut dallas, &mut serving),
+            false => (&mut serving, &mut dallas),
+        };
+        for (who, letters) in [("bob", "l"), ("eve", ""), ("-dan", "r")] {
+            act(withdrawing, grant(ARCHIVE, who, letters));
+        }
+        let mut parent = ARCHIVE;
+        for name in ["2027", "May"] {
+            act(creating, create_folder(ANNA, parent, name));
+            let all = query::list_folders(&creating.view, id(ANNA), None, 9).unwrap().items;
+            parent = all.iter().find(|it| it.name == name).unwrap().id;
+        }
+        act(creating, grant(parent, "fay", "lr"));
+        for _ in 0..2 {
+            merge(&dallas, &mut serving);
+            let expected = [
+                "/Archive -dan=r bob=l carl=lrw",
+                "/INBOX",
+                "2027/May -dan=r bob=l carl=lrw fay=lr",
+                "Archive/2027 -dan=r bob=l carl=lrw",
+            ];
+            assert_eq!(folders(&serving, ANNA), expected, "{dallas_withdraws}");
+        }
+    }
+}
+
+#[test]
 fn two_folders_of_one_name_are_joined_only_if_nobody_gains_by_it() {
     let (mut dallas, mut serving) = parted();
     for name in ["Shared here", "Shared there"] {

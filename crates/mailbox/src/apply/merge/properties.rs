@@ -12,9 +12,12 @@
 //! the result is reported.
 #![deny(clippy::wildcard_enum_match_arm)]
 
+mod inherited;
+
 use alloc::vec::Vec;
 
-use dag_types::Stamp;
+use bytes::Bytes;
+use dag_types::{MailboxId, Stamp};
 
 use super::{Merge, Result};
 use crate::apply::{access, folder_update, live_mailbox, mailbox, scripts, stamps, subscription};
@@ -37,15 +40,17 @@ pub(in crate::apply) fn merge<V: MailboxView>(
     limits::MESSAGES_PER_COMMAND.check(old.values.len())?;
     let mut merge = Merge::open(transaction, &old.mailbox_id)?;
     let mut answer = PropertiesMerged::default();
+    let key = progress_key(merge.mailbox, old);
+    let known = merge.transaction.get::<MergedRecord>(&key)?;
+    if known.is_none() && old.folder != OF_MAILBOX && !old.is_deleted {
+        merge.narrow_to_ancestor(old)?;
+    }
     let Some(group) = merge.group(old)? else { return Ok(answer) };
     if old.is_deleted {
         answer.unmerged.push(Unmerged::new(UnmergedKind::FolderDeletion, old.folder));
         return Ok(answer);
     }
-    let numbers = [old.origin_ms, old.common.modseq, old.folder.into(), old.part.into()];
-    let key =
-        keys::merged(merge.mailbox, &[b"properties", &numbers.map(u64::to_be_bytes).concat()]);
-    let through = merge.transaction.get::<MergedRecord>(&key)?.map_or(0, |known| known.through);
+    let through = known.map_or(0, |known| known.through);
     if old.modseq < through {
         return Ok(answer);
     }
@@ -81,6 +86,9 @@ pub(in crate::apply) fn merge<V: MailboxView>(
             answer.unmerged.extend(unmerged(old.folder, kind, value.value, here.value));
         }
     }
+    if old.folder != OF_MAILBOX {
+        merge.narrow_own_subfolders(old, &group.values)?;
+    }
     stamps::write(merge.transaction, merge.mailbox)?;
     for (key, stamp) in taken {
         if let Some(record) = merge.transaction.get::<PropertyRecord>(&key)? {
@@ -90,6 +98,12 @@ pub(in crate::apply) fn merge<V: MailboxView>(
     }
     merge.transaction.put(&key, &MergedRecord { through: old.modseq, ..MergedRecord::default() });
     Ok(answer)
+}
+
+/// The row that says how far this group of the old copy has been merged.
+fn progress_key(mailbox: MailboxId, old: &MergeProperties) -> Bytes {
+    let numbers = [old.origin_ms, old.common.modseq, old.folder.into(), old.part.into()];
+    keys::merged(mailbox, &[b"properties", &numbers.map(u64::to_be_bytes).concat()])
 }
 
 /// A group of properties before the command.

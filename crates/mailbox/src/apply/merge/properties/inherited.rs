@@ -1,0 +1,122 @@
+//! Carries a right that one side has withdrawn down to the subfolders that the other side has created since.
+//!
+//! Such a subfolder has inherited the right without knowing of the withdrawal.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::{Merge, Result, progress_key};
+use crate::apply::{folder, stamps};
+use crate::command::{CommonPast, MergeProperties};
+use crate::keys::{self, IdHash, table};
+use crate::limits;
+use crate::properties::{Property, Value, Values};
+use crate::records::{FolderName, FolderRecord};
+use crate::view::MailboxView;
+
+impl<V: MailboxView> Merge<'_, '_, V> {
+    fn is_new(&mut self, folder: u32, common: CommonPast) -> Result<bool, V> {
+        let record = self.transaction.get::<FolderRecord>(&keys::folder(self.mailbox, folder))?;
+        Ok(record.is_some_and(|it| it.created_modseq > common.modseq))
+    }
+
+    fn values_of(&mut self, old: &MergeProperties, folder: u32) -> Result<Values, V> {
+        Ok(self.group(&about(old, folder))?.map(|it| it.values).unwrap_or_default())
+    }
+
+    /// Precedes the first properties of a folder that the old copy has created. This side may have withdrawn a right
+    /// above it, and that counts as its change of the new folder too.
+    pub(super) fn narrow_to_ancestor(&mut self, old: &MergeProperties) -> Result<(), V> {
+        if old.common.modseq == 0 || !self.is_new(old.folder, old.common)? {
+            return Ok(());
+        }
+        for (ancestor, _) in folder::ancestors(self.transaction, self.mailbox, old.folder)? {
+            if self.is_new(ancestor, old.common)? {
+                continue;
+            }
+            let above = about(old, ancestor);
+            let Some(group) = self.group(&above)? else { break };
+            let has = self.values_of(old, old.folder)?;
+            for right in restrictions(&has, &group.values) {
+                if self.here(&above, &group, (Property::Right, right.name))?.is_changed {
+                    self.restrict(old.folder, &has, &right)?;
+                }
+            }
+            break;
+        }
+        stamps::write(self.transaction, self.mailbox)
+    }
+
+    /// Follows the merge of a folder's properties, which were `before`. The old copy may have withdrawn a right, and this
+    /// side may have created folders below it.
+    pub(super) fn narrow_own_subfolders(
+        &mut self,
+        old: &MergeProperties,
+        before: &Values,
+    ) -> Result<(), V> {
+        let withdrawn = restrictions(before, &self.values_of(old, old.folder)?);
+        // Without a common past, the two sides have never shared these rights.
+        let applies = old.common.modseq != 0 && !withdrawn.is_empty();
+        let mut parents = Vec::from_iter(applies.then_some(old.folder));
+        while let Some(parent) = parents.pop() {
+            let from = keys::of_folder(table::FOLDER_NAME, self.mailbox, parent);
+            let most = limits::FOLDERS_PER_MAILBOX.max as usize;
+            let children =
+                self.transaction.scan::<FolderName>(&from, &keys::end_of(&from), most)?;
+            for (_, FolderName { folder }) in children {
+                let is_from_old = self.has(&progress_key(self.mailbox, &about(old, folder)))?;
+                if !is_from_old && self.is_new(folder, old.common)? {
+                    let has = self.values_of(old, folder)?;
+                    withdrawn.iter().try_for_each(|right| self.restrict(folder, &has, right))?;
+                    parents.push(folder);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn restrict(&mut self, folder: u32, has: &Values, right: &Restriction) -> Result<(), V> {
+        let number = match right.identifier.starts_with('-') {
+            true => right.among(has) | right.bits,
+            false => right.among(has) & !right.bits,
+        };
+        let value = Value { number, text: right.identifier.clone(), ..Value::default() };
+        self.set(folder, Property::Right, &value, &value).map(drop)
+    }
+}
+
+/// Rights that an identifier loses. For one after a hyphen, they are added to its entry.
+struct Restriction {
+    name: IdHash,
+    identifier: String,
+    bits: u64,
+}
+
+impl Restriction {
+    /// The identifier's entry among a folder's properties.
+    fn among(&self, values: &Values) -> u64 {
+        values.get(&(Property::Right, self.name)).map_or(0, |it| it.number)
+    }
+}
+
+/// What the rights of `wide` allow and those of `narrow` do not.
+fn restrictions(wide: &Values, narrow: &Values) -> Vec<Restriction> {
+    let surplus = |of: &Values, over: &Values, denials: bool| {
+        let rights = of.iter().filter(|((kind, _), value)| {
+            *kind == Property::Right && value.text.starts_with('-') == denials
+        });
+        let restriction = |(key, value): (&(Property, IdHash), &Value)| Restriction {
+            name: key.1,
+            identifier: value.text.clone(),
+            bits: value.number & !over.get(key).map_or(0, |it| it.number),
+        };
+        rights.map(restriction).filter(|it| it.bits != 0).collect::<Vec<_>>()
+    };
+    surplus(wide, narrow, false).into_iter().chain(surplus(narrow, wide, true)).collect()
+}
+
+/// A command without values for another folder.
+fn about(old: &MergeProperties, folder: u32) -> MergeProperties {
+    let (common, origin_ms) = (old.common, old.origin_ms);
+    MergeProperties { folder, common, origin_ms, ..MergeProperties::default() }
+}
