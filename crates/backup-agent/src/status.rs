@@ -32,9 +32,13 @@ pub fn assess(context: &Context, point: &Point, names: &BTreeMap<DatabaseId, Str
         gaps.count(|_| true)
     };
     let protection = repository.protection(saved.number());
-    let (mut mailboxes, mut unprotected, mut needs_repair) = (0, 0, false);
     // A mailbox that is not saved yet has the time until which it had no mail. One that is unusable counts as 0.
     let mut restorable: BTreeMap<u64, u64> = BTreeMap::new();
+    // The loss of a site can undo the purge of a mailbox, but not its erasure here.
+    let revived =
+        directory.mailboxes.iter().filter(|(id, it)| it.is_live && repository.is_erased(**id));
+    let revived = revived.count() as u64;
+    let (mut mailboxes, mut unprotected, mut needs_repair) = (revived, revived, false);
     let slots = saved.ledger.mailboxes.iter();
     for (slot, known) in slots.filter(|(slot, _)| !repository.is_erased(slot.mailbox)) {
         let entry = saved.entries.get(slot).filter(|_| saved.has_rows(*slot));

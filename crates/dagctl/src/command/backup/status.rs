@@ -268,6 +268,7 @@ impl Status {
         let lacks_objects = saved.clone().any(|it| !protection.has_objects(it));
         let unsaved =
             point.directory.values().filter(|it| it.is_live() && point.entry(it.id()).is_err());
+        let unsaved = unsaved.filter(|it| !repository.is_erased(it.id()));
         let unprotected = saved.map(|it| it.mailbox.id).chain(unsaved.map(|it| it.id()));
         self.unprotected_mailboxes = unprotected.map(|id| name(Some(point), id)).collect();
         self.dag_id = Some(point.header.dag.to_string());
@@ -280,6 +281,17 @@ impl Status {
             );
             self.losses.extend(lacks_objects.then(|| problem.clone()));
             self.problems.push(problem);
+        }
+        let live = point.directory.values().filter(|it| it.is_live());
+        for id in live.map(|it| it.id()).filter(|id| repository.is_erased(*id)) {
+            let name = name(Some(point), id);
+            let problem = format!(
+                "{name} is live, but it was erased from this backup and cannot be restored. Purge \
+                 it again, or keep its mail in a new mailbox with `dagctl mailbox join`."
+            );
+            self.losses.push(problem.clone());
+            self.problems.push(problem);
+            self.unprotected_mailboxes.push(name);
         }
         if point.header.missing_bodies > 0 {
             self.problems.push(format!(

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use backup::{Error, HEAD, Kind, MailboxEntry, MailboxRef, Point, Repository};
 use backup_restore::repository::cannot_use;
+use backup_restore::saved::selection::Whose;
 use dag_types::MailboxId;
 use jiff::Timestamp;
 
@@ -72,21 +73,30 @@ impl SubjectArgs {
         if let Ok(id) = text.parse() {
             return Ok(id);
         }
-        let found = match self.at {
-            None if let Some(record) = latest.find(text) => return Ok(record.id()),
-            None => {
-                let newest_first = starts(repository).into_iter().rev();
-                first_point(repository, newest_first, |point| point.find(text).is_some()).await
-            }
-            at => repository.point_at(at).await.map(Some),
+        let failed = || cannot_use(format!("find {text} in the backup"));
+        let owner = |point: &Point| Some(point.find(text)?.id());
+        if self.at.is_some() {
+            let point = repository.point_at(self.at).await.map_err(failed())?;
+            return owner(&point).ok_or_else(|| self.unknown());
+        }
+        if let Some(id) = owner(latest) {
+            return Ok(id);
+        }
+        let newest_first = starts(repository).into_iter().rev();
+        let known = first_point(repository, newest_first, |point| owner(point).is_some()).await;
+        let start = match known.map_err(failed())? {
+            None => first_point(repository, starts(repository).into_iter(), |_| true).await,
+            known => Ok(known),
         };
-        let point = found.map_err(cannot_use(format!("find {text} in the backup")))?;
-        point.and_then(|point| Some(point.find(text)?.id())).ok_or_else(|| self.unknown())
+        let start = start.map_err(failed())?.ok_or_else(|| self.unknown())?;
+        // A later owner of the address may have come and gone between two of those points.
+        let later = Whose::Address(text.to_owned()).transient(repository, &start, latest).await?;
+        later.last().map(|it| it.id).or(owner(&start)).ok_or_else(|| self.unknown())
     }
 
     fn unknown(&self) -> Failure {
         Failure::new(Exit::Failed, format!("Mailbox {} was not found in the backup.", self.mailbox))
-            .why("if it existed only briefly, give a time at which it did with --at, or its ID")
+            .why("if it existed only briefly and had no mail, give a time at which it did with --at, or its ID")
     }
 
     /// Follows the mailbox through all retained points. Where a segment is unreadable, the range is made wider.

@@ -192,3 +192,30 @@ async fn a_corrupt_config_and_a_missing_description_are_reported_and_replaced() 
     backup.once()?;
     run(&backup, &dag, "backup status")?.expect(0, "").map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_finds_a_brief_mailbox_and_a_live_erased_one_is_unprotected()
+-> anyhow::Result<()> {
+    const BRIEF: &str = "brief@example.org";
+    let (cluster, mail) = filled_dag().await?;
+    let mut backup = Backup::init(&cluster)?;
+    backup.start()?;
+    backup.wait_complete()?;
+    ask::json(&cluster, &format!("mailbox create {BRIEF}"))?;
+    deliver(&mail, "brief", BRIEF).await?;
+    backup.wait_complete()?;
+    cluster::mail::purge(&cluster, BRIEF)?;
+    backup.wait_complete()?;
+    run(&backup, &cluster, &format!("backup erase {BRIEF} --apply"))?.expect(0, "")?;
+    run(&backup, &cluster, "backup status")?.expect(0, "")?;
+
+    // The loss of a site can undo a purge. Skipping the check gives the same state.
+    backup.stop()?;
+    backup.set("retired = true")?;
+    run(&backup, &cluster, &format!("backup erase {CAT} --skip purged --apply"))?.expect(0, "")?;
+    backup.set("retired = false")?;
+    let status = run(&backup, &cluster, "backup status")?.expect(3, "")?;
+    ensure!(status["unprotected_mailboxes"] == serde_json::json!([CAT]), "{status:#}");
+    backup.start()?;
+    backup.wait_for("it counts the mailbox", |it| it.metric("unprotected_mailboxes") == Some(1.0))
+}
