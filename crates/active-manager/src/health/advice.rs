@@ -214,8 +214,20 @@ impl<'a> Adviser<'a> {
     }
 
     fn with_preferred_site(&self, finding: &Finding) -> Option<Advice> {
-        let preferred = *self.state.preference(self.state.database(finding.database?)?).first()?;
-        Some(Advice::words(finding.code.advice().replace("SITE", self.state.site_of(preferred))))
+        let (state, database) = (self.state, self.state.database(finding.database?)?);
+        let preferred = *state.preference(database).first()?;
+        let site = state.site_of(preferred);
+        // An activation moves all databases, and would only cause this finding for those others.
+        let mut all = state.databases.iter().filter(|it| it.is_mailbox_database());
+        if all.any(|it| state.preference(it).first().is_some_and(|it| state.site_of(*it) != site)) {
+            let command =
+                format!("dagctl db move {} --to {}", database.name, state.name_of(preferred));
+            return Some(Advice::run(
+                "other databases prefer another site; to move only this one, ",
+                command,
+            ));
+        }
+        Some(Advice::words(finding.code.advice().replace("SITE", site)))
     }
 }
 

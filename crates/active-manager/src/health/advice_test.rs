@@ -40,6 +40,17 @@ fn commands(scene: &Scene, code: Code) -> Option<Vec<String>> {
 }
 
 #[test]
+fn no_activation_is_advised_if_the_databases_prefer_different_sites() {
+    let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1", "DB2"]);
+    scene.mount("DB1", 1);
+    let second = scene.control.databases.iter_mut().find(|it| it.name == "DB2").expect("DB2");
+    second.replicas.sort_by_key(|it| (it.node != 3, it.node));
+    scene.mount("DB2", 1);
+    let expected = vec!["dagctl db move DB2 --to n3".into()];
+    assert_eq!(commands(&scene, Code::NotInPreferredSite), Some(expected));
+}
+
+#[test]
 fn the_advised_command_fits_what_is_lost() {
     for (shape, lost, command) in [
         ("A1 A2 B3 B4 C5w", &[1, 2][..], "dagctl site activate B --plan"),
