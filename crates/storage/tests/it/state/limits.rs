@@ -208,10 +208,18 @@ fn many_copies_together_stay_within_the_memory_of_one_budget() {
     stop.store(true, Ordering::SeqCst);
     let most = most.join().unwrap();
     assert!(most < BUDGET as u64 * 3 / 2, "{most} bytes unflushed at most, slowed {slowed} times");
+    // A flush reports the position at its start, so none may be running during the last write.
+    for (copy, attached) in &copies {
+        let (done, flushed) = std::sync::mpsc::channel();
+        attached.flush(Box::new(move |result| drop(done.send(result))));
+        flushed.recv().unwrap().unwrap();
+        assert_eq!(copy.flushed.load(Ordering::SeqCst), 400);
+    }
+    copies.iter().for_each(|(copy, _)| copy.state.write(batch(1, 401)).unwrap());
     flusher.close();
     for (copy, _) in &copies {
         assert_eq!(copy.state.unflushed_bytes(), 0);
-        assert_eq!(copy.flushed.load(Ordering::SeqCst), 400);
+        assert_eq!(copy.flushed.load(Ordering::SeqCst), 401);
     }
 }
 
