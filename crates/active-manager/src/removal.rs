@@ -76,10 +76,13 @@ fn holds_nothing(state: &ControlState, node: NodeId) -> Check {
         .advice(advice)
 }
 
+/// The name of the check that the node does not lead the control group.
+pub const NOT_CONTROL_LEADER: &str = "not-control-leader";
+
 fn not_control_leader(reports: &Reports, node: &NodeRecord) -> Check {
     let leader = reports.control.leader;
     let value = leader.map_or_else(|| "none known".into(), |leader| format!("node {leader}"));
-    Check::new("not-control-leader", leader != Some(node.id()), value, "another node as leader")
+    Check::new(NOT_CONTROL_LEADER, leader != Some(node.id()), value, "another node as leader")
         .advice(format!("restart {} so that another node becomes the leader", node.name))
 }
 
@@ -191,11 +194,17 @@ pub const MEMBERS: &str = "the list of nodes";
 pub const QUEUE_IS_EMPTY: &str = "postfix-queue-empty";
 
 /// A removed server's gateway loses its roles, so the messages that wait for it would never be delivered.
-pub fn queue_is_empty(server: &str, waiting: u64) -> Check {
-    let (value, limit) = (format!("{waiting} waiting"), "no mail that waits for its gateway");
-    Check::new(QUEUE_IS_EMPTY, waiting == 0, value, limit).advice(format!(
-        "start the gateway on {server} and run `postqueue -f` there; the count follows within a minute"
-    ))
+/// `waiting` is their number, if it is known.
+pub fn queue_is_empty(server: &str, waiting: Option<u64>) -> Check {
+    let (value, advice) = match waiting {
+        Some(count) => (
+            format!("{count} waiting"),
+            format!("see `postqueue -p` on {server}, start its gateway, and run `postqueue -f`"),
+        ),
+        None => ("no recent report".into(), format!("start holdfast-upkeep on {server}")),
+    };
+    Check::new(QUEUE_IS_EMPTY, waiting == Some(0), value, "no mail that waits for its gateway")
+        .advice(advice)
 }
 
 #[cfg(test)]

@@ -222,7 +222,7 @@ impl Admin {
 
     /// Asks all nodes concurrently. Once one has answered, the others have only a moment to do the same. The
     /// results are in the order of the nodes.
-    async fn gather<Q: Clone, T>(
+    pub(crate) async fn gather<Q: Clone, T>(
         &self,
         limit: Duration,
         request: &Q,

@@ -131,12 +131,19 @@ pub async fn list(admin: &Admin) -> Result<Vec<Operation>> {
 
 /// Returns the operations as listed by a node that has seen all of `wanted` end, if there is one. The node that is
 /// being followed never sees their end if it is cut off, or if the operation removes it from the DAG.
-async fn ended_elsewhere(wanted: &BTreeSet<u64>, admin: &Admin) -> Option<Vec<Operation>> {
+/// In the second case, the others also reject that server's own operator.
+async fn ended_elsewhere(wanted: &BTreeSet<u64>, admin: &Admin) -> Result<Option<Vec<Operation>>> {
     let request = ListOperationsRequest {};
-    let listings = admin.ask_all(ASK_OTHERS_LIMIT, &request, Client::list_operations).await;
-    listings.into_iter().map(|listing| listing.operations).find(|known| {
+    let (listings, refusals) =
+        admin.gather(ASK_OTHERS_LIMIT, &request, Client::list_operations).await;
+    let ended = listings.into_iter().map(|(_, listing)| listing.operations).find(|known| {
         wanted.iter().all(|number| known.iter().any(|it| it.operation == *number && it.end_ms > 0))
-    })
+    });
+    let mut failures = refusals.iter().map(|(_, status)| Failure::of_status("", status));
+    match failures.find(|it| it.is(dag_api::Reason::RoleMissing)) {
+        Some(failure) if ended.is_none() => Err(failure),
+        _ => Ok(ended),
+    }
 }
 
 /// Begins an operation on many databases and follows it to its end; it goes on by itself from there. Gives
@@ -196,7 +203,12 @@ pub async fn follow_all(
     let mut lines = BTreeMap::new();
     let mut asked_others = begun;
     let late = loop {
-        let (mut known, why) = match list(admin).await {
+        let mut listed = list(admin).await;
+        if listed.is_ok() && asked_others.elapsed() >= ASK_OTHERS_EVERY {
+            listed = ended_elsewhere(wanted, admin).await.transpose().unwrap_or(listed);
+            asked_others = Instant::now();
+        }
+        let (known, why) = match listed {
             Ok(known) => (known, Vec::new()),
             Err(failure) if failure.is(dag_api::Reason::RoleMissing) => {
                 let what = "The operation continues, but this caller may no longer follow it.";
@@ -204,10 +216,6 @@ pub async fn follow_all(
             }
             Err(failure) => (Vec::new(), failure.why),
         };
-        if why.is_empty() && asked_others.elapsed() >= ASK_OTHERS_EVERY {
-            known = ended_elsewhere(wanted, admin).await.unwrap_or(known);
-            asked_others = Instant::now();
-        }
         for known in &known {
             if wanted.contains(&known.operation) || wanted.contains(&known.parent) {
                 observer.see(known, wanted.len() == 1 && known.parent == 0);

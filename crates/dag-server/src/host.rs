@@ -115,7 +115,8 @@ impl Machine {
             return Ok(channel.clone());
         }
         let endpoint = self.dial.endpoint(url)?.tcp_nodelay(true).connect_timeout(CONNECT);
-        let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE);
+        // Otherwise the next call after a peer has lost power finds a dead connection, however much later it comes.
+        let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_while_idle(true);
         let channel = endpoint.keep_alive_timeout(KEEP_ALIVE).connect_lazy();
         known.insert(url.to_owned(), (generation, channel.clone()));
         Ok(channel)

@@ -14,7 +14,7 @@
 use active_manager::control::command::{RemoveCopy, RetireNode};
 use active_manager::control::{ControlState, NodeRecord, Operation, Order};
 use active_manager::course::{Next, Row, UNDO};
-use active_manager::removal::{plan_removal, queue_is_empty};
+use active_manager::removal::{NOT_CONTROL_LEADER, plan_removal};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, NodeId};
@@ -170,8 +170,7 @@ impl Leader {
         }
         let reports = self.node.ask_all(STALE).await;
         let mut removal = plan_removal(&lead.state, &reports, node, request.with_site);
-        let waiting = self.node.waiting_in_postfix(node.node);
-        removal.checks.extend(waiting.map(|count| queue_is_empty(&node.name, count)));
+        removal.checks.extend(self.node.check_postfix_queue(node.node));
         let voters = removal.voters.unwrap_or_default();
         let plan = Leave {
             request: request.request_id.clone(),
@@ -185,6 +184,14 @@ impl Leader {
         let response = api::RemoveNodeResponse { checks, steps: plan.all_words(), operation: 0 };
         if request.plan_only {
             return Ok(response);
+        }
+        // The site's copies are gone by now, so its removal does not stop for this: the caller repeats the request.
+        let failed = removal.checks.iter().filter(|it| !it.passed).map(|it| it.name);
+        if request.with_site
+            && failed.eq([NOT_CONTROL_LEADER])
+            && let Err(error) = self.node.group(DatabaseId::CONTROL)?.give_way().await
+        {
+            tracing::error!(%error, "failed to step down as leader");
         }
         refuse(&removal.checks, &node.name)?;
         let request_id = request.request_id;

@@ -114,9 +114,13 @@ pub fn describe(terms: &Terms, place: &Place) -> String {
              To sign in, run this as an operator: dagctl console --at https://{console}"
         );
     }
-    let inviter = if terms.purpose() == Purpose::Founding { "init" } else { "invite" };
+    let inviter = if terms.purpose() == Purpose::Founding {
+        "`dagctl init`"
+    } else {
+        "The command that printed the token"
+    };
     let mut text = format!(
-        "{name} is set up as a {}. `dagctl {inviter}` completes the cluster and reports the result.",
+        "{name} is set up as a {}. {inviter} completes the cluster and reports the result.",
         kind_name(kind)
     );
     if kind == Kind::Server && !terms.with_postfix() && !place.has_root() {

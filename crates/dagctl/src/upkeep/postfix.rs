@@ -41,10 +41,11 @@ const OTHERS: [&str; 5] = [
     "virtual_mailbox_maps",
 ];
 const SNI_MAP: &str = "holdfast-sni";
+/// How often deferred messages are retried, and a long queue is read.
 const QUEUE_INTERVAL: Duration = Duration::from_secs(30);
 /// A younger message in the queue is probably being delivered.
 const IN_TRANSIT: Duration = Duration::from_secs(3);
-/// How many deferred messages are retried after each reading of the queue.
+/// How many deferred messages are retried at a time.
 const RETRIED: usize = 10;
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
@@ -52,8 +53,10 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub struct Watch {
     was_stopped: bool,
-    /// When the queue was read, with the number of late messages, the age of the oldest, and the number of waiting ones.
-    queue: Option<(Instant, (u64, u64, u64))>,
+    /// The number of late messages, the age of the oldest, and the number of waiting ones.
+    counts: (u64, u64, u64),
+    queue_is_short: bool,
+    last_retry: Option<Instant>,
     /// The messages that were retried then.
     retried: Vec<String>,
     /// When the gateway created its socket for lookups, as of the previous look.
@@ -73,18 +76,21 @@ impl Watch {
         if is_new && socket.is_some() && !is_stopped {
             run(&["postfix", "reload"]).await?;
         }
-        if self.queue.is_none_or(|(read, _)| read.elapsed() >= QUEUE_INTERVAL) {
+        let is_due = self.last_retry.is_none_or(|at| at.elapsed() >= QUEUE_INTERVAL);
+        if is_due || self.queue_is_short {
             let now = jiff::Timestamp::now().as_second().unsigned_abs();
             let queue = Queue::parse(&run(&["postqueue", "-j"]).await?);
-            let ((late, oldest_ms), (waiting, _)) =
-                (queue.late(now, limit), queue.late(now, IN_TRANSIT));
-            self.queue = Some((Instant::now(), (late, oldest_ms, waiting)));
-            if !is_stopped {
+            let (late, oldest_ms) = queue.late(now, limit);
+            self.counts = (late, oldest_ms, queue.waiting(now, IN_TRANSIT));
+            self.queue_is_short = queue.is_short();
+            if is_due {
+                self.last_retry = Some(Instant::now());
+            }
+            if is_due && !is_stopped {
                 self.retry(&queue.deferred()).await?;
             }
         }
-        let (late_messages, oldest_ms, waiting_messages) =
-            self.queue.map(|it| it.1).unwrap_or_default();
+        let (late_messages, oldest_ms, waiting_messages) = self.counts;
         let words = |name: &str| settings[name].split([',', ' ', '\t']).filter(|it| !it.is_empty());
         let digest = |name| {
             let hash = blake3::hash(words(name).collect::<Vec<_>>().join(" ").as_bytes());

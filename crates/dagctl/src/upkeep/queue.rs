@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-/// The messages that are not on hold, the newest first.
+/// The messages, the newest first.
 pub struct Queue(Vec<Queued>);
 
 #[derive(Deserialize)]
@@ -22,19 +22,45 @@ struct Recipient {
     delay_reason: String,
 }
 
+impl Recipient {
+    fn reason_has(&self, words: &[&str]) -> bool {
+        words.iter().any(|word| self.delay_reason.contains(word))
+    }
+
+    fn waits_for_this_server(&self) -> bool {
+        self.reason_has(&[
+            "holdfast",
+            "]:24",
+            "lookup",
+            "resolver failure",
+            "transport unavailable",
+        ])
+    }
+
+    /// Its reason names a remote host or the DNS. Any other reason, or none, proves nothing.
+    fn waits_for_another_provider(&self) -> bool {
+        self.reason_has(&["[", "Name service error"])
+            && !self.reason_has(&["[127.", "[::1]", "[private/"])
+            && !self.waits_for_this_server()
+    }
+}
+
 impl Queued {
     /// Why it waits for this server, and not for another provider.
     fn own_reasons(&self) -> impl Iterator<Item = &str> {
-        let words = ["holdfast", "]:24", "lookup", "resolver failure", "transport unavailable"];
-        let reasons = self.recipients.iter().map(|it| it.delay_reason.as_str());
-        reasons.filter(move |reason| words.iter().any(|word| reason.contains(word)))
+        let waiting = self.recipients.iter().filter(|it| it.waits_for_this_server());
+        waiting.map(|it| it.delay_reason.as_str())
+    }
+
+    fn is_held(&self) -> bool {
+        self.queue_name == "hold"
     }
 }
 
 impl Queue {
     pub fn parse(listing: &str) -> Self {
         let all = listing.lines().filter_map(|line| serde_json::from_str::<Queued>(line).ok());
-        let mut all: Vec<Queued> = all.filter(|it| it.queue_name != "hold").collect();
+        let mut all: Vec<Queued> = all.collect();
         all.sort_by_key(|it| Reverse(it.arrival_time));
         Self(all)
     }
@@ -44,9 +70,25 @@ impl Queue {
         let is_stuck = |it: &&Queued| {
             ["maildrop", "incoming"].contains(&&*it.queue_name) || it.own_reasons().next().is_some()
         };
-        let ages = self.0.iter().filter(is_stuck).map(|it| now.saturating_sub(it.arrival_time));
+        let stuck = self.0.iter().filter(|it| !it.is_held()).filter(is_stuck);
+        let ages = stuck.map(|it| now.saturating_sub(it.arrival_time));
         ages.filter(|age| *age >= limit.as_secs())
             .fold((0, 0), |(count, oldest), age| (count + 1, oldest.max(age * 1_000)))
+    }
+
+    /// The number of messages from an age of `limit` that may still need this server's gateway.
+    pub fn waiting(&self, now: u64, limit: Duration) -> u64 {
+        let is_outbound = |it: &Queued| {
+            !it.recipients.is_empty()
+                && it.recipients.iter().all(Recipient::waits_for_another_provider)
+        };
+        let old = self.0.iter().filter(|it| now.saturating_sub(it.arrival_time) >= limit.as_secs());
+        old.filter(|it| it.is_held() || !is_outbound(it)).count() as u64
+    }
+
+    /// Whether listing it again costs next to nothing.
+    pub fn is_short(&self) -> bool {
+        self.0.len() <= 100
     }
 
     /// The IDs of the messages that an outage has deferred. A full mailbox (RFC 3463, X.2.2) is no outage.
@@ -77,9 +119,15 @@ mod tests {
             line("deferred", 995, "host n1[holdfast/lmtp] said: 452 4.2.2 over quota"),
             line("hold", 1, ours),
             line("deferred", 1, "host mx.example.net[192.0.2.9] said: 451 greylisted"),
+            line("deferred", 2, "deferred transport"),
+            line("deferred", 3, "connect to 127.0.0.1[127.0.0.1]:10024: Connection refused"),
+            line("active", 4, ""),
+            line("active", 999, ""),
         ];
         let queue = Queue::parse(&lines.join("\n"));
         assert_eq!(queue.late(1_000, Duration::from_secs(60)), (2, 950_000));
         assert_eq!(queue.deferred(), ["Q990", "Q100"]);
+        // A removal disregards only the greylisted message, and the one that has just arrived.
+        assert_eq!(queue.waiting(1_000, Duration::from_secs(3)), 8);
     }
 }

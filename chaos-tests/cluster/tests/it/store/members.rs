@@ -157,20 +157,30 @@ async fn a_removal_whose_list_is_on_no_majority_is_taken_back_or_cancelled() -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_control_leader_that_loses_its_vote_with_a_site_steps_down() -> anyhow::Result<()> {
+    site_removed_under("a2").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_is_removed_although_it_has_the_control_leader() -> anyhow::Result<()> {
+    site_removed_under("b1").await
+}
+
+async fn site_removed_under(first_leader: &str) -> anyhow::Result<()> {
     let mut cluster = Scratch::shape("two-site").formed().await?;
-    for _ in 0..40 {
-        ask::wait_healthy(&cluster, Duration::from_secs(60))?;
-        let leader = ask::control_leader(&cluster)?;
-        if leader == "a2" {
-            break;
-        }
-        cluster.kill(&leader)?;
-        ask::wait_for(&cluster, "another leader", Duration::from_secs(30), |status| {
-            status["control_leader"].as_str().is_some_and(|it| it != leader)
-        })?;
-        cluster.restart(&[leader]).await?;
-    }
-    ensure!(ask::control_leader(&cluster)? == "a2", "a2 has won no election");
+    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    // The third voter misses a change, so that it cannot win the election.
+    let third = if first_leader == "a2" { "b1" } else { "a2" };
+    ensure!(ask::control_leader(&cluster)? == "a1");
+    cluster.kill(third)?;
+    cluster.dagctl(["node", "limit", "a1", "--preferred-active", "9"])?;
+    cluster.kill("a1")?;
+    cluster.restart(&[third.to_owned()]).await?;
+    ask::wait_for(&cluster, "the wanted leader", Duration::from_secs(30), |status| {
+        status["control_leader"] == first_leader
+    })?;
+    cluster.restart(&["a1".to_owned()]).await?;
+    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    cluster.dagctl(["db", "move", "directory", "--to", "a1", "--skip", "move-block-time"])?;
     cluster.dagctl(["site", "remove", "beta"])?;
     ask::wait_for(&cluster, "the only voter leads", Duration::from_secs(30), |status| {
         status["control_leader"] == "a1" && status["control_voters"] == serde_json::json!(["a1"])

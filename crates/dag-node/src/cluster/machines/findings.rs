@@ -1,10 +1,13 @@
 //! What the status shows of the machines' reports.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use active_manager::check::Check;
 use active_manager::control::ControlState;
 use active_manager::health::Code;
 use active_manager::health::consoles::GATEWAY_PREFIX;
+use active_manager::removal::queue_is_empty;
 use dag_api::admin::v1 as api;
 use dag_types::{Millis, NodeId};
 use units::show;
@@ -12,6 +15,9 @@ use units::show;
 use super::Entry;
 use crate::access::caller::one_line;
 use crate::node::Node;
+
+/// The upkeep service reports every five seconds.
+const QUEUE_REPORT_AGE_MAX: Duration = Duration::from_secs(15);
 
 impl Node {
     /// Every reported certificate, the first to expire first. A CA's is listed once.
@@ -88,10 +94,13 @@ impl Node {
         entry.report.problems.is_empty().then_some(entry.report.postfix.is_some())
     }
 
-    /// The messages in a server's Postfix that wait for its gateway, if its upkeep service is reporting them.
-    pub fn waiting_in_postfix(&self, node: u64) -> Option<u64> {
+    /// Whether a server's Postfix lets it leave. A server that has none, or is dead, has no such check.
+    pub fn check_postfix_queue(&self, node: u64) -> Option<Check> {
         let entry = self.current_machines().into_iter().find(|it| it.report.node_id == node)?;
-        entry.report.postfix.as_ref().filter(|_| entry.is_fresh()).map(|it| it.waiting_messages)
+        let waiting = entry.report.postfix.as_ref()?.waiting_messages;
+        let is_current = entry.heard.elapsed() < QUEUE_REPORT_AGE_MAX;
+        (is_current || self.is_up(node))
+            .then(|| queue_is_empty(&entry.report.name, is_current.then_some(waiting)))
     }
 
     fn is_up(&self, id: u64) -> bool {

@@ -239,7 +239,14 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
 /// Removes a node of a site that is being removed.
 pub async fn remove_with_site(node: &str, reason: &str, admin: &Admin, form: Form) -> Result {
     let how = ChangeArgs { plan: false, reason: reason.into() };
-    leave(RemoveArgs { node: node.into(), how }, true, admin, form).await
+    let left = leave(RemoveArgs { node: node.into(), how }, true, admin, form).await;
+    // The operation of an interrupted command may have removed it meanwhile.
+    match left {
+        Err(_) if admin.get_status().await.is_ok_and(|it| Names::of(&it).number(node).is_err()) => {
+            Ok(())
+        }
+        left => left,
+    }
 }
 
 /// The checks of a node's removal that the removal of its copies does not help it to pass.

@@ -163,7 +163,7 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
         .map_err(resumable)?;
     }
     form.print(&outcome, |_| {
-        format!("Site {site} is removed. Stop its servers, and erase their disks once no mail is missing.")
+        format!("Site {site} is removed. Stop its servers. Erase their disks once no mail is missing, and `postqueue -p` shows none there.")
     })
 }
 
@@ -188,9 +188,12 @@ fn check_removal(status: &GetStatusResponse, site: &str, accepts_loss: bool) -> 
     } else if found.primary {
         Err(refused.why("it is the active site").next("dagctl site activate OTHER-SITE"))
     } else if let Some(database) = needed {
-        Err(refused
-            .why(format!("{} is not served in another site", database.name))
-            .next("dagctl status"))
+        Err(refused.why(format!("{} is not served in another site", database.name)).next(
+            match database.active_node {
+                0 => "dagctl status".to_owned(),
+                _ => format!("dagctl db move {} --to NODE", database.name),
+            },
+        ))
     } else if found.started && status.nodes.iter().any(|it| is_silent(&it)) {
         let next =
             "start them, or declare the site lost with `dagctl site activate ACTIVE-SITE --plan`";

@@ -64,7 +64,8 @@ async fn a_site_is_added_and_removed_and_the_first_gateway_follows() -> Result<(
     fleet.refuses("n1", "site remove main", "it is the active site")?;
     fleet.plans(remove, "DB1@n3")?;
     ensure!(fleet.run("n1", "access list")?.contains("root-n3"));
-    fleet.run("n1", remove)?;
+    // The removal revokes the roles of this very caller.
+    fleet.run("n3", remove)?;
     ensure!(!fleet.run("n1", "access list")?.contains("-n3"));
     fleet.power_off("n3");
     ensure!(!fleet.run("n1", "site status")?.contains("beta"));
