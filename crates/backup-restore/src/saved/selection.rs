@@ -106,7 +106,8 @@ impl Whose {
         let ever = repository.highest_counters().await.map_err(unreadable())?.counters.into_keys();
         let is_known = |id| start.entry(id).is_ok() || end.entry(id).is_ok();
         let mut by_point: BTreeMap<u64, Vec<MailboxId>> = BTreeMap::new();
-        for id in ever.filter(|it| !it.is_holding && !is_known(it.id)).map(|it| it.id) {
+        let unknown = ever.filter(|it| !it.is_holding && !is_known(it.id)).map(|it| it.id);
+        for id in unknown.filter(|id| !repository.is_erased(*id)) {
             let history = repository.history(id, start.number, end.number).await;
             let mut steps = history.map_err(unreadable())?.steps.into_iter();
             if let Some(last) = steps.rfind(|it| it.entry.is_some_and(|entry| entry.messages > 0)) {

@@ -208,6 +208,8 @@ async fn an_erasure_finds_a_brief_mailbox_and_a_live_erased_one_is_unprotected()
     backup.wait_complete()?;
     run(&backup, &cluster, &format!("backup erase {BRIEF} --apply"))?.expect(0, "")?;
     run(&backup, &cluster, "backup status")?.expect(0, "")?;
+    // The search for purged mailboxes passes over the erased one.
+    run(&backup, &cluster, "backup history nobody@example.org")?.expect(1, "nobody@example.org")?;
 
     // The loss of a site can undo a purge. Skipping the check gives the same state.
     backup.stop()?;
