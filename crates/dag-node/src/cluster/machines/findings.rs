@@ -116,7 +116,9 @@ impl Node {
         {
             _ if entry.report.transient => false,
             0 => policy.grants.iter().any(|(name, it)| name.as_str() == caller && !it.blocked),
-            id => state.as_ref().is_some_and(|state| state.node(NodeId(id)).is_some()),
+            // A new node can get the ID of a removed one.
+            id => (state.as_ref().and_then(|state| state.node(NodeId(id))))
+                .is_some_and(|node| node.name.eq_ignore_ascii_case(&entry.report.name)),
         };
         self.machines.entries().iter().filter(is_current).map(|(_, entry)| entry.clone()).collect()
     }
