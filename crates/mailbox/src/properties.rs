@@ -78,7 +78,7 @@ dag_types::kinds! {
         }
         Right = 12, "Rights of one identifier on a folder" {
             key: Key::Mailbox(21), record: PropertyRecord, since: 4, expiry: Expiry::Never,
-            merge: Merge::Own("If both sites changed them, only what both allow remains. A withdrawal also reaches the subfolders that the other site has created since."),
+            merge: Merge::Own("If both sites changed them, only what both allow remains. A withdrawal also reaches the subfolders that the other site has created since. The deletion of a folder withdraws all its rights."),
             restore: Restore::AsSaved, export: Export::Manifest, audit: Audit::Staff,
         }
         SubscribedName = 13, "Subscribed name without a folder" {

@@ -100,7 +100,7 @@ pub struct MergeProperties {
     /// The folder here was created separately and has its own messages, so nobody gains a right on it.
     #[prost(bool, tag = "9")]
     pub is_joined: bool,
-    /// The old copy has deleted the folder. That is reported, and not applied.
+    /// The old copy has deleted the folder. That is reported, and only its rights are withdrawn.
     #[prost(bool, tag = "10")]
     pub is_deleted: bool,
     /// Both sides have served at once, so only the times of stamps count.

@@ -233,7 +233,7 @@ fn a_withdrawal_reaches_the_subfolders_that_the_other_site_has_created() {
         }
         act(creating, grant(parent, "fay", "lr"));
         for _ in 0..2 {
-            merge(&dallas, &mut serving);
+            assert_eq!(merge(&dallas, &mut serving), []);
             let expected = [
                 "/Archive -dan=r bob=l carl=lrw",
                 "/INBOX",
@@ -242,6 +242,36 @@ fn a_withdrawal_reaches_the_subfolders_that_the_other_site_has_created() {
             ];
             assert_eq!(folders(&serving, ANNA), expected, "{dallas_withdraws}");
         }
+    }
+}
+
+#[test]
+fn nobody_keeps_a_right_on_or_below_a_folder_that_one_site_has_deleted() {
+    for dallas_deletes in [true, false] {
+        let (mut dallas, mut serving) = parted_after(vec![grant(ARCHIVE, "bob", "lr").into()]);
+        let (deleting, creating) = match dallas_deletes {
+            true => (&mut dallas, &mut serving),
+            false => (&mut serving, &mut dallas),
+        };
+        act(deleting, DeleteFolder::new(id(ANNA), ARCHIVE));
+        let mut parent = ARCHIVE;
+        for name in ["2027", "May"] {
+            act(creating, create_folder(ANNA, parent, name));
+            let all = query::list_folders(&creating.view, id(ANNA), None, 9).unwrap().items;
+            parent = all.iter().find(|it| it.name == name).unwrap().id;
+        }
+        let expected = match dallas_deletes {
+            true => ["/Archive", "/INBOX", "2027/May", "Archive/2027"],
+            false => ["/INBOX", "/Recovered*", "2027/May", "Recovered/2027"],
+        };
+        merge(&dallas, &mut serving);
+        assert_eq!(folders(&serving, ANNA), expected);
+
+        // The owner can share them again, and the merge of another old copy leaves that alone.
+        let all = query::list_folders(&serving.view, id(ANNA), None, 9).unwrap().items;
+        all.iter().for_each(|folder| act(&mut serving, grant(folder.id, "carl", "l")));
+        merge(&dallas, &mut serving);
+        assert_eq!(folders(&serving, ANNA), expected.map(|it| format!("{it} carl=l")));
     }
 }
 

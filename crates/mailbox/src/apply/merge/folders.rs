@@ -1,10 +1,14 @@
 //! Finds or creates the folders that take the messages of an old copy.
 //!
 //! From command version 12, a folder that the merge creates has the rights that it had in the old copy, and inherits
-//! none. If a folder of its name exists and allows more, the messages go into a new folder beside that.
+//! none. If a folder of its name exists and allows more, the messages go into a new folder beside that. An *orphan*,
+//! which is a folder below one that this side has deleted, has no rights: they may have been withdrawn before that.
 
 use alloc::format;
 use alloc::string::String;
+
+use bytes::Bytes;
+use dag_types::MailboxId;
 
 use super::{Merge, Result};
 use crate::apply::folder::{self, NewFolder, ROOT};
@@ -43,7 +47,16 @@ pub(in crate::apply) fn merge<V: MailboxView>(
     let is_taken = merge.has(&keys::special_use(merge.mailbox, command.special_use))?;
     let special_use = if is_taken { special_use::NONE } else { command.special_use };
     let new = NewFolder { parent, name: &command.name, special_use };
-    let merged = merge.folder_named(&new, command.subscribed, command.rights.as_ref())?;
+    let is_orphan =
+        command.rights.is_some() && (parent != command.parent || merge.is_orphan(parent)?);
+    let private = RightsTable::default();
+    let own = if is_orphan { Some(&private) } else { command.rights.as_ref() };
+    let merged = merge.folder_named(&new, command.subscribed, own)?;
+    if is_orphan && !merge.is_orphan(merged.folder)? {
+        merge
+            .transaction
+            .insert(orphan_key(merge.mailbox, merged.folder), &MergedRecord::default());
+    }
     let existed = merged.existed && command.rights.is_some();
     let record = MergedRecord { id: merged.folder.into(), existed, ..MergedRecord::default() };
     known_as.iter().for_each(|key| transaction.insert(key.clone(), &record));
@@ -59,7 +72,15 @@ pub(in crate::apply) fn live_or_recovered<V: MailboxView>(
     Merge::open(transaction, mailbox_id)?.live_or_recovered(folder)
 }
 
+fn orphan_key(mailbox: MailboxId, folder: u32) -> Bytes {
+    keys::merged(mailbox, &[b"orphan", &folder.to_be_bytes()])
+}
+
 impl<V: MailboxView> Merge<'_, '_, V> {
+    pub(super) fn is_orphan(&mut self, folder: u32) -> Result<bool, V> {
+        self.has(&orphan_key(self.mailbox, folder))
+    }
+
     pub(super) fn live_or_recovered(&mut self, folder: u32) -> Result<u32, V> {
         if self.has(&keys::folder(self.mailbox, folder))? {
             return Ok(folder);

@@ -46,11 +46,16 @@ pub(in crate::apply) fn merge<V: MailboxView>(
         merge.narrow_to_ancestor(old)?;
     }
     let Some(group) = merge.group(old)? else { return Ok(answer) };
+    let through = known.map_or(0, |known| known.through);
     if old.is_deleted {
+        if through != u64::MAX {
+            merge.make_private(old, &group.values)?;
+            let record = MergedRecord { through: u64::MAX, ..MergedRecord::default() };
+            merge.transaction.put(&key, &record);
+        }
         answer.unmerged.push(Unmerged::new(UnmergedKind::FolderDeletion, old.folder));
         return Ok(answer);
     }
-    let through = known.map_or(0, |known| known.through);
     if old.modseq < through {
         return Ok(answer);
     }
@@ -82,7 +87,8 @@ pub(in crate::apply) fn merge<V: MailboxView>(
         }
         // Without a stamp, a subscribed name was probably not changed at all.
         let is_guess = kind == Property::SubscribedName && value.stamp == Stamp::default();
-        if (!is_set || wanted != value.value) && !is_guess {
+        let is_inherited = kind == Property::Right && merge.differs_by_inheritance(old)?;
+        if (!is_set || wanted != value.value) && !is_guess && !is_inherited {
             answer.unmerged.extend(unmerged(old.folder, kind, value.value, here.value));
         }
     }
@@ -251,8 +257,8 @@ impl<V: MailboxView> Merge<'_, '_, V> {
         } else {
             (group.values.get(&(kind, name)).cloned(), own_modseq.max(group.unstamped_modseq))
         };
-        let is_changed =
-            modseq > group.untouched_through || old.is_joined && kind == Property::Right;
+        let is_changed = modseq > group.untouched_through
+            || kind == Property::Right && (old.is_joined || self.is_orphan(old.folder)?);
         Ok(Here { value: value.unwrap_or_default(), stamp: record.stamp, is_changed })
     }
 

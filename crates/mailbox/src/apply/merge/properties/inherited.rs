@@ -1,6 +1,7 @@
 //! Carries a right that one side has withdrawn down to the subfolders that the other side has created since.
 //!
-//! Such a subfolder has inherited the right without knowing of the withdrawal.
+//! Such a subfolder has inherited the right without knowing of the withdrawal. The deletion of a folder withdraws all
+//! its rights, because it also removes the evidence of any earlier withdrawal.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -73,6 +74,22 @@ impl<V: MailboxView> Merge<'_, '_, V> {
             }
         }
         Ok(())
+    }
+
+    /// The old copy has deleted the folder, whose properties here are `has`.
+    pub(super) fn make_private(&mut self, old: &MergeProperties, has: &Values) -> Result<(), V> {
+        for right in restrictions(has, &Values::new()) {
+            self.restrict(old.folder, has, &right)?;
+        }
+        self.narrow_own_subfolders(old, has)?;
+        stamps::write(self.transaction, self.mailbox)
+    }
+
+    /// Whether the merge has created the folder in its place. A right that it lacks was then withdrawn above it, which
+    /// is no conflict.
+    pub(super) fn differs_by_inheritance(&mut self, old: &MergeProperties) -> Result<bool, V> {
+        let is_apart = old.common.modseq == 0 || old.is_joined || self.is_orphan(old.folder)?;
+        Ok(!is_apart && self.is_new(old.folder, old.common)?)
     }
 
     fn restrict(&mut self, folder: u32, has: &Values, right: &Restriction) -> Result<(), V> {
