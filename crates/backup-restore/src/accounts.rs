@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use backup::Point;
 use bytes::Bytes;
-use dag_admin::accounts::{Accounts, Mode, is_retryable, rejection};
+use dag_admin::accounts::{Accounts, Mode, granted, is_retryable, rejection};
 use dag_admin::admin::Admin;
 use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
@@ -229,9 +229,11 @@ impl SavedAccounts {
             for batch in batches(std::mem::take(&mut left).into_iter()) {
                 let results = client.set_forwards(batch.clone(), APPLY).await?;
                 for (forward, result) in batch.into_iter().zip(&results) {
-                    if let Some(text) =
-                        warning(&format!("the forward of {}", forward.source), result)?
-                    {
+                    let item = match granted(&forward.source) {
+                        Some(address) => format!("the send-as grants of {address}"),
+                        None => format!("the forward of {}", forward.source),
+                    };
+                    if let Some(text) = warning(&item, result)? {
                         warnings.push(text);
                         left.push(forward);
                     }

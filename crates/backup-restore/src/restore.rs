@@ -27,7 +27,7 @@ use dag_admin::reader::named;
 use dag_admin::rights::Rights;
 use dag_admin::snapshots::Reader;
 use dag_client::v1::{Appended, Folder, MessageMeta, UidSet};
-use dag_client::{Append, Client};
+use dag_client::{Append, Client, Reason};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 
@@ -324,7 +324,11 @@ pub async fn live_id(client: &Client, wish: &Wish) -> Result<Option<dag_types::M
     let (address, into) = (wish.address.as_str(), wish.into.as_str());
     let place = client.locate(into).await;
     let place = place.map_err(|error| {
-        cannot_restore(into, &error).next(format!("dagctl mailbox create {into}"))
+        let failure = cannot_restore(into, &error);
+        match error.problem().is_some_and(|it| it.reason == Reason::MailboxNotFound) {
+            true => failure.next(format!("dagctl mailbox create {into}")),
+            false => failure,
+        }
     })?;
     let own = into.eq_ignore_ascii_case(address);
     let source = if own { Some(place) } else { client.locate(address).await.ok() };

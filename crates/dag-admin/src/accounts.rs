@@ -122,14 +122,14 @@ impl Accounts {
     /// Returns the forwards that the request selects, sorted by domain and local part.
     pub async fn forwards(&self, request: ListForwardsRequest) -> Result<Vec<Forward>> {
         let mut forwards = self.forward_rows(request).await?;
-        forwards.retain(|it| granted(it).is_none());
+        forwards.retain(|it| granted(&it.source).is_none());
         Ok(forwards)
     }
 
     /// Returns the send-as grants, each with a mailbox's primary address and the users who may send as it.
     pub async fn grants(&self) -> Result<Vec<Forward>> {
         let rows = self.forward_rows(ListForwardsRequest::default()).await?.into_iter();
-        Ok(rows.filter_map(|it| Some(Forward { source: granted(&it)?, ..it })).collect())
+        Ok(rows.filter_map(|it| Some(Forward { source: granted(&it.source)?, ..it })).collect())
     }
 
     async fn forward_rows(&self, mut request: ListForwardsRequest) -> Result<Vec<Forward>> {
@@ -224,9 +224,9 @@ impl Accounts {
     }
 }
 
-/// The address whose send-as grants a row lists, unless the row is a forward.
-fn granted(row: &Forward) -> Option<String> {
-    let (local, domain) = row.source.rsplit_once('@')?;
+/// The address whose send-as grants the row with this source lists, unless the row is a forward.
+pub fn granted(source: &str) -> Option<String> {
+    let (local, domain) = source.rsplit_once('@')?;
     Some(format!("{}@{domain}", local.strip_suffix(SEND_AS)?))
 }
 
