@@ -113,9 +113,11 @@ fn bring_back(scene: &mut Scene<'_>, lost: Side, left: Side) -> Result<Side, Mis
     if !scene.happens("a second loss", 300) {
         return Ok(left);
     }
-    // The returning site can take over as soon as its copies are rebuilt.
+    // The returning site can take over as soon as its copies are rebuilt. Its own state from before the loss also has
+    // every site started.
     let is_ready = |world: &World| {
-        world.control().is_some_and(|state| state.sites.iter().all(|site| site.started))
+        let current = world.control().filter(|state| state.last_lineage().epoch > 1);
+        current.is_some_and(|state| state.sites.iter().all(|site| site.started))
     };
     scene.world.until(BACK_MS, is_ready);
     if scene.world.control().is_some_and(|state| state.awaits_merge()) {
