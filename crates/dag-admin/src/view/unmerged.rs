@@ -15,6 +15,7 @@ use directory::report::ChangeKind;
 use serde::Serialize;
 
 use self::remedy::{Explanation, by_hand, chain, operands, plain, with};
+use crate::accounts::granted;
 use crate::manifest::{Manifest, Settings};
 use crate::words::{self, quoted};
 
@@ -229,6 +230,19 @@ fn explain(
             "it was purged, and is only deleted because it may have mail that the lost site never saw",
             purge,
         ),
+        ChangeKind::Forward if let Some(address) = text.lines().next().and_then(granted) => {
+            by_hand(
+                &format!(
+                    "the sites disagree on who may send as {address}: {}",
+                    operands(text.lines().skip(1))
+                ),
+                &format!(
+                    "Check `dagctl user send-as list`. A user who is missing there may have been \
+                 withdrawn by either site. If not: dagctl user send-as add USER {}",
+                    operands([address.as_str()])
+                ),
+            )
+        }
         ChangeKind::Forward => {
             let words = operands(text.lines());
             match text.contains('\n') {

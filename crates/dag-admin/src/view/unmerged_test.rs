@@ -22,6 +22,14 @@ fn command(change: UnmergedChange) -> Option<String> {
 }
 
 #[test]
+fn no_command_restores_a_list_of_send_as_grants() {
+    let grants = change(ChangeKind::Forward, "a+holdfast-send-as@b\nx@b", 0);
+    let line = lines(&[grants], &Present::default()).remove(0);
+    assert_eq!(line.description, "the sites disagree on who may send as a@b: x@b");
+    assert_eq!(line.command, None);
+}
+
+#[test]
 fn a_command_names_mailboxes_by_id_and_quotes_what_users_wrote() {
     for (kind, text, number, expected) in [
         (ChangeKind::AddressRemoval, "$x@b", 0, "mailbox remove-address M '$x@b'"),

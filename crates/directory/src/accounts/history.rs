@@ -192,6 +192,14 @@ pub(crate) fn supersede<V: StateView>(
     add(change, (STAMPS, mailbox), [field.change_id(at)])
 }
 
+/// The same for a forward.
+pub(super) fn supersede_forward<V: StateView>(
+    change: &mut Change<'_, V>,
+    forward: &ForwardRecord,
+) -> Result<(), Fault<V::Error>> {
+    add(change, (FORWARDS, &forward.id), [forward.change_id()])
+}
+
 /// Records a forward of a mailbox that a lost site has removed or replaced.
 pub(super) fn end<V: StateView>(
     change: &mut Change<'_, V>,

@@ -8,7 +8,9 @@
 //! - An account whose mailbox is not listed is skipped, so that nothing returns after a purge.
 //! - An account whose mailbox only the lost site has deleted is disabled if the mailbox stays live, as it does
 //!   before DAG version 4.
+//! - If both sites have changed the send-as grants of a mailbox, only those remain that both have.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -16,13 +18,14 @@ use dag_types::change::{Change, Fault};
 use dag_types::{MailboxId, StateView};
 
 use super::feed;
-use super::history::History;
+use super::history::{self, History};
 use super::order::{APP_PASSWORDS_MAX, MergeAccounts, Merged};
 use super::record::{
     ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, Field, ForwardRecord,
-    Stamp, key, page, row,
+    Stamp, Target, key, page, row,
 };
 use super::release::{Departures, owner};
+use super::routing::is_grants;
 use super::scripts::ScriptRecord;
 use crate::apply::Verdict;
 use crate::query;
@@ -148,6 +151,16 @@ pub(crate) fn merge<V: StateView>(
             if is_live_there && is_moved && current.was_promoted && !old.is_present() {
                 continue;
             }
+            let is_changed_here = ranked(current.origin()) > ranked(adopted.origin())
+                || (current.origin().ms >= order.parted_ms && !current.id.is_empty());
+            if reports
+                && is_changed_here
+                && is_from_lost_site(order, old.at, Some(is_unknown))
+                && [adopted, &current].iter().any(|it| is_grants(&it.source))
+            {
+                merged.has_reported |= keep_common_grants(change, &current, adopted)?;
+                continue;
+            }
             if take_forward(change, (adopted, is_moved), &history, ranked)? {
                 merged.taken += 1;
                 let is_other = is_live_there || current.was_promoted != adopted.was_promoted;
@@ -212,6 +225,34 @@ fn take_forward<V: StateView>(
     }
     let at = |it: &ForwardRecord| (ranked(it.at), ranked(it.origin()), it.rewrites);
     take_later(change, (FORWARDS, &old.id), &old, at)
+}
+
+/// A user on only one list was either added by that site or withdrawn by the other, and the rows do not tell which.
+/// Returns whether it has reported any.
+fn keep_common_grants<V: StateView>(
+    change: &mut Change<'_, V>,
+    here: &ForwardRecord,
+    old: &ForwardRecord,
+) -> Result<bool, Fault<V::Error>> {
+    let lists = |record: &ForwardRecord, user: &Target| {
+        record.targets.iter().any(|it| it.folded == user.folded)
+    };
+    let (targets, mut dropped): (Vec<_>, Vec<_>) =
+        here.targets.iter().cloned().partition(|it| lists(old, it));
+    dropped.extend(old.targets.iter().filter(|it| !lists(here, it)).cloned());
+    // A repeated merge then leaves the grants alone that an operator has given again.
+    history::supersede_forward(change, old)?;
+    let source = if targets.is_empty() { String::new() } else { here.source.clone() };
+    let at = here.at.after(old.at).after(here.at);
+    let common = ForwardRecord { id: here.id.clone(), source, targets, at, ..Default::default() };
+    change.put(key(FORWARDS, &common.id), &common);
+    if dropped.is_empty() {
+        return Ok(false);
+    }
+    // A marker has no source.
+    let source = if here.is_present() { &here.source } else { &old.source };
+    let dropped = ForwardRecord { targets: dropped, ..ForwardRecord::default() };
+    report::add_forward(change, source, &dropped, false).map(|()| true)
 }
 
 /// Returns whether a change that this site never saw has given way.

@@ -209,6 +209,30 @@ fn a_domain_counts_as_synced_until_an_operator_adds_it() {
 }
 
 #[test]
+fn no_send_as_grant_that_either_site_has_withdrawn_survives_a_merge() {
+    let (grants, all) = (routing::grants_of(ANN), [BOB, BOARD, PRIVATE]);
+    for lost_is_later in [false, true] {
+        let mut serving = site();
+        serving.forward(&grants, &all);
+        let (mut lost, parted_ms) = (serving.clone(), serving.now.ms + 1);
+        serving.now.ms += 100;
+        lost.now.ms += if lost_is_later { 200 } else { 10 };
+        lost.forward(&grants, &[BOB, BOARD, ANNA]);
+        let mut unchanged = serving.clone();
+        unchanged.merge(&lost, parted_ms);
+        assert_eq!(targets(&unchanged, &grants), [BOB, BOARD, ANNA]);
+
+        serving.forward(&grants, &[BOB, PRIVATE]);
+        serving.merge(&lost, parted_ms);
+        assert_eq!(targets(&serving, &grants), [BOB]);
+        assert!(serving.mentions(&[&grants, PRIVATE, BOARD, ANNA].join("\n")));
+        serving.forward(&grants, &[BOB, PRIVATE]);
+        serving.merge(&lost, parted_ms);
+        assert_eq!(targets(&serving, &grants), [BOB, PRIVATE]);
+    }
+}
+
+#[test]
 fn send_as_grants_follow_a_renamed_mailbox_and_meet_the_changes_of_a_lost_site() {
     let owners = |site: &Site, address| site.resolve(address).owners;
     let mut granted = site();

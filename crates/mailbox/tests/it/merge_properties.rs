@@ -264,7 +264,7 @@ fn nobody_keeps_a_right_on_or_below_a_folder_that_one_site_has_deleted() {
             true => ["/Archive", "/INBOX", "2027/May", "Archive/2027"],
             false => ["/INBOX", "/Recovered*", "2027/May", "Recovered/2027"],
         };
-        merge(&dallas, &mut serving);
+        assert!(merge(&dallas, &mut serving).iter().all(|it| it.0 != UnmergedKind::Right));
         assert_eq!(folders(&serving, ANNA), expected);
 
         // The owner can share them again, and the merge of another old copy leaves that alone.

@@ -79,12 +79,12 @@ fn show_merged(site: &str, merged: &Merged) -> Vec<String> {
     let mut lines = Vec::new();
     if merged.interrupted {
         lines.push(format!(
-            "Recovered at least {messages} messages and {changes} changes that only {site} had. A \
-             node restarted during the merge, and may have counted too few."
+            "Recovered at least {messages} messages and {changes} changes to messages that only \
+             {site} had. A node restarted during the merge, and may have counted too few."
         ));
     } else if messages + changes > 0 {
         lines.push(format!(
-            "Recovered {messages} messages and {changes} changes that only {site} had."
+            "Recovered {messages} messages and {changes} changes to messages that only {site} had."
         ));
     }
     let head = format!("Changes in {site} that were not merged:");

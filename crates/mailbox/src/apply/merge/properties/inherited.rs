@@ -85,11 +85,10 @@ impl<V: MailboxView> Merge<'_, '_, V> {
         stamps::write(self.transaction, self.mailbox)
     }
 
-    /// Whether the merge has created the folder in its place. A right that it lacks was then withdrawn above it, which
+    /// Whether the merge has created the folder. A right that it lacks was then withdrawn above it, which
     /// is no conflict.
     pub(super) fn differs_by_inheritance(&mut self, old: &MergeProperties) -> Result<bool, V> {
-        let is_apart = old.common.modseq == 0 || old.is_joined || self.is_orphan(old.folder)?;
-        Ok(!is_apart && self.is_new(old.folder, old.common)?)
+        Ok(old.common.modseq != 0 && !old.is_joined && self.is_new(old.folder, old.common)?)
     }
 
     fn restrict(&mut self, folder: u32, has: &Values, right: &Restriction) -> Result<(), V> {
