@@ -1,5 +1,6 @@
 //! The nodes that a service has learned of, kept across its restarts.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 /// A file with the configured nodes in its first line, and one learned node in each further line.
@@ -33,6 +34,14 @@ impl Members {
             .chain(self.learned.iter().filter(|it| !self.is_configured(it)))
             .cloned()
             .collect()
+    }
+
+    /// The same without the configured addresses whose nodes have left. That is known only if the configuration names
+    /// the nodes as the DAG does.
+    pub fn present(&self) -> Vec<String> {
+        let is_comparable = self.learned.iter().any(|it| self.is_configured(it));
+        let has_left = |it: &String| it.parse::<SocketAddr>().is_ok() && !self.learned.contains(it);
+        self.all().into_iter().filter(|it| !(is_comparable && has_left(it))).collect()
     }
 
     /// How many nodes there are, as far as that is known.
@@ -73,5 +82,15 @@ mod tests {
         open("https://a:1").learn(vec!["a:1".into(), "b:1".into()]);
         assert_eq!(open("https://a:1").all(), ["https://a:1", "b:1"]);
         assert_eq!(open("c:1").all(), ["c:1"]);
+    }
+
+    #[test]
+    fn a_configured_address_is_dropped_once_its_node_has_left() {
+        let configured = ["192.0.2.1:1", "192.0.2.2:1", "name:1"];
+        let mut members = Members::open(None, configured);
+        members.learn(vec!["198.51.100.1:1".into()]);
+        assert_eq!(members.present(), members.all());
+        members.learn(vec!["192.0.2.1:1".into()]);
+        assert_eq!(members.present(), ["192.0.2.1:1", "name:1"]);
     }
 }

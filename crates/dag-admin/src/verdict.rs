@@ -151,6 +151,11 @@ impl Verdict {
             (State::Well, ..) if !unanswered.is_empty() && !have_all_responded(best, responses) => {
                 unconfirmed(unanswered, asker)
             }
+            (State::Outage | State::Issue, ..)
+                if best.message.starts_with(GetStatusResponse::REJECTED) =>
+            {
+                return Self::rejected(best, asker);
+            }
             judged => judged,
         };
         Self { state, summary, action, causes, outlook: Outlook::of(best, responses) }
@@ -159,6 +164,17 @@ impl Verdict {
     /// The first line of a status.
     pub fn headline(&self) -> String {
         format!("{}: {}", self.state.label(), self.summary)
+    }
+
+    /// Such a node takes the others for lost, and its advice would be to replace a DAG that may be well.
+    fn rejected(best: &GetStatusResponse, Asker { naming, .. }: &Asker) -> Self {
+        let node = responder(best);
+        let summary = format!("the other nodes reject {node}, so it does not know the DAG's state");
+        let action = Action::words(format!(
+            "ask them on their own machines, or by naming them {naming}; if {node} was removed, stop \
+             it, and if it has another address, see docs/runbooks/network-renumbered.md"
+        ));
+        Self { state: State::Unknown, summary, action, causes: Vec::new(), outlook: None }
     }
 
     fn unknown(responses: &[GetStatusResponse], asker: &Asker) -> Self {

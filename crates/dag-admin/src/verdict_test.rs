@@ -384,6 +384,14 @@ fn a_node_that_does_not_respond_is_reported_before_the_others_miss_it() {
     assert_eq!(of(World::new().lose_alpha()), verdict(World::lose_alpha));
 }
 
+#[test]
+fn a_removed_node_does_not_advise_an_activation() {
+    let mut world = World::new();
+    world.lose_alpha().best().message = format!("{}: node 1", GetStatusResponse::REJECTED);
+    let Verdict { state, action, outlook, .. } = verdict_of(&world);
+    assert_eq!((state, action.command, outlook), (State::Unknown, None, None));
+}
+
 fn verdict_of(world: &World) -> Verdict {
     Verdict::of(&Survey { responses: world.0.clone(), unanswered: Vec::new() })
 }

@@ -6,6 +6,9 @@ impl GetStatusResponse {
     /// The `message` of a member that has nothing to report about itself.
     pub const NO_NEWS: &str = "Member.";
 
+    /// How the `message` of a member begins if another node rejects it.
+    pub const REJECTED: &str = "This node's disk records it as a member, but it is not accepted";
+
     /// Whether the responding node is a member that cannot tell yet what exists and who is reachable. A node of an
     /// older release does not say so, but lists no copies until it has read its control log.
     pub fn is_starting(&self) -> bool {

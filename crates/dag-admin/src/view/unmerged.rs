@@ -231,16 +231,14 @@ fn explain(
             purge,
         ),
         ChangeKind::Forward if let Some(address) = text.lines().next().and_then(granted) => {
+            let (users, word) = (operands(text.lines().skip(1)), operands([address.as_str()]));
+            let instruction = format!(
+                "Check `dagctl user send-as list`. A user who is missing there may have been \
+                 withdrawn by either site. If not: dagctl user send-as add USER {word}"
+            );
             by_hand(
-                &format!(
-                    "the sites disagree on who may send as {address}: {}",
-                    operands(text.lines().skip(1))
-                ),
-                &format!(
-                    "Check `dagctl user send-as list`. A user who is missing there may have been \
-                 withdrawn by either site. If not: dagctl user send-as add USER {}",
-                    operands([address.as_str()])
-                ),
+                &format!("the sites disagree on who may send as {address}: {users}"),
+                instruction,
             )
         }
         ChangeKind::Forward => {

@@ -88,8 +88,8 @@ impl Profile {
 
     /// Its nodes, reached with its certificate unless the command line names another.
     pub fn target(&self, tls: &TlsArgs) -> Result<Target> {
-        // The upkeep service has saved the nodes that joined later.
-        let members = Members::open(Some(&self.place.state("")), &self.settings.nodes).all();
+        // The upkeep service has saved which nodes have joined or left since.
+        let members = Members::open(Some(&self.place.state("")), &self.settings.nodes).present();
         let nodes =
             members.iter().filter_map(|it| it.parse().ok()).map(|it| Known::at(&it)).collect();
         Ok(Target { nodes, folder: None, way: way::find(&self.complete(tls), None)? })

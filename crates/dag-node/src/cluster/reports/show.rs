@@ -112,10 +112,7 @@ impl Node {
             return format!("This node is a duplicate: {text}.");
         }
         if let Some((peer, why)) = self.not_counted() {
-            return format!(
-                "This node's disk records it as a member, but it is not accepted: node {peer} \
-                 reports: {why}."
-            );
+            return format!("{}: node {peer} reports: {why}.", api::GetStatusResponse::REJECTED);
         }
         match stage {
             Stage::Unprovisioned => format!(

@@ -64,7 +64,8 @@ struct Outcome<'a> {
 
 impl fmt::Display for Outcome<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}, with the copies {}", self.servers.join(", "), self.copies.join(", "))
+        let with = if self.copies.is_empty() { "" } else { ", with the copies " };
+        write!(out, "{}{with}{}", self.servers.join(", "), self.copies.join(", "))
     }
 }
 
@@ -156,11 +157,18 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
     let (own, mut servers) = (members::own_server(admin).await, outcome.servers.clone());
     servers.sort_by_key(|it| Some(it) == own.as_ref());
     for node in &servers {
-        patiently(async || {
-            members::remove_with_site(node, &args.how.reason, admin, inner(form)).await
-        })
-        .await
-        .map_err(resumable)?;
+        let step =
+            async || members::remove_with_site(node, &args.how.reason, admin, inner(form)).await;
+        if let Err(failure) = patiently(step).await {
+            // The site may have failed just before the first check.
+            let status = admin.get_status().await.ok();
+            let now = status.and_then(|it| check_removal(&it, site, args.accept_loss).err());
+            let now = now.filter(|it| it.exit == Exit::Refused);
+            return Err(resumable(match now {
+                Some(now) => Failure { what: failure.what, ..now },
+                None => failure,
+            }));
+        }
     }
     form.print(&outcome, |_| {
         format!("Site {site} is removed. Stop its servers. Erase their disks once no mail is missing, and `postqueue -p` shows none there.")
@@ -195,8 +203,10 @@ fn check_removal(status: &GetStatusResponse, site: &str, accepts_loss: bool) -> 
             },
         ))
     } else if found.started && status.nodes.iter().any(|it| is_silent(&it)) {
-        let next =
-            "start them, or declare the site lost with `dagctl site activate ACTIVE-SITE --plan`";
+        let active = status.sites.iter().find(|it| it.primary).map_or("SITE", |it| &it.name);
+        let next = format!(
+            "start them, or declare the site lost with `dagctl site activate {active} --plan`"
+        );
         Err(refused.why("some of its servers are unreachable").next(next))
     } else if !status.open_losses.is_empty() && !accepts_loss {
         let why = "mail is missing since a site was lost, and only that site's disks have it; `dagctl site status` shows the period";
