@@ -307,6 +307,7 @@ fn merge_account<V: StateView>(
     let mut new = current.as_ref().map_or_else(|| old.clone(), |current| join(current, old));
     if let Some(current) = current.as_ref().filter(|_| has_version_4) {
         keep_operators_block(&mut new, [current, old]);
+        drop_former_app_passwords(&mut new, [current, old]);
     }
     let history = History::of(&*change, ACCOUNTS, &old.mailbox)?;
     // The merge of a fork drops the eras, so the history may have a stamp in either form.
@@ -314,7 +315,11 @@ fn merge_account<V: StateView>(
         let has_sent = sent.stamps().any(|(it, at)| it == field && history.has(field, at));
         has_version_4.then(|| !has_sent && !history.has(field, at))
     };
-    if has_given_way(old, &new, order, is_unknown) {
+    // Only its time tells whether the lost site has replaced a value of this site without having seen it.
+    let is_overruled = current.as_ref().is_some_and(|current| {
+        has_version_4 && order.parted_ms != 0 && has_given_way(current, &new, order, |_, _| None)
+    });
+    if is_overruled || has_given_way(old, &new, order, is_unknown) {
         merged.conflicts.push(old.mailbox.clone());
     }
     let is_deleted_there = !new.deletions.is_multiple_of(2)
@@ -390,6 +395,15 @@ fn keep_operators_block(new: &mut AccountRecord, sides: [&AccountRecord; 2]) {
         {
             new.source_hash.clone_from(&operator.source_hash);
             new.source_at = Stamp::default().after(new.source_at);
+        }
+    }
+}
+
+/// An account that one site has created again gets no app password that the other site has added to the former one.
+fn drop_former_app_passwords(new: &mut AccountRecord, sides: [&AccountRecord; 2]) {
+    for [former, latest] in [sides, [sides[1], sides[0]]] {
+        if former.existence_at < latest.existence_at {
+            new.app_entries.clone_from(&latest.app_entries);
         }
     }
 }

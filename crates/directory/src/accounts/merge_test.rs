@@ -28,6 +28,48 @@ fn a_later_change_of_another_field_does_not_bring_the_old_password_back() {
 }
 
 #[test]
+fn a_loop_that_a_merge_closes_ends_in_a_mailbox() {
+    let mut serving = Site::with(&[ANN, BOB]);
+    let mut lost = serving.clone();
+    lost.forward(ANN, &[BOB]);
+    serving.forward(BOB, &[ANN]);
+    serving.forward("team@a.example", &[ANN]);
+    serving.merge(&lost, 0);
+    for (address, target) in [(ANN, ANN), (BOB, BOB), ("team@a.example", ANN)] {
+        assert_eq!(serving.resolve(address).targets, [target]);
+    }
+}
+
+#[test]
+fn an_account_is_listed_if_the_lost_site_overrules_a_change_of_this_one() {
+    let mut serving = Site { has_stamps: true, ..Site::with(&[ANN, BOB]) };
+    let (mut lost, parted_ms) = (serving.clone(), serving.now.ms + 1);
+    serving.now.ms += 1;
+    serving.set(password(ANN, "reset")).unwrap();
+    lost.now.ms += HOUR_MS;
+    for address in [ANN, BOB] {
+        lost.set(password(address, "later")).unwrap();
+    }
+    let listed = serving.merge(&lost, parted_ms).conflicts;
+    assert_eq!(listed, [serving.mailbox(ANN).unwrap().mailbox]);
+}
+
+#[test]
+fn an_app_password_of_a_removed_account_does_not_open_its_successor() {
+    let mut recreating = Site { has_stamps: true, ..Site::with(&[ANN]) };
+    let mut other = recreating.clone();
+    recreating.set(AccountChange { remove: true, ..user(ANN) }).unwrap();
+    recreating.set(password(ANN, "new")).unwrap();
+    recreating.set(app(ANN, "own", "x")).unwrap();
+    other.now.ms += HOUR_MS;
+    other.set(app(ANN, "former", "y")).unwrap();
+    for (mut serving, lost) in [(recreating.clone(), &other), (other.clone(), &recreating)] {
+        serving.merge(lost, 0);
+        assert_eq!(serving.app_names(ANN), ["own"]);
+    }
+}
+
+#[test]
 fn after_a_fenced_activation_no_clock_can_favour_the_lost_site() {
     let mut serving = Site::with(&[ANN]);
     let parted_ms = serving.now.ms + 1;

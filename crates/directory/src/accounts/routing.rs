@@ -12,7 +12,7 @@
 //!
 //! A forward that lists its own source means the source's mailbox. Every other way back to a forward is a loop, and
 //! is refused when it is set. A loop can still arise when a mailbox is purged or a site is merged, so [`resolve`]
-//! follows each forward only once.
+//! follows each forward only once. Mail that gets nowhere else goes to the mailbox at which the loop closes.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
@@ -202,8 +202,13 @@ pub fn resolve<V: StateView>(
     resolution.mailbox = mailbox;
     let first_source = first.as_ref().map(|forward| forward.source.clone());
     let mut followed = BTreeSet::from_iter(first_source.clone());
+    // The copy for the source's own mailbox keeps its detail.
+    let spelled = |target: Target| match first_source.as_ref() == Some(&target.folded) {
+        true => address.address.clone(),
+        false => target.address,
+    };
     let mut waiting = VecDeque::from_iter(first);
-    let mut found = BTreeSet::new();
+    let (mut found, mut closing) = (BTreeSet::new(), None);
     let mut visited = 0;
     while let Some(forward) = waiting.pop_front() {
         visited += forward.targets.len();
@@ -218,21 +223,18 @@ pub fn resolve<V: StateView>(
                 Step::Forward(next) => {
                     if followed.insert(next.source.clone()) {
                         waiting.push_back(next);
+                    } else if closing.is_none() && router.mailbox(&target.folded)?.is_some() {
+                        closing = Some(target.clone());
                     }
                     false
                 }
             };
-            // The copy for the source's own mailbox keeps its detail.
-            let is_own = first_source.as_ref() == Some(&target.folded);
-            if is_final && found.insert(target.folded) {
-                resolution.targets.push(if is_own {
-                    address.address.clone()
-                } else {
-                    target.address
-                });
+            if is_final && found.insert(target.folded.clone()) {
+                resolution.targets.push(spelled(target));
             }
         }
     }
+    resolution.targets.extend(closing.filter(|_| found.is_empty()).map(spelled));
     Ok(resolution)
 }
 
