@@ -151,10 +151,8 @@ impl Verdict {
             (State::Well, ..) if !unanswered.is_empty() && !have_all_responded(best, responses) => {
                 unconfirmed(unanswered, asker)
             }
-            (State::Outage | State::Issue, ..)
-                if best.message.starts_with(GetStatusResponse::REJECTED) =>
-            {
-                return Self::rejected(best, asker);
+            (State::Outage | State::Issue, ..) if best.is_rejected() => {
+                return Self::rejected(best);
             }
             judged => judged,
         };
@@ -167,12 +165,12 @@ impl Verdict {
     }
 
     /// Such a node takes the others for lost, and its advice would be to replace a DAG that may be well.
-    fn rejected(best: &GetStatusResponse, Asker { naming, .. }: &Asker) -> Self {
+    fn rejected(best: &GetStatusResponse) -> Self {
         let node = responder(best);
         let summary = format!("the other nodes reject {node}, so it does not know the DAG's state");
         let action = Action::words(format!(
-            "ask them on their own machines, or by naming them {naming}; if {node} was removed, stop \
-             it, and if it has another address, see docs/runbooks/network-renumbered.md"
+            "ask them on their own machines; if {node} was removed, stop it, and if it has another \
+             address, see docs/runbooks/network-renumbered.md"
         ));
         Self { state: State::Unknown, summary, action, causes: Vec::new(), outlook: None }
     }

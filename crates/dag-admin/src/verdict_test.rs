@@ -390,6 +390,8 @@ fn a_removed_node_does_not_advise_an_activation() {
     world.lose_alpha().best().message = format!("{}: node 1", GetStatusResponse::REJECTED);
     let Verdict { state, action, outlook, .. } = verdict_of(&world);
     assert_eq!((state, action.command, outlook), (State::Unknown, None, None));
+    let status = &world.0[0];
+    assert!(status.sites.iter().all(|site| sites::line(status, site).if_lost.is_none()));
 }
 
 fn verdict_of(world: &World) -> Verdict {

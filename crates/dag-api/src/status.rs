@@ -9,6 +9,11 @@ impl GetStatusResponse {
     /// How the `message` of a member begins if another node rejects it.
     pub const REJECTED: &str = "This node's disk records it as a member, but it is not accepted";
 
+    /// Whether another node rejects the responding one, for example because that was removed.
+    pub fn is_rejected(&self) -> bool {
+        self.message.starts_with(Self::REJECTED)
+    }
+
     /// Whether the responding node is a member that cannot tell yet what exists and who is reachable. A node of an
     /// older release does not say so, but lists no copies until it has read its control log.
     pub fn is_starting(&self) -> bool {

@@ -213,6 +213,12 @@ impl<'a> Adviser<'a> {
         }
     }
 
+    /// For a node that the others reject. It takes them for lost, although they may be serving.
+    pub fn distrust_outage(&mut self) {
+        let text = "the other nodes reject this one; ask them on their own machines";
+        self.outage = self.outage.take().map(|_| Advice::words(text.into()));
+    }
+
     fn with_preferred_site(&self, finding: &Finding) -> Option<Advice> {
         let (state, database) = (self.state, self.state.database(finding.database?)?);
         let preferred = *state.preference(database).first()?;

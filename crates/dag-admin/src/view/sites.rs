@@ -189,7 +189,8 @@ pub fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
         copies: copies.count(),
         nodes: nodes.len(),
         silent_nodes,
-        if_lost: others.find_map(|other| Loss::of(status, &site.name, &other.name)),
+        if_lost: (others.find_map(|other| Loss::of(status, &site.name, &other.name)))
+            .filter(|_| !status.is_rejected()),
         missing: status.open_losses.iter().filter(|_| site.primary).map(Missing::of).collect(),
         merged,
     }

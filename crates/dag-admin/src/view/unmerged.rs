@@ -181,7 +181,7 @@ fn explain(
         ChangeKind::DamagedCopy => damaged_copy(change),
         ChangeKind::Account => by_hand(
             "a change of its account gave way to a later one",
-            "Check the account with `dagctl user show`, and ask the user which password is current.",
+            "Check the account with `dagctl user show`. If the password is in doubt, set a new one.",
         ),
         ChangeKind::Address
         | ChangeKind::AddressRemoval

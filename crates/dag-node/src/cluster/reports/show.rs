@@ -514,7 +514,10 @@ impl Node {
         reports.control.leader = self.current_active(DatabaseId::CONTROL);
         let mut found = health::findings(state, &reports);
         found.retain(|found| !is_told_better(found, gates, told));
-        let adviser = Adviser::new(state, &reports, &found);
+        let mut adviser = Adviser::new(state, &reports, &found);
+        if self.not_counted().is_some() {
+            adviser.distrust_outage();
+        }
         failed.chain(found.iter().map(|found| shown(&adviser, found))).collect()
     }
 }

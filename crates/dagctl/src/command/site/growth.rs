@@ -209,7 +209,7 @@ fn check_removal(status: &GetStatusResponse, site: &str, accepts_loss: bool) -> 
         );
         Err(refused.why("some of its servers are unreachable").next(next))
     } else if !status.open_losses.is_empty() && !accepts_loss {
-        let why = "mail is missing since a site was lost, and only that site's disks have it; `dagctl site status` shows the period";
+        let why = "mail is missing since a site was lost, and only that site's disks or the backup have it; `dagctl site status` shows the period";
         Err(refused.why(why).next(format!("{} --accept-loss", typed_command())))
     } else {
         Ok(())

@@ -21,7 +21,10 @@ pub async fn run(admin: &Admin, form: Form) -> Result {
         format!("{}\n{question} {answer}", switch.collect::<String>())
     });
     let rehearsal = in_progress(&status.rehearsals).map(|it| format!("\nNote: {it}."));
-    let notes: String = capacity.into_iter().chain(rehearsal).collect();
+    let notes: String = match status.is_rejected() {
+        true => format!("\n{} Ask the other nodes on their own machines.", status.message),
+        false => capacity.into_iter().chain(rehearsal).collect(),
+    };
     form.print(&sites, |sites| show(sites) + &notes)
 }
 
