@@ -32,8 +32,8 @@ const SCRIPT: &str = r#"require ["fileinto", "copy"];
 pub struct Provider {
     pub postfix: Postfix,
     pub backup: Backup,
-    pub probed: Probed,
     pub machines: Machines,
+    pub probed: Probed,
     /// The mail server of another provider.
     pub relay: Arc<Relay>,
     /// The active site, and the other one.
