@@ -34,10 +34,12 @@ fn a_loop_that_a_merge_closes_ends_in_a_mailbox() {
     lost.forward(ANN, &[BOB]);
     serving.forward(BOB, &[ANN]);
     serving.forward("team@a.example", &[ANN]);
+    serving.forward("all@a.example", &["far@b.example", ANN, BOB]);
     serving.merge(&lost, 0);
     for (address, target) in [(ANN, ANN), (BOB, BOB), ("team@a.example", ANN)] {
         assert_eq!(serving.resolve(address).targets, [target]);
     }
+    assert_eq!(serving.resolve("all@a.example").targets, ["far@b.example", BOB, ANN]);
 }
 
 #[test]

@@ -12,9 +12,9 @@
 //!
 //! A forward that lists its own source means the source's mailbox. Every other way back to a forward is a loop, and
 //! is refused when it is set. A loop can still arise when a mailbox is purged or a site is merged, so [`resolve`]
-//! follows each forward only once. Mail that gets nowhere else goes to the mailbox at which the loop closes.
+//! follows each forward only once. If a loop has no way out, mail goes to the mailbox at which it closes.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -208,7 +208,7 @@ pub fn resolve<V: StateView>(
         false => target.address,
     };
     let mut waiting = VecDeque::from_iter(first);
-    let (mut found, mut closing) = (BTreeSet::new(), None);
+    let (mut found, mut paths) = (BTreeSet::new(), Paths::default());
     let mut visited = 0;
     while let Some(forward) = waiting.pop_front() {
         visited += forward.targets.len();
@@ -221,21 +221,52 @@ pub fn resolve<V: StateView>(
                 Step::Mailbox => true,
                 Step::Unknown => !is_hosted(view, domain_of(&target.folded))?,
                 Step::Forward(next) => {
-                    if followed.insert(next.source.clone()) {
-                        waiting.push_back(next);
-                    } else if closing.is_none() && router.mailbox(&target.folded)?.is_some() {
-                        closing = Some(target.clone());
+                    paths
+                        .senders
+                        .entry(next.source.clone())
+                        .or_default()
+                        .push(forward.source.clone());
+                    match followed.insert(next.source.clone()) {
+                        true => waiting.push_back(next),
+                        false => paths.revisits.push((next.source, target.clone())),
                     }
                     false
                 }
             };
+            paths.exits.extend(is_final.then(|| forward.source.clone()));
             if is_final && found.insert(target.folded.clone()) {
                 resolution.targets.push(spelled(target));
             }
         }
     }
-    resolution.targets.extend(closing.filter(|_| found.is_empty()).map(spelled));
+    for target in paths.dead_ends() {
+        if router.mailbox(&target.folded)?.is_some() && found.insert(target.folded.clone()) {
+            resolution.targets.push(spelled(target));
+        }
+    }
     Ok(resolution)
+}
+
+/// How the forwards that [`resolve`] has followed lead to each other, by their sources.
+#[derive(Default)]
+struct Paths {
+    /// For each forward, those that lead to it.
+    senders: BTreeMap<String, Vec<String>>,
+    /// The forwards that have a final target.
+    exits: Vec<String>,
+    /// The targets that led to a forward which had been followed already.
+    revisits: Vec<(String, Target)>,
+}
+
+impl Paths {
+    /// The revisited targets from which no final target can be reached.
+    fn dead_ends(mut self) -> impl Iterator<Item = Target> {
+        while let Some(source) = self.exits.pop() {
+            self.exits.extend(self.senders.remove(&source).unwrap_or_default());
+        }
+        let is_dead = move |(source, _): &(String, Target)| self.senders.contains_key(source);
+        self.revisits.into_iter().filter(is_dead).map(|(_, target)| target)
+    }
 }
 
 /// Why a forward cannot be set, if it cannot. Adds the addresses that it has looked at to `total`.
