@@ -8,7 +8,7 @@
 //!
 //! A catch-all that lists `@domain` makes its own domain an *alias domain*, whose mail goes to the same local part there.
 //! The forward of an address with the detail [`SEND_AS`] forwards nothing, and lists the users who may send as that
-//! address. Both are ordinary rows, so they follow renames, merges and backups as every forward does.
+//! address. Both follow renames and backups as every forward does. Grants have their own merge rule.
 //!
 //! A forward that lists its own source means the source's mailbox. Every other way back to a forward is a loop, and
 //! is refused when it is set. A loop can still arise when a mailbox is purged or a site is merged, so [`resolve`]
