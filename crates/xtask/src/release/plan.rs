@@ -12,6 +12,8 @@ use crate::suite::{Program, Suite, Test};
 const FILE: &str = ".config/release-check.toml";
 /// The need of a process test that the shipped programs cannot meet.
 const INJECTED_BUGS: &str = "injected-bugs";
+/// Nextest limits the time of each test, so this only has to exceed the longest limit in its configuration.
+const TEST_MINUTES: u32 = 130;
 
 /// The content of [`FILE`], which explains each field.
 #[derive(Deserialize)]
@@ -106,7 +108,7 @@ impl Unit {
                 "{nextest} --no-tests fail --success-output immediate -E 'binary_id(={id})' -- --exact {names}"
             ),
             needs: tests.iter().flat_map(|test| test.needs.clone()).collect(),
-            minutes: default_minutes(),
+            minutes: TEST_MINUTES,
             skipped_if: None,
             waits: false,
             tests: tests.len(),
