@@ -8,9 +8,11 @@ use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use tempfile::TempDir;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::{cuts, node, wait};
@@ -19,7 +21,11 @@ const JOURNAL: &str = "journal.jsonl";
 
 /// The disks of a cluster's machines: one with the data directory, and a [`spare`] one.
 #[derive(Debug)]
-pub struct Machines(Vec<(String, Disk)>);
+pub struct Machines {
+    disks: Vec<(String, Disk)>,
+    /// It cannot be removed while the disks are mounted in it.
+    _directory: Arc<TempDir>,
+}
 
 /// Where the second disk of a node is mounted.
 pub fn spare(cluster: &ScratchCluster, node: &str) -> anyhow::Result<PathBuf> {
@@ -47,7 +53,8 @@ impl Machines {
         }
         cluster.restart(&names).await?;
         cluster.dagctl(["dag", "create"])?;
-        Ok(Some((cluster, Self(disks))))
+        let machines = Self { disks, _directory: cluster.directory() };
+        Ok(Some((cluster, machines)))
     }
 
     /// These machines lose their power at the same moment. They stay off until their nodes are restarted.
@@ -57,7 +64,8 @@ impl Machines {
                 cluster.pause(node)?;
             }
         }
-        let disks = self.0.iter().filter(|(node, _)| nodes.contains(node)).map(|(_, disk)| disk);
+        let disks =
+            self.disks.iter().filter(|(node, _)| nodes.contains(node)).map(|(_, disk)| disk);
         disks.clone().try_for_each(Disk::cut)?;
         cluster.kill_all(nodes)?;
         disks.into_iter().try_for_each(Disk::remount)
@@ -75,7 +83,7 @@ impl Disk {
         let drive = mount.with_added_extension("drive");
         let outer = (mount.with_added_extension("image"), drive.clone());
         let disk = Self { layers: [outer, (drive.join("image"), mount)] };
-        for ((image, mount), gib) in disk.layers.iter().zip([4, 3]) {
+        for ((image, mount), gib) in disk.layers.iter().zip([7, 6]) {
             fs::create_dir_all(mount)?;
             File::create(image)?.set_len(gib << 30)?;
             run("mkfs.ext4 -q -m 0 -E lazy_journal_init", &[image])?;

@@ -3,6 +3,7 @@
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use dag_admin::dag_file::Timeouts;
@@ -108,7 +109,7 @@ impl Scratch {
         }
         let names = cluster.names();
         cluster.start_all(&names, Lifetime::WithParent).await?;
-        Ok(ScratchCluster { cluster, bins, _folder: folder })
+        Ok(ScratchCluster { cluster, bins, directory: Arc::new(folder) })
     }
 
     /// Starts the nodes and makes the DAG.
@@ -138,13 +139,18 @@ pub fn take_out_what_is_new(cluster: &LocalCluster) -> anyhow::Result<()> {
 pub struct ScratchCluster {
     cluster: LocalCluster,
     bins: PathBuf,
-    _folder: TempDir,
+    directory: Arc<TempDir>,
 }
 
 impl ScratchCluster {
     /// A cluster that is there already, somewhere in this folder.
     pub fn over(cluster: LocalCluster, folder: TempDir) -> anyhow::Result<Self> {
-        Ok(Self { cluster, bins: bins()?, _folder: folder })
+        Ok(Self { cluster, bins: bins()?, directory: Arc::new(folder) })
+    }
+
+    /// The temporary directory, which is removed when its last holder is dropped.
+    pub fn directory(&self) -> Arc<TempDir> {
+        self.directory.clone()
     }
 
     /// Runs `dagctl` against this cluster and gives what it wrote to standard output; an error

@@ -47,8 +47,18 @@ struct Totals {
 
 /// Returns `None` if the test has already run in another process.
 async fn run(length: Duration) -> anyhow::Result<Option<Totals>> {
+    let Some(provider) = Provider::start(length).await? else { return Ok(None) };
+    let directory = provider.probed.cluster.directory();
+    let totals = exercise(provider, length).await;
+    if totals.is_err() {
+        eprintln!("The logs and the disks are kept in {}", directory.path().display());
+        std::mem::forget(directory);
+    }
+    totals.map(Some)
+}
+
+async fn exercise(mut provider: Provider, length: Duration) -> anyhow::Result<Totals> {
     let seed = cluster::number("HOLDFAST_SEED", 1);
-    let Some(mut provider) = Provider::start(length).await? else { return Ok(None) };
     let crowd = Crowd::begin(&provider.probed)?;
     crowd.progress()?;
     let (mut dice, mut samples, begun) = (Dice::new(seed), Samples::default(), Instant::now());
@@ -102,7 +112,7 @@ async fn run(length: Duration) -> anyhow::Result<Option<Totals>> {
     let flooded = provider.flooded;
     let restored = provider.restore().await?;
     expect_everything(&restored, &mut users, flooded).context("after the restore")?;
-    Ok(Some(Totals { operations, faults, samples }))
+    Ok(Totals { operations, faults, samples })
 }
 
 /// Mail may still be in Postfix's queue, so this waits for it.

@@ -32,8 +32,8 @@ const SCRIPT: &str = r#"require ["fileinto", "copy"];
 pub struct Provider {
     pub postfix: Postfix,
     pub backup: Backup,
-    pub machines: Machines,
     pub probed: Probed,
+    pub machines: Machines,
     /// The mail server of another provider.
     pub relay: Arc<Relay>,
     /// The active site, and the other one.
@@ -53,6 +53,8 @@ impl Provider {
         cuts::prepare_both_ways()?;
         let scrub = format!("scrub.every={}s", 10 + length.as_secs() / 60);
         let scratch = Scratch::shape("two-site-witness").tls().set(&scrub);
+        // The caches must be full before the second half, or their filling could not be told from a leak.
+        let scratch = scratch.set("budget.cache=32MiB").set("budget.memory=32MiB");
         let (mut cluster, machines) = Machines::start(scratch).await?.context("its own mounts")?;
         ask::wait_healthy(&cluster, PATIENCE)?;
         ask::json(&cluster, &format!("db create {}", DATABASES.join(" ")))?;
