@@ -303,8 +303,10 @@ fn choose(
                 return (None, None);
             }
             let selection = select_in_site(state, reports, database, site);
-            // A failover has brought it to the site's only usable copy, so only the voters have to follow.
-            if selection.chosen.is_none() && active.is_some_and(|at| state.site_of(at) == site) {
+            // A failover has brought it to the site's preferred or only usable copy, so only the voters have to follow.
+            let voters = site_voters(state, reports, database, site).unwrap_or_default();
+            let is_best = selection.chosen.is_none() || voters.first() == active.as_ref();
+            if is_best && active.is_some_and(|at| state.site_of(at) == site) {
                 return (active, None);
             }
             push_selected(checks, &selection, &format!("a copy in {site}"));

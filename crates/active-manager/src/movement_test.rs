@@ -77,7 +77,7 @@ fn what_a_failover_brought_to_a_site_gets_its_voters_there_by_a_move_to_that_sit
     let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
     scene.mount("DB1", 3);
     let plan = decide(&scene, Target::Site("B".into()), &[]).plan.unwrap();
-    assert_eq!(plan.steps[0], MoveStep::ChangeVoters(alloc::vec![NodeId(3), NodeId(4), NodeId(1)]));
+    assert_eq!(plan.steps, [MoveStep::ChangeVoters([3, 4, 1].map(NodeId).to_vec())]);
 }
 
 #[test]
