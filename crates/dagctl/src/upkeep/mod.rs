@@ -18,6 +18,7 @@ mod queue;
 pub mod renewer;
 pub mod shared;
 
+use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -44,6 +45,8 @@ use crate::way::Way;
 const CALL: Duration = Duration::from_secs(5);
 /// Between the rounds of a command.
 const PAUSE: Duration = Duration::from_millis(500);
+/// Between two lines about what a command is waiting for. A machine that works responds sooner.
+const PROGRESS: Duration = Duration::from_secs(12);
 /// A report that is older has missed several rounds.
 pub const STALE_MS: u64 = 30_000;
 
@@ -180,6 +183,7 @@ impl Upkeep {
         let end = Instant::now() + admin.timeout().unwrap_or(patience);
         let target =
             Target { nodes: admin.nodes().to_vec(), folder: None, way: admin.way().clone() };
+        let mut shown = Instant::now();
         loop {
             let round = self.round(&target, |member| &member.admin_address).await?;
             if round.machines.is_empty() && Instant::now() >= end {
@@ -192,6 +196,10 @@ impl Upkeep {
             open.extend(self.problems.clone());
             if !round.machines.is_empty() && (open.is_empty() || Instant::now() >= end) {
                 return Ok((round, open));
+            }
+            if shown.elapsed() >= PROGRESS && std::io::stderr().is_terminal() {
+                open.iter().for_each(|it| crate::output::warn(&format!("Waiting: {it}")));
+                shown = Instant::now();
             }
             tokio::time::sleep(PAUSE).await;
         }
