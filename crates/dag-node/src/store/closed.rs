@@ -8,7 +8,7 @@ use replication::reform::level;
 use seeding::{SeedFault, reform};
 use storage::copy_directory::{CopyDirectory, OpenFault};
 use storage::log::CopyLog;
-use storage::state::{StateRead, StateStore};
+use storage::state::{self, StateRead, StateStore};
 
 use super::Store;
 use crate::store::machine::machine;
@@ -64,6 +64,16 @@ impl Store {
         let place = self.place_in(copy.within.clone());
         let identity = self.root.copy_identity(copy.database, copy.generation, copy.replica);
         Ok(read(&CopyDirectory::open(&place, identity, &*self.engine)?.log))
+    }
+
+    /// Whether a closed copy is intact and has never received anything, because its generation ended first. Blocks.
+    pub async fn is_blank(&self, copy: &CopyFolder) -> bool {
+        let _turn = self.closed_turn.lock().await;
+        let place = self.place_in(copy.within.clone());
+        let identity = self.root.copy_identity(copy.database, copy.generation, copy.replica);
+        CopyDirectory::open(&place, identity, &*self.engine).is_ok_and(|it| {
+            it.log.bounds().last.is_none() && matches!(state::applied(&*it.state), Ok(None))
+        })
     }
 
     /// The state of a closed copy with its whole log applied, in the folder `into`: its last seconds stand in the

@@ -26,8 +26,14 @@ pub(super) async fn lost(
     let within = node.store.place(DatabaseId::CONTROL, "").folder;
     let copies = node.store.copies_in(DatabaseId::CONTROL, &within);
     let mut copies = copies.map_err(|fault| passing(fault.to_string()))?.into_iter();
-    let Some(old) = copies.rfind(|copy| copy.generation != state.control_generation()) else {
-        return Ok(Vec::new());
+    let old = loop {
+        match copies.rfind(|copy| copy.generation != state.control_generation()) {
+            None => return Ok(Vec::new()),
+            Some(copy) if node.store.is_blank(&copy).await => {
+                tracing::info!(replica = %copy.replica, "an old control copy is empty");
+            }
+            Some(copy) => break copy,
+        }
     };
     let (current, folder) = (node.group(DatabaseId::CONTROL)?.view(), within.join(folder));
     let found = match node.store.read_closed(&old, &folder).await {
