@@ -70,7 +70,7 @@ dag_types::kinds! {
         Forwards as FORWARDS = 0x16, "Forwards" {
             key: Key::Shared, record: ForwardRecord, since: 3,
             expiry: Expiry::Never,
-            merge: Merge::LaterWins,
+            merge: Merge::Own("The later change wins. If both sites changed send-as grants, the common ones stay."),
             restore: Restore::AsSaved,
             export: Export::Own("`dagctl forward list`"),
             audit: Audit::Staff,
