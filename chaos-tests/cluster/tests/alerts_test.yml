@@ -78,6 +78,22 @@ tests:
         expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
         exp_samples: []
 
+  - name: what a merge has left is reported until it is released
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x40'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="MERGE_UNRESOLVED"}'
+        values: '1x29 0x10'
+    promql_expr_test:
+      - eval_time: 20m
+        expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastMergeUnresolved", severity="warning"}', value: 1}
+      - eval_time: 35m
+        expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        exp_samples: []
+
   - name: a stopped Postfix is reported until it runs again
     interval: 1m
     input_series:

@@ -100,6 +100,7 @@ pub enum Code {
     PostfixDiffers,
     UpkeepFailing,
     GatewayStopped,
+    MergeUnresolved,
 }
 
 impl Code {
@@ -182,12 +183,13 @@ impl Code {
                 | Self::PostfixQueueOld
                 | Self::PostfixDiffers
                 | Self::UpkeepFailing
+                | Self::MergeUnresolved
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 67] = [
+pub const CODES: [(Code, &str, &str); 68] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -526,6 +528,11 @@ pub const CODES: [(Code, &str, &str); 67] = [
         "GATEWAY_STOPPED",
         "start holdfast-front on NODE, as described in docs/runbooks/gateway-down.md",
     ),
+    (
+        Code::MergeUnresolved,
+        "MERGE_UNRESOLVED",
+        "decide on the entries of `dagctl site unmerged`, and then run `dagctl site release`",
+    ),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -608,6 +615,7 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
         message: format!("the timeouts are changing to {next}"),
     }));
     found.extend(restores::finding(state));
+    found.extend(restores::merge(state));
     found.extend(restores::deferral(state, reports.at_ms));
     found.extend(crate::rehearsal::failures(state).map(|record| Finding {
         code: Code::RehearsalFailed,

@@ -170,6 +170,16 @@ groups:
           description: "Run `dagctl status` to see the copy and the cause, and then `dagctl db erase`."
           runbook: docs/erasure.md
 
+      - alert: HoldfastMergeUnresolved
+        expr: max by (code) (holdfast_health{code="MERGE_UNRESOLVED"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Changes or mail of a lost site were not merged"
+          description: "Run `dagctl site unmerged`. A role that only the lost site withdrew is still in effect."
+          runbook: docs/runbooks/merge-finished.md
+
       - alert: HoldfastPostfixFailing
         expr: max by (code) (holdfast_health{code=~"GATEWAY_STOPPED|POSTFIX_STOPPED|POSTFIX_QUEUE_OLD"}) > 0
         for: 2m

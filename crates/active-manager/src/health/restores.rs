@@ -1,7 +1,9 @@
-//! A restore from a backup that is running or was left unfinished, and a directory that may be incomplete.
+//! What a recovery has left open: an unfinished restore, a directory that may be incomplete, and a merge's conflicts.
 
 use alloc::format;
 use alloc::string::String;
+
+use dag_types::DagVersion;
 
 use super::{Code, Finding};
 use crate::control::ControlState;
@@ -33,4 +35,16 @@ pub(super) fn deferral(state: &ControlState, now_ms: u64) -> Option<Finding> {
     };
     let message = format!("mail for unknown addresses is deferred {end}for up to {hours} h");
     Some(Finding { code: Code::AddressesDeferred, node: None, database: None, message })
+}
+
+/// Before DAG version 4, a merge's results can be neither listed nor released.
+pub(super) fn merge(state: &ControlState) -> Option<Finding> {
+    let mut results = state.merges.iter().filter_map(|merge| merge.result.as_ref());
+    let is_open = results.any(|it| it.awaits_release());
+    (is_open && state.dag.version() >= DagVersion::PROPERTIES).then(|| Finding {
+        code: Code::MergeUnresolved,
+        node: None,
+        database: None,
+        message: "a merge has left changes or old copies that have not been released".into(),
+    })
 }

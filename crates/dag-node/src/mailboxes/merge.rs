@@ -167,9 +167,17 @@ async fn report_rest(
         let entry = |copy| damaged_entry(anywhere.node(), state, copy);
         changes.extend(progress.damaged.iter().map(entry));
         report(anywhere, &changes).await?;
-        progress.has_dag_changes = Some(!changes.is_empty());
+        progress.has_dag_changes = Some(!changes.is_empty() || has_open_entries(anywhere.node()));
     }
     Ok(())
+}
+
+/// A new round replaces the results of the last one, whose entries stay in the report until they are dismissed.
+fn has_open_entries(node: &Node) -> bool {
+    node.group(DatabaseId::DIRECTORY).is_ok_and(|group| {
+        let page = directory::report::page(&View(&*group.view()), &[], 1_000);
+        !page.is_ok_and(|page| page.changes.is_empty() && page.next.is_empty())
+    })
 }
 
 fn old_copies(node: &Node, state: &ControlState) -> std::io::Result<Vec<CopyFolder>> {

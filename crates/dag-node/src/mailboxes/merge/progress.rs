@@ -83,7 +83,7 @@ pub(super) struct Progress {
     pub account_conflicts: BTreeSet<MailboxId>,
     /// Whether the report has an entry for a domain or a forward.
     pub has_forward_conflicts: bool,
-    /// Whether the report has an entry for the whole DAG. None until the settings have been compared.
+    /// Whether the report has an entry for the whole DAG or of an earlier round. None until the settings have been compared.
     pub has_dag_changes: Option<bool>,
     /// The messages of each copy that are known to be missing. These copies are kept.
     missing: BTreeMap<CopyFolder, BTreeMap<MailboxId, u64>>,

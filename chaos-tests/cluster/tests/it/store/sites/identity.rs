@@ -170,7 +170,10 @@ async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Re
     ask::refused(&cluster, "site release --apply")?;
     ensure!(has_old_copy()?);
     every_printed_command_works(&mut cluster).await?;
+    let is_open = |status: &Value| ask::has_warning(status, "MERGE_UNRESOLVED");
+    ensure!(is_open(&ask::status(&cluster)?));
     ask::json(&cluster, "site release --apply --despite-hold")?;
+    ask::wait_for(&cluster, "the warning ends", Duration::from_secs(90), |it| !is_open(it))?;
     ensure!(ask::items(&ask::json(&cluster, "site unmerged")?).next().is_none());
     wait::until(Duration::from_secs(90), || wait::expect(!has_old_copy()?, || "it is kept"))?;
     ask::expect_equal(&cluster, "directory", 4)
