@@ -61,7 +61,7 @@ const BULK: [&str; 40] = [
 const LISTS: [(&str, &str); 2] = [("mailbox create", "addresses"), ("mailbox delete", "mailboxes")];
 
 /// Commands that work through databases or follow an operation, unless they only plan.
-const FOLLOWING: [&str; 23] = [
+const FOLLOWING: [&str; 24] = [
     "dag recover",
     "dag timeouts",
     "db create",
@@ -73,6 +73,7 @@ const FOLLOWING: [&str; 23] = [
     "db restore",
     "db salvage",
     "db set",
+    "mailbox join",
     "mailbox move",
     "node drain",
     "node join",
@@ -216,6 +217,7 @@ mod tests {
             ("mailbox create a@example.org b@example.org", false, false),
             ("mailbox create --from users.csv --plan", false, true),
             ("mailbox delete a@example.org --plan", true, true),
+            ("mailbox join a@example.org --into b@example.org", false, false),
             ("mailbox set-quota a@example.org --hold true", true, false),
         ] {
             let found = typed(line);
