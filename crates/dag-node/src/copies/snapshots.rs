@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use active_manager::control::command::SnapshotNote;
 use dag_api::{Problem, Reason};
@@ -29,6 +29,7 @@ use seeding::SeedFault;
 use seeding::snapshot::{Kept, Shelf, SnapshotId, SnapshotManifest, SnapshotOrder, Verdict};
 use storage::state::StateRead;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::access::Caller;
 use crate::cluster::notes::Notes;
