@@ -94,6 +94,23 @@ tests:
         expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
         exp_samples: []
 
+  - name: an expiring certificate that has no metric of its own is reported
+    interval: 1m
+    input_series:
+      - series: 'holdfast_certificate_end_seconds{job="holdfast", instance="n1", certificate="node"}'
+        values: '9000000x10'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="TLS_CERTIFICATE_ENDS"}'
+        values: '1x10'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: HoldfastCertificateEnds
+        exp_alerts:
+          - exp_labels: {code: TLS_CERTIFICATE_ENDS, severity: warning}
+            exp_annotations:
+              summary: A certificate expires soon
+              description: Run `dagctl status` to see which.
+              runbook: docs/runbooks/certificate-renewed.md
+
   - name: a stopped Postfix is reported until it runs again
     interval: 1m
     input_series:

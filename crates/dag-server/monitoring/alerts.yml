@@ -130,14 +130,15 @@ groups:
           description: "Free space is down to {{ $value | humanize1024 }}B. Below budget.disk_reserve, its databases fail over, or accept only deletions if no other copy has room."
           runbook: docs/runbooks/disk-full.md
 
+      # The health code covers certificates without a metric, such as those that mail clients select by SNI.
       - alert: HoldfastCertificateEnds
-        expr: holdfast_certificate_end_seconds - time() < 14 * 86400
+        expr: holdfast_certificate_end_seconds - time() < 14 * 86400 or on () max by (code) (holdfast_health{code="TLS_CERTIFICATE_ENDS"}) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "The `{{ $labels.certificate }}` certificate of {{ $labels.instance }} expires soon"
-          description: "It expires in {{ $value | humanizeDuration }}. The node loads a renewed certificate without a restart."
+          summary: "{{ if $labels.code }}A certificate{{ else }}The `{{ $labels.certificate }}` certificate of {{ $labels.instance }}{{ end }} expires soon"
+          description: "{{ if $labels.code }}Run `dagctl status` to see which.{{ else }}It expires in {{ $value | humanizeDuration }}. The node loads a renewed certificate without a restart.{{ end }}"
           runbook: docs/runbooks/certificate-renewed.md
 
       - alert: HoldfastWritesSlow
@@ -192,7 +193,7 @@ groups:
 
       # These conditions do not stop mail and may be intentional, so the alert waits for a day.
       - alert: HoldfastNeedsCare
-        expr: max by (code) (holdfast_health{code=~"ADDRESSES_DEFERRED|BACKUP_BEHIND|BACKUP_DRILL_FAILED|BACKUP_INCOMPLETE|CLOCKS_JUMPED|CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|DATABASE_TIME_AHEAD|DISK_SLOW|DUPLICATE_NODE|FORGOTTEN|INDEX_STALLED|INSECURE_LISTENER|MAIL_TO_RESTORE|MAJORITY_DISTANT|NODE_BLOCKED|NO_FAILOVER_TARGET|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|POSTFIX_DIFFERS|REPLAY_QUEUE_LONG|RESTORE_UNFINISHED|SITE_GIVEN_UP|TIMEOUTS_CHANGING|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED|UPKEEP_FAILING"}) > 0
+        expr: max by (code) (holdfast_health{code=~"ACCESS_OPEN|ADDRESSES_DEFERRED|BACKUP_BEHIND|BACKUP_DRILL_FAILED|BACKUP_INCOMPLETE|CLOCKS_JUMPED|CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|DATABASE_TIME_AHEAD|DISK_SLOW|DUPLICATE_NODE|FORGOTTEN|INDEX_STALLED|INSECURE_LISTENER|MAIL_TO_RESTORE|MAJORITY_DISTANT|NODE_BLOCKED|NO_FAILOVER_TARGET|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|OPERATOR_IN_SETTINGS|POSTFIX_DIFFERS|REPLAY_QUEUE_LONG|RESTORE_UNFINISHED|SITE_GIVEN_UP|TIMEOUTS_CHANGING|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED|UPKEEP_FAILING"}) > 0
         for: 1d
         labels:
           severity: info

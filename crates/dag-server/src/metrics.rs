@@ -22,9 +22,11 @@ use replication::Role;
 use storage::durations::Durations;
 
 /// Codes with which a node warns of itself, beside those of the DAG's health.
-pub const OWN_CODES: [&str; 5] = [
+pub const OWN_CODES: [&str; 7] = [
+    "ACCESS_OPEN",
     "DUPLICATE_NODE",
     "INSECURE_LISTENER",
+    "OPERATOR_IN_SETTINGS",
     "TLS_CERTIFICATE_ENDS",
     "TLS_FILES_UNUSABLE",
     "TLS_KEY_EXPOSED",
