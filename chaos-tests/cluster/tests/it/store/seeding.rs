@@ -49,6 +49,16 @@ fn expect_whole(cluster: &ScratchCluster, node: &str, before: u64) -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_removed_copy_keeps_no_checkpoint_of_the_seeds_that_it_served() -> anyhow::Result<()> {
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
+    ask::json(&cluster, "copy reseed DB1@n2 --from n3 --whole --follow")?;
+    let checkpoints = node::copies_of(&cluster, "n3", "DB1")?.join("seed-source");
+    ensure!(checkpoints.exists());
+    super::sent::insist(&cluster, "copy remove DB1@n3")?;
+    wait::until(Duration::from_secs(150), || wait::expect(!checkpoints.exists(), || "they stay"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_sound_copy_is_reseeded_under_load_and_nothing_is_lost_or_doubled() -> anyhow::Result<()>
 {
     let (trial, work) = Trial::under_load(

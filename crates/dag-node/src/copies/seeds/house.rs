@@ -64,7 +64,7 @@ fn round(node: &Node, slow: bool, before: Option<&Seen>) -> Option<Seen> {
     for (database, folder) in folders.into_iter().filter(|(id, _)| *id != DatabaseId::CONTROL) {
         let mut tidied = discard_strays(node, &state, database, &folder);
         if (slow || node.is_witness()) && tidied.is_ok() {
-            tidied = expire(node, database, &folder);
+            tidied = expire(node, &state, database, &folder);
         }
         if let Err(fault) = tidied {
             tracing::warn!(
@@ -158,13 +158,20 @@ fn remove(node: &Node, folder: &Path) -> Result<(), SeedFault> {
 }
 
 /// Checkpoints without readers, and what lay in the trash for its time.
-fn expire(node: &Node, database: DatabaseId, folder: &Path) -> Result<(), SeedFault> {
+fn expire(
+    node: &Node,
+    state: &ControlState,
+    database: DatabaseId,
+    folder: &Path,
+) -> Result<(), SeedFault> {
     let checkpoints = folder.join(CHECKPOINTS);
     let kept = node.store.disk.exists(&checkpoints).unwrap_or(false);
     let open = node.store.folder_of(database);
-    if kept && open.is_some_and(|open| open != folder) {
+    // The checkpoints of a copy that has yet to open stay, so that their seeds can resume.
+    let is_removed = state.database(database).is_none_or(|it| it.member_on(node.id()).is_none());
+    if kept && open.as_ref().map_or(is_removed, |open| open != folder) {
         remove(node, &checkpoints)?;
-    } else if kept {
+    } else if kept && open.is_some() {
         let source = giver::source(node, database)?;
         let mut source = source.lock().expect(UNPOISONED);
         let gone = Source::expire(&mut source, node.seeds.now())?;
