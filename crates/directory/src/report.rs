@@ -130,6 +130,8 @@ change_kinds! {
     Script = 37, "script";
     /// The script `text` was made the active one, or none was.
     ActiveScript = 38, "active-script";
+    /// One site has deleted the mailbox, or joined it with another, without the mail that the other site received.
+    UnseenMail = 39, "unseen-mail";
 }
 
 /// One entry of the report. Its values are those of the lost site, or of a forward that the merge has displaced.
@@ -223,9 +225,10 @@ impl UnmergedChange {
             // It returns if the mailbox is undeleted.
             ChangeKind::NoAddress => !record.is_live() || !record.texts().all(address::is_parked),
             ChangeKind::Deletion => !record.is_live(),
-            ChangeKind::Undeletion | ChangeKind::PurgedAddress | ChangeKind::Purge => {
-                record.is_live()
-            }
+            ChangeKind::Undeletion
+            | ChangeKind::PurgedAddress
+            | ChangeKind::Purge
+            | ChangeKind::UnseenMail => record.is_live(),
             _ => false,
         }
     }

@@ -189,10 +189,15 @@ fn explain(
         | ChangeKind::NoAddress
         | ChangeKind::Deletion
         | ChangeKind::Purge
+        | ChangeKind::UnseenMail
             if is_gone =>
         {
             return None;
         }
+        ChangeKind::UnseenMail => by_hand(
+            "it is deleted, and may have mail that the site that deleted it never saw",
+            format!("To keep that mail, repeat `dagctl mailbox join`, or run `dagctl {undelete}`."),
+        ),
         ChangeKind::Undeletion | ChangeKind::PurgedAddress if is_gone => by_hand(
             "it was not deleted, and can no longer be undeleted",
             format!("If a backup has it, use `dagctl mailbox restore {id} --from-backup`."),

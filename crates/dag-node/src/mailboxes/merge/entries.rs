@@ -37,6 +37,8 @@ pub(super) struct OldDirectory<'a> {
 struct Remainder {
     changed: BTreeSet<MailboxId>,
     purged: BTreeSet<MailboxId>,
+    /// Those that the old copy has as deleted.
+    deleted: BTreeSet<MailboxId>,
     unlisted: BTreeMap<MailboxId, OldEntry>,
     has_moving: bool,
 }
@@ -63,12 +65,13 @@ impl OldDirectory<'_> {
             let entry = OldEntry::unstamped(id, record.texts().map(String::from).collect(), 0);
             rest.unlisted.insert(id, OldEntry { database: record.database, ..entry });
         }
-        let followed = each(&rest.changed, |id| self.follow(id)).await;
+        let deleted = &rest.deleted - &rest.purged;
+        let followed = each(&rest.changed, |id| self.follow(id, deleted.contains(&id))).await;
         let listed = each(rest.unlisted.keys(), |id| self.list_again(&rest.unlisted[&id])).await;
         if !listed.0.is_empty() {
             accounts = self.merge_accounts(progress).await?;
         }
-        progress.entry_conflicts.extend(spared.0);
+        progress.entry_conflicts.extend(spared.0.into_iter().chain(followed.0));
         followed.1.and(spared.1).and(listed.1)?;
         if rest.has_moving {
             let text = "a mailbox that the lost site has deleted is moving";
@@ -86,6 +89,7 @@ impl OldDirectory<'_> {
             {
                 let merged =
                     self.anywhere.merge_entries(step, entries.clone(), Vec::new(), by()).await?;
+                rest.deleted.extend(entries.iter().filter(|it| it.is_deleted).map(OldEntry::id));
                 let unlisted: BTreeSet<MailboxId> = ids(&merged.unlisted).collect();
                 let unlisted = entries.into_iter().filter(|entry| unlisted.contains(&entry.id()));
                 rest.unlisted.extend(unlisted.map(|entry| (entry.id(), entry)));
@@ -150,9 +154,18 @@ impl OldDirectory<'_> {
         }
     }
 
-    async fn follow(&self, id: MailboxId) -> Result<bool, Problem> {
-        self.home(id).await?;
-        self.anywhere.follow(id).await.map(|()| true)
+    /// Returns whether the lost site's deletion has taken mail with it that this site has received since.
+    async fn follow(&self, id: MailboxId, was_deleted: bool) -> Result<bool, Problem> {
+        let home = self.home(id).await?.filter(|it| self.state.database(*it).is_some());
+        self.anywhere.follow(id).await?;
+        let Some(database) = home.filter(|_| was_deleted) else { return Ok(false) };
+        let history = self.anywhere.history(database, id).await?;
+        let is_hidden = history.presence() == Presence::Deleted
+            && history.has_unseen_mail(history.parted_ms(self.state.continued_ms(database)));
+        if is_hidden {
+            report(self.anywhere, &[UnmergedChange::new(id, ChangeKind::UnseenMail)]).await?;
+        }
+        Ok(is_hidden)
     }
 
     /// Repeats the lost site's purge of a mailbox that is deleted now. Returns whether it was spared instead.

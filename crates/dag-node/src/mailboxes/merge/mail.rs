@@ -136,6 +136,16 @@ impl OldCopy<'_> {
             mailbox.answered(&self.view, &outcome)?;
         }
         self.report(mailbox.unmerged.into_iter().map(|it| entry(id, it)).collect()).await?;
+        if self.has_properties() && old.presence() == Presence::Live {
+            // It may also have been deleted while its mail was merged.
+            if count.messages > 0 {
+                now = self.anywhere.history(database, id).await?;
+            }
+            if now.presence() == Presence::Deleted && old.last_email > common.last_email {
+                self.report(vec![UnmergedChange::new(id, ChangeKind::UnseenMail)]).await?;
+                count.conflicts += 1;
+            }
+        }
         if is_news && self.has_properties() && self.anywhere.history(database, id).await?.is_on_hold
         {
             // A deleted mailbox no longer expires.

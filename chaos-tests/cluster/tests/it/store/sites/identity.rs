@@ -99,7 +99,8 @@ async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Re
     let names =
         ["a", "boss", "x", "held", "paused", "left", "right", "busy", "idle", "gone", "sued"];
     add(&alpha, "common", &names).await?;
-    add(&alpha, "common", &["both", "sealed"]).await?;
+    add(&alpha, "common", &["both", "sealed", "joined", "quiet", "dull"]).await?;
+    send(&alpha, "common", &["quiet", "dull"]).await?;
     send(&alpha, "common", &names).await?;
     run(
         &cluster,
@@ -122,12 +123,13 @@ async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Re
 
     let beta = BETA.client(&cluster)?;
     add(&beta, "beta", &["twice", "again", "sole"]).await?;
-    send(&beta, "beta", &["twice", "busy"]).await?;
+    send(&beta, "beta", &["twice", "busy", "joined"]).await?;
     run(
         &cluster,
         &[
             "mailbox add-address boss@ jo@ desk@",
             "mailbox delete paused@",
+            "mailbox delete dull@",
             "dag set --copy-queue-max 99",
             "mailbox set-quota both@ --storage 2GB --owner second",
             "mailbox set-quota sealed@ --hold true",
@@ -209,7 +211,10 @@ async fn change_alpha(cluster: &ScratchCluster, alpha: &Client) -> anyhow::Resul
     run(cluster, &["forward add team@ twice@"])?;
     send(alpha, "alpha", &["hr", "held", "paused", "gone"]).await?;
     mail::expunge(alpha, &at("held"), UidSet::range(1, 2)).await?;
-    run(cluster, &["mailbox delete brief@"])
+    run(
+        cluster,
+        &["mailbox delete brief@", "mailbox delete quiet@", "mailbox join joined@ --into both@"],
+    )
 }
 
 async fn addresses_follow_their_mailboxes(client: &Client) -> anyhow::Result<()> {
@@ -236,6 +241,13 @@ async fn deleted_and_held_mail_is_kept(
         ensure!(login(client, &at(name)).await?.is_none(), "{name}");
     }
     entry(list, "purge", &at("busy"))?;
+    for (name, is_listed) in [("paused", true), ("joined", true), ("quiet", false), ("dull", false)]
+    {
+        ensure!(entry(list, "unseen-mail", &at(name)).is_ok() == is_listed, "{name}: {list:#}");
+    }
+    run(cluster, &["mailbox join joined@ --into both@"])?;
+    expect(client, &at("both"), "", &["beta"]).await?;
+    ensure!(entry(&ask::json(cluster, "site unmerged")?, "unseen-mail", &at("joined")).is_err());
     ask::refused(cluster, "mailbox undelete idle@example.org")?;
     run(
         cluster,
