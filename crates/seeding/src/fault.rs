@@ -94,6 +94,9 @@ pub enum SeedFault {
         /// Why.
         detail: String,
     },
+    /// A copy is intact, but its generation ended before it had received anything.
+    #[error("the copy is empty")]
+    Blank,
     /// A snapshot is not as it was written.
     #[error("snapshot {snapshot} is corrupt: {}; choose another one", findings.join("; "))]
     SnapshotDamaged {

@@ -153,7 +153,15 @@ async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progre
         progress.done.insert(copy.clone());
     }
     copies.iter().all(|copy| progress.done.contains(copy))
-        && report_rest(&Anywhere::new(node.clone()), state, progress).await.is_ok()
+        && report_rest(&Anywhere::new(node.clone()), state, progress)
+            .await
+            .inspect_err(|problem| {
+                tracing::warn!(
+                    why = problem.reason.as_str(),
+                    "a merge's report is not complete yet"
+                );
+            })
+            .is_ok()
 }
 
 /// Lists what concerns no single mailbox.

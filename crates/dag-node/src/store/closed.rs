@@ -66,16 +66,6 @@ impl Store {
         Ok(read(&CopyDirectory::open(&place, identity, &*self.engine)?.log))
     }
 
-    /// Whether a closed copy is intact and has never received anything, because its generation ended first. Blocks.
-    pub async fn is_blank(&self, copy: &CopyFolder) -> bool {
-        let _turn = self.closed_turn.lock().await;
-        let place = self.place_in(copy.within.clone());
-        let identity = self.root.copy_identity(copy.database, copy.generation, copy.replica);
-        CopyDirectory::open(&place, identity, &*self.engine).is_ok_and(|it| {
-            it.log.bounds().last.is_none() && matches!(state::applied(&*it.state), Ok(None))
-        })
-    }
-
     /// The state of a closed copy with its whole log applied, in the folder `into`: its last seconds stand in the
     /// log alone. The copy stays as it is. Blocks.
     pub async fn read_closed(
@@ -100,11 +90,16 @@ impl Store {
         let machine = machine(copy.database, &Arc::default());
         let cleared = self.disk.remove_dir_all(into);
         cleared.map_err(|fault| SeedFault::Level { detail: fault.to_string() })?;
+        let mut is_blank = false;
         let (state, position) =
             reform::leveled(&place, &identity, &*self.engine, into, |log, state| {
+                is_blank = log.bounds().last.is_none() && matches!(state::applied(state), Ok(None));
                 let own = (copy.replica, identity.node);
                 level(&*machine, log, state, own, None).map_err(|fault| fault.to_string())
             })?;
+        if is_blank {
+            return Err(SeedFault::Blank);
+        }
         position.map_err(|detail| SeedFault::Level { detail })?;
         state.flush()?;
         Ok(state)

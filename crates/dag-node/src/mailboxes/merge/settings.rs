@@ -5,6 +5,7 @@ use active_manager::control::{ControlState, LinkKind};
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::report::{ChangeKind, UnmergedChange};
+use seeding::SeedFault;
 
 use super::progress::damaged_entry;
 use crate::node::Node;
@@ -26,17 +27,17 @@ pub(super) async fn lost(
     let within = node.store.place(DatabaseId::CONTROL, "").folder;
     let copies = node.store.copies_in(DatabaseId::CONTROL, &within);
     let mut copies = copies.map_err(|fault| passing(fault.to_string()))?.into_iter();
-    let old = loop {
-        match copies.rfind(|copy| copy.generation != state.control_generation()) {
-            None => return Ok(Vec::new()),
-            Some(copy) if node.store.is_blank(&copy).await => {
-                tracing::info!(replica = %copy.replica, "an old control copy is empty");
-            }
-            Some(copy) => break copy,
+    let (current, folder) = (node.group(DatabaseId::CONTROL)?.view(), within.join(folder));
+    let (old, rows) = loop {
+        let Some(copy) = copies.rfind(|copy| copy.generation != state.control_generation()) else {
+            return Ok(Vec::new());
+        };
+        match node.store.read_closed(&copy, &folder).await {
+            Err(SeedFault::Blank) => drop(node.store.disk.remove_dir_all(&folder)),
+            rows => break (copy, rows),
         }
     };
-    let (current, folder) = (node.group(DatabaseId::CONTROL)?.view(), within.join(folder));
-    let found = match node.store.read_closed(&old, &folder).await {
+    let found = match rows {
         Ok(rows) => {
             lost_settings::find(&View(&*rows), &View(&*current)).map_err(|it| it.to_string())
         }
