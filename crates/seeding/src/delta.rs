@@ -75,6 +75,17 @@ pub struct Sum {
     pub digest: ShortDigest,
 }
 
+impl Sum {
+    fn describes(&self, rows: &[Row]) -> bool {
+        if rows.len() != self.count as usize {
+            return false;
+        }
+        let mut adder = Adder::default();
+        rows.iter().for_each(|(key, value)| adder.add(key, value));
+        short(&adder.hasher) == self.digest
+    }
+}
+
 /// A body of the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {

@@ -1,5 +1,7 @@
 //! Reading many rows, so many at a time that their bytes stay few.
 
+use std::collections::VecDeque;
+
 use storage::state::{Row, StateError, StateRead};
 
 /// Bytes that one page aims at.
@@ -49,6 +51,32 @@ impl<'a> Pages<'a> {
         let average = bytes(&rows) / rows.len();
         self.rows = (PAGE_BYTES / average.max(1)).clamp(1, ROWS_MAX);
         Ok(Some(rows))
+    }
+}
+
+/// Reads adjacent ranges in one pass. Each scan unpacks a block of every file, which costs more than a range's rows.
+pub(crate) struct RangeReader<'a> {
+    pages: Pages<'a>,
+    unread: VecDeque<Row>,
+}
+
+impl<'a> RangeReader<'a> {
+    pub(crate) fn new(view: &'a dyn StateRead, from: &[u8], to: &[u8]) -> Self {
+        Self { pages: Pages::new(view, from, to), unread: VecDeque::new() }
+    }
+
+    /// Advances to the key `to`, and returns the first `limit` rows on the way.
+    pub(crate) fn read(&mut self, to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
+        let mut rows = Vec::new();
+        loop {
+            let inside = self.unread.partition_point(|(key, _)| key[..] < *to);
+            rows.extend(self.unread.drain(..inside).take(limit - rows.len()));
+            if !self.unread.is_empty() {
+                return Ok(rows);
+            }
+            let Some(page) = self.pages.next()? else { return Ok(rows) };
+            self.unread = page.into();
+        }
     }
 }
 

@@ -10,10 +10,10 @@ use storage::state::{APPLIED_KEY, Row, StateError, StateRead, StateStore};
 
 use super::{
     DeltaContent, DeltaReply, DeltaRequest, Listed, Part, ShortDigest, Sum, Whole, holds,
-    reply_bytes, row_digest,
+    range_rows, reply_bytes, row_digest,
 };
 use crate::fault::SeedFault;
-use crate::pages::Pages;
+use crate::pages::{Pages, RangeReader};
 use crate::small::small_pieces;
 use crate::wire::WireFault;
 
@@ -78,8 +78,8 @@ pub struct DeltaTarget {
     ranges: VecDeque<Sum>,
     /// Bodies to be asked for.
     wanted: BTreeMap<Bytes, Listed>,
-    /// A part of the index to be asked for.
-    lacking: Option<(Bytes, Bytes)>,
+    /// Parts of the index to be asked for.
+    lacking: VecDeque<(Bytes, Bytes)>,
     asked: Option<DeltaRequest>,
     /// Written last.
     applied: Option<Bytes>,
@@ -103,7 +103,7 @@ impl DeltaTarget {
             next: Bytes::new(),
             ranges: VecDeque::new(),
             wanted: BTreeMap::new(),
-            lacking: None,
+            lacking: VecDeque::new(),
             asked: None,
             applied: None,
             damaged: 0,
@@ -173,14 +173,16 @@ impl DeltaTarget {
     }
 
     fn walk(&mut self, part: Part) -> Result<DeltaStep, SeedFault> {
-        if !self.wanted.is_empty() {
+        // Scattered bodies share a round trip.
+        let wanted_min = if self.ranges.is_empty() { 1 } else { range_rows() };
+        if self.wanted.len() >= wanted_min {
             let keys = self.batch();
             return self.ask(DeltaRequest::Bodies { keys });
         }
-        if let Some((from, to)) = self.lacking.clone() {
+        if let Some((from, to)) = self.lacking.pop_front() {
             return self.ask(DeltaRequest::Rows { from, to });
         }
-        let Some(range) = self.ranges.pop_front() else {
+        let Some(range) = self.ranges.front().cloned() else {
             if self.next < part.end() {
                 return self.ask(DeltaRequest::Sums { from: self.next.clone() });
             }
@@ -190,25 +192,48 @@ impl DeltaTarget {
             }
             return Ok(DeltaStep::Again);
         };
+        if part != Part::Bodies {
+            self.settle_index(&range.from)?;
+            return Ok(DeltaStep::Again);
+        }
+        self.ranges.pop_front();
         if self.settle(&range)? {
             return Ok(DeltaStep::Again);
         }
-        if part == Part::Bodies {
-            return self.ask(DeltaRequest::List { from: range.from, to: range.to });
-        }
-        let mut to = range.to;
-        // Neighbours that differ too come with it.
-        while let Some(next) = self.ranges.pop_front() {
-            if self.settle(&next)? {
-                break;
-            }
-            to = next.to;
-        }
-        self.lacking = Some((range.from, to));
-        Ok(DeltaStep::Again)
+        self.ask(DeltaRequest::List { from: range.from, to: range.to })
     }
 
-    /// Whether a range is here, or was in the old copy and is here now.
+    /// Compares all pending ranges of the index in one pass over each state, and notes those that must be requested.
+    fn settle_index(&mut self, from: &[u8]) -> Result<(), SeedFault> {
+        let (staged, old) = (self.staged_rows(), self.old.clone());
+        let mut staged = RangeReader::new(&staged, from, &self.next);
+        let mut old = old.as_deref().map(|old| RangeReader::new(old, from, &self.next));
+        while let Some(range) = self.ranges.pop_front() {
+            // One surplus row is enough to tell that a range differs.
+            let limit = range.count as usize + 1;
+            let present = staged.read(&range.to, limit)?;
+            let reusable = old.as_mut().and_then(|old| has(old.read(&range.to, limit).map(Some)));
+            if reusable.is_none() {
+                old = None;
+            }
+            if range.describes(&present) {
+                self.tally.settled_bytes += crate::pages::bytes(&present) as u64;
+            } else if let Some(rows) = reusable.filter(|rows| range.describes(rows)) {
+                if !present.is_empty() {
+                    let keep = |key: &Bytes| rows.binary_search_by(|row| row.0.cmp(key)).is_ok();
+                    self.delete_others(&range.from, &range.to, keep)?;
+                }
+                self.reuse(rows)?;
+            } else if let Some((_, to)) = self.lacking.back_mut().filter(|it| it.1 == range.from) {
+                *to = range.to;
+            } else {
+                self.lacking.push_back((range.from, range.to));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a range of bodies is here, or was in the old copy and is here now.
     fn settle(&mut self, range: &Sum) -> Result<bool, SeedFault> {
         if let Some(bytes) = holds(&self.staged_rows(), range)? {
             self.tally.settled_bytes += bytes;
@@ -252,7 +277,9 @@ impl DeltaTarget {
             }
             (DeltaRequest::Rows { from, to }, DeltaContent::Rows { rows, to: until }) => {
                 self.index_rows(&from, until.as_ref().unwrap_or(&to), rows)?;
-                self.lacking = until.map(|until| (until, to));
+                if let Some(until) = until {
+                    self.lacking.push_front((until, to));
+                }
             }
             _ => return self.distrust(),
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use dag_types::Write;
@@ -13,7 +14,7 @@ use seeding::delta::{
 };
 use storage::disk::{Disk, SimDisk, SimDiskOptions};
 use storage::state::map::MapState;
-use storage::state::{APPLIED_KEY, StateStore, applied, applied_write};
+use storage::state::{APPLIED_KEY, Row, StateError, StateRead, StateStore, applied, applied_write};
 
 use crate::common::{all_rows, noise, position, put};
 
@@ -158,6 +159,50 @@ fn scattered_changes_cost_at_most_a_fifth_more_than_themselves_at_the_size_of_ma
     assert_eq!((tally.bodies, tally.reused), (20, 2000));
     let limit = tally.body_bytes + tally.body_bytes / 5;
     assert!(tally.received_bytes <= limit, "{tally:?}");
+}
+
+#[test]
+fn scattered_bodies_share_a_request() {
+    let (old, new) = (bodies(0, 2000, 10), bodies(0, 2020, 10));
+    let old = state(&old, Some(1)).snapshot();
+    let mut delta = DeltaTarget::new(state(&Rows::new(), None), Some(old));
+    // One list for each new body, the sums of three parts, the bodies, and the position.
+    assert!(run(&mut delta, &DeltaSource::new(state(&new, Some(2)).snapshot()), 20 + 3 + 1 + 1));
+}
+
+struct ScanCounter(Arc<dyn StateRead>, AtomicUsize);
+
+impl StateRead for ScanCounter {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
+        self.0.get(key)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.scan(from, to, limit)
+    }
+
+    fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
+        self.0.scan_back(from, to, limit)
+    }
+}
+
+#[test]
+fn the_index_of_an_old_copy_is_read_in_few_scans_and_replaces_what_was_staged() {
+    let index = |keep: fn(&u32) -> bool| -> Rows {
+        let row = |n: u32| ([&[0x10][..], &n.to_be_bytes()].concat(), noise(n.into(), 20));
+        (0..20_000).filter(keep).map(row).collect()
+    };
+    let source = state(&index(|n| n % 2 == 0), Some(2));
+    // A surplus row stands at the very end of a range, too.
+    let old = state(&index(|n| n % 2 == 0 || (1000..1300).contains(n) || *n == 253), Some(1));
+    let old = Arc::new(ScanCounter(old.snapshot(), AtomicUsize::new(0)));
+    let staged = state(&index(|n| n % 777 == 0), None);
+    let mut delta = DeltaTarget::new(staged.clone(), Some(old.clone()));
+    assert!(run(&mut delta, &DeltaSource::new(source.snapshot()), usize::MAX));
+    assert_eq!(all_rows(&*staged), all_rows(&*source));
+    assert!(delta.tally().reused > 9_500, "{:?}", delta.tally());
+    assert!(old.1.load(Ordering::Relaxed) <= 12, "{:?} scans", old.1);
 }
 
 #[test]
