@@ -861,7 +861,7 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
             );
         }
         CopyStatus::Initializing | CopyStatus::Seeding => {
-            say(Code::CopyInitializing, format!("{status} for {}", copy.since));
+            say(Code::CopyInitializing, format!("{status}; it provides no redundancy yet"));
         }
         CopyStatus::DisconnectedAndHealthy
         | CopyStatus::DisconnectedAndResynchronizing

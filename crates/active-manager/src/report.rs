@@ -32,8 +32,6 @@ pub struct CopyReport {
     pub status: CopyStatus,
     /// Why, for people.
     pub message: String,
-    /// Since when it is so.
-    pub since: Millis,
     /// Entries of the active copy's log that it does not have.
     pub copy_queue: u64,
     /// How far it is behind the active copy's log.

@@ -152,7 +152,6 @@ impl Scene {
                 database: database.id(),
                 node: copy.node(),
                 status: if i == 0 { CopyStatus::Mounted } else { CopyStatus::Healthy },
-                since: Millis(1000),
                 digest_equal: true,
                 ..CopyReport::default()
             })

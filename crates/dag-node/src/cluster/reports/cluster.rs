@@ -177,7 +177,6 @@ fn copy_report(copy: &api::DatabaseCopy, newest: &BTreeMap<u64, (u32, u64)>) -> 
         voter: copy.voter,
         status,
         message: copy.message.clone(),
-        since: Millis(0),
         copy_queue: copy.copy_queue_length,
         copy_queue_age: Millis(copy.copy_queue_ms),
         replay_queue: copy.replay_queue_length,
