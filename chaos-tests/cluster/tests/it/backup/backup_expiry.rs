@@ -118,7 +118,9 @@ async fn a_reader_that_expiry_overtakes_finds_no_loss() -> anyhow::Result<()> {
     for reader in readers {
         kill_process(Pid::from_child(&reader), Signal::CONT)?;
         let output = reader.wait_with_output()?;
-        let has_loss = String::from_utf8_lossy(&output.stdout).contains("missing");
+        // A reader that was stopped while it asked the DAG warns that the answer is missing.
+        let is_loss = |line: &str| line.contains("missing") && !line.contains("cannot be asked");
+        let has_loss = String::from_utf8_lossy(&output.stdout).lines().any(is_loss);
         failed.extend((has_loss || !output.status.success()).then_some(output));
     }
     ensure!(failed.is_empty(), "{failed:#?}");
