@@ -1,4 +1,4 @@
-//! Faults that leave a node running and its heartbeats flowing: a slow disk and a wrong MTU.
+//! Faults that leave a node running and its heartbeats flowing: a slow disk, a bad sector and a wrong MTU.
 
 use std::ffi::OsString;
 use std::fs;
@@ -10,18 +10,32 @@ use testkit::scratch::ScratchCluster;
 
 /// Restarts every node with a library that can delay its syncs.
 pub async fn prepare_slow_disks(cluster: &mut ScratchCluster) -> anyhow::Result<()> {
-    let source = cluster.folder().join("slow_sync.c");
-    let library = source.with_extension("so");
-    fs::write(&source, include_str!("slow_sync.c"))?;
-    run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source))?;
+    let preload = preload(cluster, include_str!("slow_sync.c"))?;
     let names = cluster.names();
     cluster.kill_all(&names)?;
     for name in &names {
-        let preload = format!("LD_PRELOAD={}", library.display());
         let flag = format!("SLOW_SYNC_FLAG={}", flag(cluster, name).display());
         cluster.start_through(name, ["env", &preload, &flag].map(OsString::from).into());
     }
     cluster.restart(&names).await
+}
+
+/// From its next start, a node cannot read the middle of the file that the returned path is a link to.
+pub fn prepare_bad_sector(cluster: &mut ScratchCluster, node: &str) -> anyhow::Result<PathBuf> {
+    let preload = preload(cluster, include_str!("bad_sector.c"))?;
+    let link = cluster.folder().join("bad-sector");
+    let file = format!("BAD_SECTOR_FILE={}", link.display());
+    cluster.start_through(node, ["env", &preload, &file].map(OsString::from).into());
+    Ok(link)
+}
+
+/// Compiles a library, and returns the assignment that preloads it.
+fn preload(cluster: &ScratchCluster, code: &str) -> anyhow::Result<String> {
+    let source = cluster.folder().join("preloaded.c");
+    let library = source.with_extension("so");
+    fs::write(&source, code)?;
+    run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source))?;
+    Ok(format!("LD_PRELOAD={}", library.display()))
 }
 
 /// Makes each sync of a node take two seconds, or ends that. Needs [`prepare_slow_disks`].

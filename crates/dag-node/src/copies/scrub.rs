@@ -30,6 +30,11 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 const UNEXAMINED_MAX: usize = 1_000;
 /// A crash repeats at most this much of a pass.
 const SAVE_EVERY: Millis = Millis(10_000);
+/// Attempts at one piece, with a pause of `RETRY` after each, before its read error counts.
+const ATTEMPTS_MAX: u32 = 5;
+const RETRY: Duration = Duration::from_secs(1);
+/// The text of `EIO`. RocksDB reports no error number.
+const MEDIUM_ERROR: &str = "Input/output error";
 /// The progress, in the node's root.
 const FILE: &str = "scrub";
 
@@ -86,6 +91,7 @@ impl Pass {
         let limit = RateLimit::new(Some(node.settings.scrub.rate.0), node.boottime());
         let (cursor, read_before) = node.scrubs.position(self.database);
         let (mut scrub, mut saved) = (Scrub::new(cursor, limit), node.boottime());
+        let mut attempts = 0;
         while let Some(copy) = self.still(node) {
             if node.bad_bodies.unexamined(self.database) > UNEXAMINED_MAX {
                 drop(copy);
@@ -95,9 +101,10 @@ impl Pass {
             let step = self.step(node, &mut scrub, &copy);
             repair::collect(node, self.database, &copy);
             node.disk_took().await;
+            drop(copy);
             match step {
                 Ok(ScrubStep::Read(_)) => {
-                    drop(copy);
+                    attempts = 0;
                     let read = read_before + scrub.read_bytes();
                     node.scrubs.advance(self.database, scrub.cursor(), read);
                     if node.boottime().saturating_sub(saved) >= SAVE_EVERY {
@@ -106,21 +113,21 @@ impl Pass {
                     }
                 }
                 Ok(ScrubStep::Later(at)) => {
-                    drop(copy);
                     let wait = at.saturating_sub(node.boottime()).0;
                     tokio::time::sleep(Duration::from_millis(wait.max(1)).min(PAUSE_MAX)).await;
                 }
-                Ok(ScrubStep::Found(found)) => {
-                    drop(copy);
-                    return self.failed(node, &found);
+                Ok(ScrubStep::Found(found)) => return self.failed(node, &found),
+                Ok(ScrubStep::Done) => return self.ended(node, read_before + scrub.read_bytes()),
+                Err(_) if attempts + 1 < ATTEMPTS_MAX => {
+                    attempts += 1;
+                    node.pause(RETRY).await;
                 }
-                Ok(ScrubStep::Done) => {
-                    return self.ended(node, Some(read_before + scrub.read_bytes()));
+                Err(detail) if detail.contains(MEDIUM_ERROR) => {
+                    return self.failed(node, &Finding::File { detail });
                 }
+                // A lack of memory or of file descriptors says nothing about the copy. The pass resumes later.
                 Err(error) => {
-                    // A disk that cannot be read here fails the copy where it is needed.
-                    tracing::warn!(db = %self.database, error, "scrub failed to read a copy");
-                    return self.ended(node, None);
+                    return tracing::warn!(db = %self.database, error, "scrub failed to read a copy");
                 }
             }
         }
@@ -143,20 +150,18 @@ impl Pass {
         scrub.step(node.boottime(), &place).map_err(|fault| fault.to_string())
     }
 
+    /// The pass keeps its position, so a restart that opens the copy again finds the same damage immediately.
     fn failed(&self, node: &Arc<Node>, found: &Finding) {
         // What stands in a file that was taken away meanwhile was nobody's any more.
         if self.still(node).is_some() {
             node.fail_copy(self.database, &words(found));
         }
-        self.ended(node, None);
     }
 
-    fn ended(&self, node: &Node, sound: Option<u64>) {
-        if let Some(bytes) = sound {
-            let bad_bodies = node.bad_bodies.all(self.database).len();
-            tracing::info!(db = %self.database, bytes, bad_bodies, "scrub finished");
-        }
-        node.scrubs.end(self.database, sound.is_some(), node.wall());
+    fn ended(&self, node: &Node, bytes: u64) {
+        let bad_bodies = node.bad_bodies.all(self.database).len();
+        tracing::info!(db = %self.database, bytes, bad_bodies, "scrub finished");
+        node.scrubs.end(self.database, node.wall());
     }
 }
 

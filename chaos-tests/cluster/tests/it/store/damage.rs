@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use cluster::damage::{cut, files_below, find_mail, flip_bit};
 use cluster::mail::deliver_one;
 use cluster::{ask, mail, node, ops, trial};
-use cluster::{setup, wait};
+use cluster::{setup, sickness, wait};
 use dag_types::Write;
 use mailbox::records::DatabaseRecord;
 use prost::Message as _;
@@ -194,6 +194,35 @@ async fn what_rots_in_a_passive_copy_is_found_by_reading_it_through() -> anyhow:
     ensure!(log.contains("scrub: "), "{victim} does not say how it was found");
     ask::expect_equal(&cluster, "DB1", 3)?;
     expect_mails(&cluster, 200).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_sector_fails_the_copy_and_a_restart_does_not_hide_it() -> anyhow::Result<()> {
+    let scratch = Scratch::shape("single-node").set("scrub.every=2s");
+    let mut cluster = setup::with_mailbox(scratch, ADDRESS).await?;
+    deliver(&cluster, 0..1000).await?;
+    ask::wait_indexed(&cluster, "DB1")?;
+    let (names, within) = (cluster.names(), Duration::from_secs(60));
+    ensure!(cluster.stop("n1")?, "the node had to be killed");
+    let link = sickness::prepare_bad_sector(&mut cluster, "n1")?;
+    cluster.restart(&names).await?;
+    ask::wait_healthy(&cluster, within)?;
+    let files = files_of(&cluster, "n1", "state")?;
+    let table = files.iter().find(|path| name(path).ends_with(".sst")).context("a table")?;
+    std::os::unix::fs::symlink(table, link)?;
+    let is_found = |status: &serde_json::Value| {
+        let message = ask::copy(status, "DB1", "n1")["message"].to_string();
+        message.contains("scrub: ") && message.contains("Input/output error")
+    };
+    ask::wait_for(&cluster, "the scrub fails the copy", within, is_found)?;
+
+    ensure!(cluster.stop("n1")?, "the node had to be killed");
+    let settings = &cluster.node("n1")?.settings;
+    let text = std::fs::read_to_string(settings)?;
+    ensure!(text.contains(r#"every = "2s""#), "{text}");
+    std::fs::write(settings, text.replace(r#"every = "2s""#, r#"every = "7d""#))?;
+    cluster.restart(&names).await?;
+    ask::wait_for(&cluster, "the scrub fails it again", within, is_found).map(drop)
 }
 
 /// A pass takes several times as long as the node ever runs.

@@ -144,12 +144,9 @@ impl Scrubs {
         self.change_copy(database, |copy| copy.position = Some(position));
     }
 
-    pub(super) fn end(&self, database: DatabaseId, is_sound: bool, now: Millis) {
+    pub(super) fn end(&self, database: DatabaseId, now: Millis) {
         self.change_copy(database, |copy| {
-            (copy.position, copy.since_ms) = (None, now.0);
-            if is_sound {
-                copy.sound_at_ms = Some(now.0);
-            }
+            (copy.position, copy.since_ms, copy.sound_at_ms) = (None, now.0, Some(now.0));
         });
     }
 
@@ -208,14 +205,14 @@ mod tests {
         assert!(due(1, 150));
         assert!(!due(2, 160), "another copy in its place");
         assert!(due(2, 260));
-        scrubs.end(DATABASE, true, Millis(300));
+        scrubs.end(DATABASE, Millis(300));
         assert!(!due(2, 399));
         assert!(due(2, 400));
         scrubs.built(ReplicaId(3));
         assert!(!due(2, 399), "the old one serves until the new one has its place");
         assert!(due(3, 401), "built here");
         assert_eq!(scrubs.position(DATABASE), (Cursor::start(), 0));
-        scrubs.end(DATABASE, true, Millis(401));
+        scrubs.end(DATABASE, Millis(401));
         assert!(!due(3, 402), "and read");
     }
 
@@ -231,7 +228,7 @@ mod tests {
             scrubs = restarted(&scrubs);
             assert_eq!(scrubs.position(DATABASE), (cursor, 77));
         }
-        scrubs.end(DATABASE, true, Millis(170));
+        scrubs.end(DATABASE, Millis(170));
         scrubs = restarted(&scrubs);
         assert_eq!(scrubs.of(DATABASE).unwrap().sound_at, Some(Millis(170)));
         assert_eq!(next(&scrubs, &[1], 269), None);
@@ -242,8 +239,8 @@ mod tests {
     fn an_interrupted_pass_comes_first_and_then_the_longest_wait() {
         let scrubs = Scrubs::default();
         next(&scrubs, &[1, 2, 3], 0);
-        scrubs.end(DATABASE, true, Millis(20));
-        scrubs.end(DatabaseId(18), true, Millis(30));
+        scrubs.end(DATABASE, Millis(20));
+        scrubs.end(DatabaseId(18), Millis(30));
         assert_eq!(next(&scrubs, &[1, 2, 3], 200), Some(1));
         scrubs.advance(DatabaseId(18), &Cursor::start(), 0);
         assert_eq!(next(&scrubs, &[1, 2, 3], 200), Some(2));
