@@ -49,6 +49,7 @@ pub(crate) fn keywords(folder: &Path) -> io::Result<HashMap<String, Vec<String>>
 }
 
 /// It follows a byte order mark, and rejects no content, because a second import would not add the keywords.
+/// Keywords are ASCII, so UTF-16 without that mark differs only by its zero bytes.
 fn text(path: &Path) -> io::Result<String> {
-    Ok(encoding_rs::UTF_8.decode(&fs::read(path)?).0.into_owned())
+    Ok(encoding_rs::UTF_8.decode(&fs::read(path)?).0.replace('\0', ""))
 }

@@ -405,7 +405,7 @@ fn couriers_keywords_and_dovecots_escapes_are_read() {
         ("cur/3.c:2,", "Subject: c\n\n"),
         ("courierimapkeywords/:list", "\u{feff}$Label1\r\nlater\n\n1.a,S=12:0 1\n2.b:1\n3.c:0\n"),
         ("courierimapkeywords/.9.2.b", "old\n"),
-        ("courierimapkeywords/.10.2.b", "new\n"),
+        ("courierimapkeywords/.10.2.b", "n\0e\0w\0\n\0"),
         ("courierimapkeywords/.10.3.c", "old\n"),
         ("courierimapkeywords/3.c", ""),
         (".example\\2ecom.A\\2024/cur/1", "Subject: d\n\n"),
