@@ -20,7 +20,7 @@ use crate::store::machine::View;
 const PAGE: usize = 250;
 
 impl Node {
-    pub(super) async fn list_unmerged_changes(
+    pub(crate) async fn list_unmerged_changes(
         &self,
         request: api::ListUnmergedChangesRequest,
         deadline: Instant,

@@ -17,8 +17,7 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, Plan, show_plan_for, typed_command};
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::output::Form;
 
 const ATTEMPT: Duration = Duration::from_secs(10);
@@ -125,7 +124,11 @@ fn show(lines: &[UnmergedLine]) -> String {
 /// Releases the old copies that were kept and dismisses the list, or says what that would do.
 pub async fn release(args: ReleaseArgs, admin: &Admin, form: Form) -> Result {
     let released_copies = kept_copies(&admin.get_status().await?);
-    let request = ReleaseOldCopiesRequest { plan_only: !args.apply, reason: args.how.reason };
+    let request = ReleaseOldCopiesRequest {
+        plan_only: !args.apply,
+        reason: args.how.reason,
+        despite_hold: args.despite_hold,
+    };
     let what = "The old copies were not released.";
     let is_held = |it: &UnmergedChange| it.kind == ChangeKind::PurgedHold.code() && it.number > 0;
     let held = changes(admin).await?.into_iter().filter(is_held);
@@ -137,10 +140,6 @@ pub async fn release(args: ReleaseArgs, admin: &Admin, form: Form) -> Result {
             )
         })
         .collect();
-    if !held.is_empty() && !args.despite_hold {
-        let refusal = Failure::new(Exit::Refused, what).why(held.join("; "));
-        return Err(refusal.next("export its mail, and then add --despite-hold"));
-    }
     let answer = admin.change(what, ATTEMPT, &request, Client::release_old_copies).await;
     if !args.apply {
         let mut plan = Plan::new("The list of unmerged changes", "be dismissed", Vec::new());
