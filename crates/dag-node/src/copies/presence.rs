@@ -1,4 +1,5 @@
-//! Fails the copies whose files were deleted, replaced or unmounted while they are open.
+//! Fails the copies whose files were deleted, replaced or unmounted while they are open, or whose state has
+//! stopped because of corruption.
 //!
 //! A log checks the files that it appends to after every sync. This task covers idle copies, all other
 //! files, and the data directory. Each file system is checked on a blocking thread of its own, one check at
@@ -14,6 +15,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use replication::OpenCopy;
 use storage::disk::{FileLoss, expect_file};
 use storage::identity::RootFault;
+use storage::state::{self, StateError};
 use tokio::time::Instant;
 
 use crate::formation;
@@ -82,17 +84,28 @@ async fn check(node: &Arc<Node>, scope: Scope, copies: Copies) {
 
 async fn check_copies(node: &Arc<Node>, copies: Copies) {
     let checking = node.blocking(move || {
-        let lost = copies.into_iter().filter_map(|(database, copy)| {
-            copy.check_files().err().map(|loss| (database, copy, loss))
-        });
+        let lost = copies
+            .into_iter()
+            .filter_map(|(database, copy)| failure(&copy).map(|loss| (database, copy, loss)));
         lost.collect::<Vec<_>>()
     });
     for (database, copy, loss) in checking.await.unwrap_or_default() {
         // Another copy may have taken its place during the check.
         if node.store.copy(database).is_some_and(|open| Arc::ptr_eq(&open, &copy)) {
-            node.fail_copy(database, &loss.to_string());
+            node.fail_copy(database, &loss);
         }
     }
+}
+
+/// Blocks. A state defers its writes, so a reader can be the one that gets their error. It then rejects every call,
+/// which the Raft group would notice only with its next entry.
+fn failure(copy: &OpenCopy) -> Option<String> {
+    if let Err(loss) = copy.check_files() {
+        return Some(loss.to_string());
+    }
+    let fault = state::applied(&*copy.state()).err()?;
+    matches!(fault, StateError::Damaged { .. } | StateError::Corrupt { .. })
+        .then(|| fault.to_string())
 }
 
 /// The data directory holds the node's identity and its record of votes, so no copy runs without it,

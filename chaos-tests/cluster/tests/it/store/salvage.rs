@@ -69,9 +69,10 @@ async fn expect_once(
 ) -> anyhow::Result<()> {
     let client = trial::client(cluster, CALM)?;
     let (inbox, mut found) = (client.inbox(ADDRESS).await?.folder_id, Vec::new());
+    let sent: Vec<_> = numbers.clone().map(|number| (number, mixed(number))).collect();
     for listed in client.list_all(ADDRESS, &inbox).await? {
         let content = client.fetch(ADDRESS, &inbox, listed.uid).await?.content;
-        found.push(numbers.clone().find(|it| content == mixed(*it)).context("an altered message")?);
+        found.push(sent.iter().find(|it| content == it.1).context("an altered message")?.0);
     }
     found.sort_unstable();
     ensure!(found.iter().copied().eq(numbers), "these messages are there: {found:?}");
