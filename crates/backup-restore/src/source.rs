@@ -32,7 +32,7 @@ pub const DISPLACED: &str = "its addresses belong to other mailboxes";
 /// Why a mailbox with [`Saved::lacks_origin`] stays closed.
 pub const UNKNOWN_ORIGIN: &str = "this point was taken while it waited for a restore that the repository does not \
     record, and has only its held messages; give that restore's --marks, or choose an earlier point";
-const ERASED: &str = "it was erased with `dagctl backup erase`";
+const ERASED: &str = "it was erased from the backup";
 const UNLISTED: &str = "the directory did not list it, so it was probably purged; `dagctl mailbox restore` restores it";
 /// The mailboxes whose small tables are read concurrently.
 pub(crate) const READS: usize = 16;

@@ -106,7 +106,7 @@ pub enum Error {
          not complete, or that base has expired. Choose a later time."
     )]
     Unprotected { mailbox: MailboxRef, point: u64 },
-    #[error("Mailbox {0} was erased with `dagctl backup erase`, so it is not read.")]
+    #[error("Mailbox {0} was erased from the backup, so it is not read.")]
     Erased(MailboxId),
     #[error(
         "Mailbox {mailbox} cannot be read at restore point {point}. {cause} Choose a time before \
