@@ -4,8 +4,9 @@
 //!
 //! 1. The mark records the point and the new DAG's id.
 //! 2. The DAG is formed with the flag `restoring`, so no message bounces.
-//! 3. Every live mailbox receives mail in the holding database, and gets its account. Domains and forwards follow.
-//! 4. Grants, settings and databases follow, and then the mailboxes.
+//! 3. Every live mailbox receives mail in the holding database, and gets its account. Domains, forwards and
+//!    settings follow. The DAG records this step, because a repetition would undo an operator's changes.
+//! 4. Grants and databases follow, and then the mailboxes.
 //! 5. The holding database is removed, the last mark is written, and the flag is cleared. If addresses may be missing,
 //!    their deferral is set before that.
 
@@ -72,8 +73,7 @@ pub async fn restore(
         creation.found(&definition(dag), &found.id.0, &found.answers).await?;
         creation.await_leader(admin.patience(), true).await?;
     }
-    let is_configured = pending.len() < record.source.restorable().count();
-    restore.fill(&pending, is_configured, &later, report).await
+    restore.fill(&pending, &later, report).await
 }
 
 /// What the nodes of the definition are now.
@@ -212,7 +212,13 @@ impl Restore<'_> {
             source.mailboxes.values().filter_map(|it| Some(Note::new(it, it.exclusion()?)));
         report.skipped.extend(skipped);
         match &source.description {
-            Ok(saved) if saved.grants.is_empty() || self.with_grants => {}
+            Ok(saved) if saved.grants.is_empty() => {}
+            Ok(_) if self.with_grants && found.is_restoring() => report.warnings.push(
+                "--with-grants also grants the saved roles that you have revoked since the restore \
+                 began; omit it if `dagctl access list` already shows the roles"
+                    .to_owned(),
+            ),
+            Ok(_) if self.with_grants => {}
             Ok(_) => report.warnings.push(
                 "the saved roles and blocked names are not restored without --with-grants; until \
                  you grant a role, every certificate of the CA may do everything"
@@ -241,32 +247,23 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// `is_configured`: an earlier run got beyond the settings, which an operator may have changed since.
-    async fn fill(
-        &self,
-        pending: &[&Saved],
-        is_configured: bool,
-        later: &LaterChanges,
-        report: &mut Report,
-    ) -> Result {
+    async fn fill(&self, pending: &[&Saved], later: &LaterChanges, report: &mut Report) -> Result {
         let (admin, source) = (self.admin, &self.record.source);
         let status = admin.get_status().await?;
         let service = Service::new(admin, &status)?;
         if !status.restoring {
             service.announce(Phase::Started).await?;
         }
+        let has_mailboxes = pending.len() < source.restorable().count();
+        // Nodes of release 0.3 do not report the flag.
+        let is_configured = status.directory_restored || has_mailboxes;
         let holding = self.receive(&service, pending, is_configured, report).await?;
-        if let Ok(saved) = &source.description {
-            if self.with_grants {
-                restore_grants(&saved.grants, admin).await.map_err(|failure| {
-                    failure.why("to continue without the grants, omit --with-grants")
-                })?;
-            }
-            if let Some(settings) = saved.settings.as_ref().filter(|_| !is_configured) {
-                report.warnings.extend(restore_settings(settings, admin).await?);
-            }
+        if let Some(saved) = source.description.as_ref().ok().filter(|_| self.with_grants) {
+            restore_grants(&saved.grants, admin).await.map_err(|failure| {
+                failure.why("to continue without the grants, omit --with-grants")
+            })?;
         }
-        let databases = self.provide_databases(pending, is_configured, report).await?;
+        let databases = self.provide_databases(pending, has_mailboxes, report).await?;
         let task = |mailbox| {
             let Saved { database, is_deleted, .. }: &Saved = mailbox;
             let holding = holding.filter(|_| !is_deleted);
@@ -311,6 +308,9 @@ impl Restore<'_> {
             let (forwards, _) = restorable_forwards(source);
             source.accounts.restore_former_owners(service).await?;
             report.warnings.extend(source.accounts.restore_all(live, forwards, self.admin).await?);
+            if let Some(settings) = source.description.iter().find_map(|it| it.settings.as_ref()) {
+                report.warnings.extend(restore_settings(settings, self.admin).await?);
+            }
         }
         service.announce(Phase::Receiving).await?;
         let after = self.started.elapsed().as_millis() as u64;
@@ -323,13 +323,13 @@ impl Restore<'_> {
     async fn provide_databases<'s>(
         &'s self,
         pending: &[&Saved],
-        is_configured: bool,
+        has_mailboxes: bool,
         report: &mut Report,
     ) -> Result<HashMap<&'s str, u64>> {
         let (source, status) = (&self.record.source, self.admin.get_status().await?);
         let (mut ids, mut created) = (HashMap::new(), Vec::new());
         let is_needed =
-            |name: &&String| !is_configured || pending.iter().any(|it| it.database == **name);
+            |name: &&String| !has_mailboxes || pending.iter().any(|it| it.database == **name);
         for name in source.databases.iter().filter(is_needed) {
             if let Ok(database) = names::database(&status, name) {
                 ids.insert(name.as_str(), database.database_id);

@@ -318,6 +318,7 @@ impl Node {
             response.dag_version = state.dag.version().0;
             response.backups = self.backup_status(&state);
             response.restoring = state.dag.restoring;
+            response.directory_restored = state.dag.directory_complete;
             response.rehearsals = self.latest_rehearsals(&state);
             response.probe_outage = self.probe_outage(&state);
             let databases = state.databases.iter().filter(|record| record.is_mailbox_database());

@@ -87,3 +87,28 @@ async fn accounts_return_with_the_dag_and_with_purged_mailboxes() -> anyhow::Res
     ensure!(admits(&mail, CAT, "newer than the backup").await?);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_restore_brings_back_nothing_that_was_removed_meanwhile() -> anyhow::Result<()> {
+    let (old, mail) = filled_dag().await?;
+    users::run(&old, "user sync -", &format!("{ANN}:{{PLAIN}}of ann\n"), 0, "1 created")?;
+    ask::json(&old, &format!("forward add list@example.org {BOB}"))?;
+    let (backup, mut damage) = (Backup::init(&old)?, Vec::new());
+    backup.once()?;
+    for address in [ANN, BOB, CAT] {
+        damage.push(Truncation::of(&backup, &Contents::read(&mail, address).await?.id)?);
+    }
+    drop(old);
+
+    let new = Scratch::shape("single-node").up().await?;
+    let report = run(&backup, &new, "dag restore --apply")?.expect(1, "The object bases/")?;
+    ensure!(report["restored"] == 0, "{report:#}");
+    ask::json(&new, &format!("user remove {ANN}"))?;
+    ask::json(&new, "forward remove list@example.org")?;
+    let expected = shown(&new)?;
+    damage.into_iter().try_for_each(Truncation::repair)?;
+    restore(&backup, &new, "dag restore")?;
+    ensure!(shown(&new)? == expected, "{:#?}", shown(&new)?);
+    ensure!(!admits(&client(&new, CALM)?, ANN, "of ann").await?);
+    Ok(())
+}
