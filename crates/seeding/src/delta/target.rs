@@ -10,7 +10,7 @@ use storage::state::{APPLIED_KEY, Row, StateError, StateRead, StateStore};
 
 use super::{
     DeltaContent, DeltaReply, DeltaRequest, Listed, Part, ShortDigest, Sum, Whole, holds,
-    range_rows, reply_bytes, row_digest,
+    reply_bytes, row_digest,
 };
 use crate::fault::SeedFault;
 use crate::pages::{Pages, RangeReader};
@@ -173,9 +173,7 @@ impl DeltaTarget {
     }
 
     fn walk(&mut self, part: Part) -> Result<DeltaStep, SeedFault> {
-        // Scattered bodies share a round trip.
-        let wanted_min = if self.ranges.is_empty() { 1 } else { range_rows() };
-        if self.wanted.len() >= wanted_min {
+        if !self.wanted.is_empty() {
             let keys = self.batch();
             return self.ask(DeltaRequest::Bodies { keys });
         }

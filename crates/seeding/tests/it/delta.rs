@@ -161,15 +161,6 @@ fn scattered_changes_cost_at_most_a_fifth_more_than_themselves_at_the_size_of_ma
     assert!(tally.received_bytes <= limit, "{tally:?}");
 }
 
-#[test]
-fn scattered_bodies_share_a_request() {
-    let (old, new) = (bodies(0, 2000, 10), bodies(0, 2020, 10));
-    let old = state(&old, Some(1)).snapshot();
-    let mut delta = DeltaTarget::new(state(&Rows::new(), None), Some(old));
-    // One list for each new body, the sums of three parts, the bodies, and the position.
-    assert!(run(&mut delta, &DeltaSource::new(state(&new, Some(2)).snapshot()), 20 + 3 + 1 + 1));
-}
-
 struct ScanCounter(Arc<dyn StateRead>, AtomicUsize);
 
 impl StateRead for ScanCounter {
