@@ -8,9 +8,9 @@ use rustix::process::{getpriority_process, setpriority_process};
 use rustix::thread::gettid;
 use tokio::runtime::{Builder, Runtime};
 
-/// Of Linux' nice values, -20 to 19: a tenth of an equal share where both have work to do, and all of it
-/// where mail has none.
-const NICE: i32 = 10;
+/// The nice value of these threads, which is a third of an equal share. They restore redundancy, so they must make
+/// progress on a saturated machine too.
+const NICE: i32 = 5;
 
 /// Copies that are given or built, and ranges of them that are read, at the same time.
 const THREADS: usize = 32;
@@ -21,16 +21,16 @@ pub fn runtime() -> std::io::Result<Runtime> {
         .worker_threads(1)
         .max_blocking_threads(THREADS)
         .thread_name("bulk")
-        .on_thread_start(yield_to_mail)
+        .on_thread_start(|| yield_to_mail(NICE))
         .enable_all()
         .build()
 }
 
 /// From now on this thread, and every one that it starts, yields to others.
-pub fn yield_to_mail() {
+pub fn yield_to_mail(nice: i32) {
     let thread = Some(gettid());
-    let yielding = getpriority_process(thread).and_then(|nice| match nice < NICE {
-        true => setpriority_process(thread, NICE),
+    let yielding = getpriority_process(thread).and_then(|current| match current < nice {
+        true => setpriority_process(thread, nice),
         false => Ok(()),
     });
     if let Err(error) = yielding {

@@ -35,11 +35,13 @@ const CONNECT: Duration = Duration::from_secs(1);
 /// A connection that does not answer for so long is given up: the other machine may be gone, and nothing else
 /// would say so.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
+/// The nice value of searches, which is a tenth of an equal share of the processors.
+const SEARCH_NICE: i32 = 10;
 
 /// The threads that work for clients. Only the blocking threads of these runtimes are used.
 static READS: LazyLock<Runtime> = LazyLock::new(|| pool("reads", read_threads(cores()), || {}));
 static SEARCHES: LazyLock<Runtime> =
-    LazyLock::new(|| pool("searches", cores(), bulk::yield_to_mail));
+    LazyLock::new(|| pool("searches", cores(), || bulk::yield_to_mail(SEARCH_NICE)));
 
 fn cores() -> u64 {
     std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64)

@@ -201,8 +201,7 @@ async fn lose_site(provider: &mut Provider, crowd: &Crowd, length: Duration) -> 
     thread::sleep(length / 2);
     cluster.restart(&lost.names()).await?;
     gateway.start()?;
-    // The rebuild grows with the mail, and gets a tenth of a share of the processors, which the users keep busy.
-    let returned = wait::for_success(2 * PATIENCE, || survivor.wait_for_return(cluster, lost))?;
+    let returned = wait::for_success(PATIENCE, || survivor.wait_for_return(cluster, lost))?;
     eprintln!("merged: {}", returned["merged"]);
     Ok(())
 }
