@@ -408,6 +408,9 @@ fn describe(created: &Created, args: &InitArgs, place: &Place, layout: &Layout) 
     let witness =
         created.witness.as_ref().map(|name| format!(" Witness: {name}.")).unwrap_or_default();
     let servers = created.servers.join(", ");
+    // A restored cluster has the databases of the backup.
+    let database =
+        if args.restore.is_some() { String::new() } else { format!(" Database: {database}.") };
     let keys = created.ca_keys.display();
     let postfix = if place.has_root() {
         "Postfix cannot reach sockets below --root. docs/postfix.md shows how to use TCP instead."
@@ -418,9 +421,7 @@ fn describe(created: &Created, args: &InitArgs, place: &Place, layout: &Layout) 
     };
     let mut parts = vec![
         format!("\n{postfix}\n\n{}", created.postfix_commands.join("\n")).trim_end().to_owned(),
-        format!(
-            "The cluster for {domain} {state}.\nServers: {servers}.{witness} Database: {database}."
-        ),
+        format!("The cluster for {domain} {state}.\nServers: {servers}.{witness}{database}"),
     ];
     parts.push(if layout.with_ca && created.servers.len() > 1 {
         format!("Every server has the CA keys, in {keys}.")
