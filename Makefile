@@ -199,6 +199,6 @@ mutants: prepare ## Plants each fault in the simulator (docs/internals/testing.m
 	$(BUILD) run --locked -p sim 9>&2 -- mutants --seeds $(N) --table target/mutants.md
 
 .PHONY: bench
-bench: prepare ## Deliveries a second, latency, gaps, memory, beside the disk's limit: SECS=30 a cell, BENCH=scale
-	$(BUILD) build --locked --release -p dag-server -p dagctl -p mail-front -p backup-agent -p dag-console -p bench --bins 9>&2
-	HOLDFAST_BIN="$(CURDIR)/target/release" target/release/bench $(BENCH) --seconds $(SECS)
+bench: dist ## Deliveries a second, latency, gaps, memory, beside the disk's limit: SECS=30 a cell, BENCH=scale
+	$(BUILD) build --locked --profile dist -p bench 9>&2
+	HOLDFAST_BIN="$(CURDIR)/target/dist" target/dist/bench $(BENCH) --seconds $(SECS)

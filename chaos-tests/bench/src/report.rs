@@ -40,9 +40,6 @@ pub enum Line {
     Ratio(Ratio),
     /// Consecutive deliveries into a growing store.
     Stretch(Stretch),
-    /// A kind that only older results have.
-    #[serde(other)]
-    Retired,
 }
 
 impl Line {
@@ -56,7 +53,6 @@ impl Line {
             Self::Series(series) => series.name.clone(),
             Self::Ratio(ratio) => format!("ratio-{}", ratio.name),
             Self::Stretch(stretch) => format!("stretch-{}-{}", stretch.store, stretch.messages),
-            Self::Retired => "retired".to_owned(),
         }
     }
 }
@@ -83,10 +79,7 @@ impl Report {
             for (place, line) in text.lines().enumerate().filter(|(_, line)| !line.is_empty()) {
                 let line = serde_json::from_str(line)
                     .with_context(|| format!("{shown}, line {}: no result of ours", place + 1))?;
-                match line {
-                    Line::Retired => eprintln!("{shown}, line {}: skipped an old kind", place + 1),
-                    line => report.keep(line),
-                }
+                report.keep(line);
             }
         }
         Ok(report)
@@ -232,7 +225,6 @@ mod tests {
     fn of_two_results_of_one_name_the_later_counts() {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("results.jsonl");
-        std::fs::write(&file, "{\"kind\": \"peer\", \"size\": 4096}\n").expect("written");
         let figures = [("one", 10.0), ("many", 700.0), ("one", 20.0)];
         Report::into_file(&file).figures("Rate", &figures).expect("written");
         let again = Report::read(&[file]).expect("read");
