@@ -193,7 +193,8 @@ impl InitArgs {
 #[derive(Serialize)]
 struct Created {
     domain: String,
-    database: &'static str,
+    /// Null for a restored cluster, which has the databases of the backup.
+    database: Option<&'static str>,
     servers: Vec<String>,
     witness: Option<String>,
     /// Null unless this run has added one.
@@ -387,7 +388,7 @@ fn report(args: &InitArgs, place: &Place, layout: &Layout, changed: bool, form: 
     let commands = if place.has_root() { String::new() } else { postfix::commands() };
     let created = Created {
         domain: layout.domain.clone(),
-        database: cluster::DATABASE,
+        database: args.restore.is_none().then_some(cluster::DATABASE),
         servers: layout.servers().map(|server| server.name.clone()).collect(),
         witness: layout.witness().map(|witness| witness.name.clone()),
         user: args.user.clone().filter(|_| changed),
@@ -408,9 +409,7 @@ fn describe(created: &Created, args: &InitArgs, place: &Place, layout: &Layout) 
     let witness =
         created.witness.as_ref().map(|name| format!(" Witness: {name}.")).unwrap_or_default();
     let servers = created.servers.join(", ");
-    // A restored cluster has the databases of the backup.
-    let database =
-        if args.restore.is_some() { String::new() } else { format!(" Database: {database}.") };
+    let database = database.map(|name| format!(" Database: {name}.")).unwrap_or_default();
     let keys = created.ca_keys.display();
     let postfix = if place.has_root() {
         "Postfix cannot reach sockets below --root. docs/postfix.md shows how to use TCP instead."

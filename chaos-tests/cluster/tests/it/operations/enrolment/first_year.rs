@@ -131,6 +131,9 @@ async fn certificates_renew_unless_blocked_and_the_backup_restores_through_init(
     let restore = "--restore n3/etc/holdfast/backup.toml";
     let init = "init example.org --server n1={n1},n2={n2} --witness w={w}";
     fleet.refuses("n1", &format!("{init} {restore}"), "without `--restore`")?;
-    fleet.run("new-n1", &format!("init example.org --server n1={{new-n1}} {restore}"))?;
+    let line = format!("init example.org --server n1={{new-n1}} {restore} -o json");
+    let output = fleet.run("new-n1", &line)?;
+    let summary: Value = serde_json::from_str(output.lines().last().context("a summary")?)?;
+    ensure!(summary.get("database") == Some(&Value::Null), "{summary}");
     fleet.serves("new-n1", &fleet.root("new-n1").join(MAIL_AUTHORITY))
 }
