@@ -25,6 +25,7 @@
 //! | [`site`] | which site serves, which silent ones are given up for it, when they are whole again |
 //! | [`rehearsal`] | whether a site may be rehearsed, which step comes next, and when it returns early |
 //! | [`takeover`] | the same without the control group's majority, and after a fork |
+//! | [`reach`] | which node should lead the control group while only some links are broken |
 //! | [`recovery`] | which command helps when most nodes are lost, and who votes afterwards |
 //! | [`snapshot`] | which copy's snapshots are taken by schedule, when, and which go |
 //! | [`balance`] | back to the preferred copies, at most once per block time |
@@ -70,6 +71,7 @@ pub mod pace;
 pub mod placement;
 pub mod quorum;
 pub mod raising;
+pub mod reach;
 pub mod recovery;
 pub mod reform;
 pub mod rehearsal;

@@ -32,6 +32,7 @@ pub(crate) mod orders;
 mod plans;
 mod policies;
 mod raise_version;
+mod reach;
 mod rebuild;
 mod reform;
 mod rehearsal;
@@ -186,6 +187,7 @@ impl Duties {
         witness::look(&look);
         access::look(&look);
         backups::look(&look);
+        reach::look(&look);
         site_failover::look(&look);
         rehearsal::look(&look, &mut self.in_office);
         site_return::look(&look, &mut self.whole);

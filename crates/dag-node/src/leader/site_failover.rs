@@ -79,7 +79,7 @@ impl Leader {
         Ok(Millis(heard.min().unwrap_or(0)))
     }
 
-    async fn status_at(&self, node: NodeId) -> Result<api::GetStatusResponse, Problem> {
+    pub(super) async fn status_at(&self, node: NodeId) -> Result<api::GetStatusResponse, Problem> {
         if node == self.node.id() {
             return Ok(self.node.status());
         }

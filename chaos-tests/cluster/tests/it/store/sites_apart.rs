@@ -1,9 +1,12 @@
-//! Two sites without a witness that both run and do not hear each other. For root only: each node is a user of
-//! its own, so that routes can tell the sites apart.
+//! Two sites that both run and do not hear each other. For root only: each node is a user of its own, so that routes
+//! can tell the sites apart.
+
+use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::sites::{ALPHA, BETA, expect_whole, fill};
 use cluster::{ask, cuts};
+use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 /// None: the test has run in another process.
@@ -73,4 +76,41 @@ async fn a_node_that_answers_on_its_admin_port_is_not_lost() -> anyhow::Result<(
     cuts::heal_between(&cluster, &BETA.nodes, &["a1"])?;
     BETA.wait_until(&cluster, ALPHA, "serves")?;
     ask::refused_by_check(&cluster, &apply, "lost-is-silent")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
+async fn the_active_site_serves_when_the_control_leader_is_beyond_the_broken_link()
+-> anyhow::Result<()> {
+    /// The leases that were granted before the cut have expired by then.
+    const LEASE_OVER: Duration = Duration::from_secs(12);
+    let shape = Scratch::shape("two-site-witness");
+    let Some(mut cluster) = cuts::separable_cluster(shape).await? else { return Ok(()) };
+    cluster.dagctl(["dag", "create"])?;
+    fill(&cluster)?;
+    let in_beta = |status: &Value| BETA.nodes.iter().any(|it| status["control_leader"] == *it);
+    for attempt in 0.. {
+        if in_beta(&ask::status(&cluster)?) {
+            break;
+        }
+        ensure!(attempt < 10, "beta never leads the control group");
+        let mut off = Vec::from(ALPHA.names());
+        if ask::control_leader(&cluster)? == "w" {
+            off = vec!["w".into()];
+        }
+        cluster.kill_all(&off)?;
+        let is_replaced =
+            |it: &Value| it["control_leader"].as_str().is_some_and(|it| !off.contains(&it.into()));
+        ask::wait_for(&cluster, "another leader", 5 * LEASE_OVER, is_replaced)?;
+        cluster.restart(&off).await?;
+        expect_whole(&cluster)?;
+    }
+    cuts::cut_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
+    cuts::cut_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
+    tokio::time::sleep(LEASE_OVER).await;
+    ALPHA.deliver(&cluster, &["apart"]).await?;
+    cuts::heal_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
+    cuts::heal_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
+    expect_whole(&cluster)?;
+    BETA.expect_inbox(&cluster, &["apart"]).await.map(drop)
 }
