@@ -9,7 +9,7 @@
 //! | flagged, moved, expunged | touched | nothing: a conflict |
 //! | came and was expunged | came too, and untouched | expunged here |
 //! | came and was expunged | unknown | remembered, so that no retry and no lagging copy stores it |
-//! | came, and waits to be redirected | unknown | queued |
+//! | came, and waits to be redirected | unknown, or only restored from a backup | queued |
 //! | came | discarded or rejected by a script | stored, like an unknown one |
 //! | put on hold | expunged permanently | it returns as a recoverable item |
 //!
@@ -30,7 +30,8 @@ use super::folder::INBOX;
 use super::keyword_table::{add_keywords, make_room};
 use super::message::{self, NewMessage, Target};
 use super::{
-    deliver, email, expunge, flags, items, live_mailbox, outbox, parse_mailbox_id, transfer,
+    deliver, email, expunge, flags, items, live_mailbox, next_modseq, outbox, parse_mailbox_id,
+    transfer,
 };
 use crate::command::{
     CommonPast, Content, Expunge, FlagAction, MergeEmail, MergeExpunge, OldPlacement,
@@ -38,8 +39,8 @@ use crate::command::{
 };
 use crate::keys::{self, Due, IdHash, table};
 use crate::records::{
-    DeliveryRecord, EmailRecord, KeywordTable, Marker, MergedRecord, MessageRecord, OutboxRecord,
-    Placement, RequestRecord,
+    DeliveryRecord, EmailRecord, KeywordTable, MailboxRecord, Marker, MergedRecord, MessageRecord,
+    OutboxRecord, Placement, RequestRecord,
 };
 use crate::response::{EmailMerged, Histories, Merged, Outcome, Response, StoredAt};
 use crate::transaction::{Stop, Transaction};
@@ -186,7 +187,8 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
 
     // --- Which email it is ----------------------------------------------------------------------
 
-    /// The email that stands for the old one here, as it was before anybody touched it.
+    /// The email that stands for the old one here, as it was before anybody touched it. No script has run for one that
+    /// was appended here, so it takes over the old one's redirects.
     fn find(&mut self, old: &MergeEmail) -> Result<Option<MergedRecord>, V> {
         let known = |id, modseq| {
             Some(MergedRecord { id, modseq, placements: 1, ..MergedRecord::default() })
@@ -202,6 +204,12 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
             return Ok(known(seen.email, seen.modseq));
         }
         let Some((id, twin)) = self.twin(old)? else { return Ok(None) };
+        if !old.outgoing.is_empty() {
+            let mut mailbox = live_mailbox(self.transaction, self.mailbox)?;
+            next_modseq(&mut mailbox)?;
+            self.queue_redirects(old, id, &mut mailbox)?;
+            self.transaction.update(&keys::mailbox(self.mailbox), &mailbox);
+        }
         let first = self.messages(id)?.into_iter().find(|(_, it)| it.saved_ms == twin.received_ms);
         Ok(known(id, first.map_or(0, |(_, message)| message.created_modseq)))
     }
@@ -411,10 +419,7 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         let (modseq, quota) = (target.next_modseq()?, target.mailbox.settings.take());
         let at = message::store(self.transaction, &mut target, &new, modseq)?;
         target.mailbox.settings = quota;
-        for row in old.outgoing.iter().filter(|it| it.holds_email()) {
-            let row = OutboxRecord { email: at.email_id, ..row.clone() };
-            outbox::queue(self.transaction, (self.mailbox, &mut target.mailbox), row)?;
-        }
+        self.queue_redirects(old, at.email_id, &mut target.mailbox)?;
         target.save(self.transaction);
         message::refer_to_body(self.transaction, &digest, content, 1)?;
         match has_id {
@@ -430,6 +435,20 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
             self.transaction.insert(key, &MergedRecord { id, ..MergedRecord::default() });
         }
         Ok(self.stored.insert(at).email_id)
+    }
+
+    /// The caller writes the mailbox's record.
+    fn queue_redirects(
+        &mut self,
+        old: &MergeEmail,
+        email: u64,
+        mailbox: &mut MailboxRecord,
+    ) -> Result<(), V> {
+        for row in old.outgoing.iter().filter(|it| it.holds_email()) {
+            let row = OutboxRecord { email, ..row.clone() };
+            outbox::queue(self.transaction, (self.mailbox, &mut *mailbox), row)?;
+        }
+        Ok(())
     }
 
     /// The old copy's placements, after what clients did here to their lost UIDs.

@@ -216,6 +216,19 @@ fn a_merge_queues_the_lost_redirects_and_trusts_no_discard() {
 }
 
 #[test]
+fn a_merge_queues_the_redirect_of_a_message_that_was_restored_meanwhile() {
+    let (mut dallas, mut serving) = parted();
+    act(&mut dallas, filtered("saved", &[(Store, ""), (Redirect, "far@example.net")]));
+    act(&mut serving, append(ANNA, INBOX, "saved"));
+    merge_by(&dallas, &mut serving, COMMAND_VERSION);
+    let [row] = &outbox(&serving)[..] else { panic!("{:?}", outbox(&serving)) };
+    assert_eq!(row.record.recipient, "far@example.net");
+    serving.run(settle(row, ""));
+    merge_by(&dallas, &mut serving, COMMAND_VERSION);
+    assert_eq!((outbox(&serving), shown(&serving)), (vec![], shown(&dallas)));
+}
+
+#[test]
 fn a_merge_keeps_the_losing_edit_of_a_script() {
     use ScriptChange::{Activate, Save};
     let (mut dallas, mut serving) = parted();
