@@ -73,7 +73,10 @@ pub async fn restore(
                 .checks
                 .extend([no_copy_left(&dag.status, lost), same_dag(&dag, source, &pending)]);
             report.warnings.extend(abandoned(&dag.status, lost));
-            report.warnings.extend(recoveries::better_than_backup(&dag.status, &lost.name));
+            // The restore fences the database, which rules the other sources out.
+            if !request.apply {
+                report.warnings.extend(recoveries::better_than_backup(&dag.status, &lost.name));
+            }
         }
         None if pending.is_empty() && record.earlier.is_none() => {
             report.checks.push(nothing_lost(database));

@@ -442,6 +442,8 @@ fn a_database_that_was_restored_elsewhere_is_no_outage() {
     assert_eq!(verdict_of(&world).state, State::Outage);
     let mut server = healthy(1, 2);
     server.databases[0].superseded = true;
+    let outage = ProbeOutage { database_ids: vec![DB1], receiving: true, ..ProbeOutage::default() };
+    world.best().probe_outage = Some(outage);
     let found = verdict_of(world.also(server));
     assert_eq!(found.headline(), "AT RISK: DB2 is served, but DB1 is empty and left to remove");
     assert_eq!((found.action.command.as_deref(), found.action.wait), (Some(REMOVE), false));

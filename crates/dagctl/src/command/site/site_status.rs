@@ -80,15 +80,18 @@ fn show_merged(site: &str, merged: &Merged) -> Vec<String> {
         messages, changes, conflicts, unlisted_mailboxes, unreadable, kept_copies, ..
     } = merged;
     let mut lines = Vec::new();
+    let recovered = format!(
+        "{} and {} to messages that only {site} had",
+        units::show::counted(*messages, "message", "messages"),
+        units::show::counted(*changes, "change", "changes")
+    );
     if merged.interrupted {
         lines.push(format!(
-            "Recovered at least {messages} messages and {changes} changes to messages that only \
-             {site} had. A node restarted during the merge, and may have counted too few."
+            "Recovered at least {recovered}. A node restarted during the merge, and may have \
+             counted too few."
         ));
     } else if messages + changes > 0 {
-        lines.push(format!(
-            "Recovered {messages} messages and {changes} changes to messages that only {site} had."
-        ));
+        lines.push(format!("Recovered {recovered}."));
     }
     let head = format!("Changes in {site} that were not merged:");
     lines.extend(list(head, conflicts.iter().map(|(name, count)| conflict(name, *count))));
