@@ -6,37 +6,54 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use dag_types::{DatabaseId, NodeId};
+use dag_types::{DatabaseId, Millis, NodeId};
 
 use crate::control::{ControlState, DatabaseRecord, ReplicaRecord};
-use crate::report::Reports;
+use crate::report::{GateReport, NodeReport, Reports};
 
-/// The other voters of the control group that `leader` should ask whom they reach. There are none while it reaches a
-/// majority of every database.
+/// The nodes that a control leader reaches, without those whose lease it has not renewed for half of its length. Over a
+/// flapping link, a node can answer often enough to count as reachable while its lease runs out.
+pub fn sustained(reports: &Reports, lease: Millis, in_office: Millis) -> BTreeSet<NodeId> {
+    let half = Millis(lease.0 / 2);
+    let is_expiring = |it: &NodeReport| match it.gate {
+        GateReport::Open(left) => in_office >= half && left.saturating_sub(it.last_heard) < half,
+        GateReport::Closed(_) | GateReport::Unknown => false,
+    };
+    reports.nodes.iter().filter(|it| it.reachable && !is_expiring(it)).map(|it| it.node).collect()
+}
+
+/// The other voters of the control group that `leader` should ask whom they reach, in two rounds. Those of its own site
+/// come last, because they probably share its link. There are none while it sustains a majority of every database.
 pub fn candidates<'a>(
     state: &'a ControlState,
-    reports: &Reports,
+    sustained: &BTreeSet<NodeId>,
     leader: NodeId,
-) -> Vec<&'a ReplicaRecord> {
-    if reports.is_forked() || stranded(state, |node| reports.reaches(node)).is_empty() {
-        return Vec::new();
+) -> [Vec<&'a ReplicaRecord>; 2] {
+    if stranded(state, sustained).is_empty() {
+        return Default::default();
     }
     let voters = state.database(DatabaseId::CONTROL).into_iter().flat_map(DatabaseRecord::voters);
-    voters.filter(|it| it.node() != leader && reports.reaches(it.node())).collect()
+    let others = voters.filter(|it| it.node() != leader && sustained.contains(&it.node()));
+    let (near, far) = others.partition(|it| state.site_of(it.node()) == state.site_of(leader));
+    [far, near]
 }
 
 /// Whether a leader that reaches these nodes would keep more databases in service, and stop none. Leadership therefore
 /// never passes back while the same links are broken.
-pub fn serves_more(state: &ControlState, reports: &Reports, reached: &BTreeSet<NodeId>) -> bool {
-    let here = stranded(state, |node| reports.reaches(node));
-    let there = stranded(state, |node| reached.contains(&node));
+pub fn serves_more(
+    state: &ControlState,
+    sustained: &BTreeSet<NodeId>,
+    reached: &BTreeSet<NodeId>,
+) -> bool {
+    let (here, there) = (stranded(state, sustained), stranded(state, reached));
     there.len() < here.len() && there.is_subset(&here)
 }
 
-/// The databases of whose voters a node reaches no majority.
-fn stranded(state: &ControlState, reaches: impl Fn(NodeId) -> bool) -> BTreeSet<DatabaseId> {
+/// The databases of whose voters these nodes are no majority.
+fn stranded(state: &ControlState, nodes: &BTreeSet<NodeId>) -> BTreeSet<DatabaseId> {
     let lacks_majority = |database: &&DatabaseRecord| {
-        2 * database.voters().filter(|it| reaches(it.node())).count() <= database.voters().count()
+        let present = database.voters().filter(|it| nodes.contains(&it.node()));
+        2 * present.count() <= database.voters().count()
     };
     let databases = state.databases.iter().filter(|it| it.id() != DatabaseId::CONTROL);
     databases.filter(lacks_majority).map(DatabaseRecord::id).collect()
@@ -47,30 +64,43 @@ mod tests {
     use super::*;
     use crate::scene::Scene;
 
+    fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    fn asked(scene: &Scene, sustained: &[u64], leader: u64) -> [Vec<u64>; 2] {
+        let rounds = candidates(&scene.control, &nodes(sustained), NodeId(leader));
+        rounds.map(|voters| voters.iter().map(|it| it.node().0).collect())
+    }
+
     #[test]
     fn a_leader_without_the_active_site_gives_way_only_to_a_voter_that_reaches_it() {
-        let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
-        let asked = |scene: &Scene| {
-            let voters = candidates(&scene.control, &scene.reports, NodeId(3));
-            Vec::from_iter(voters.iter().map(|it| it.node().0))
-        };
-        scene.lose(1);
-        assert!(asked(&scene).is_empty());
-        scene.lose(2);
-        assert_eq!(asked(&scene), [4, 5]);
-        let is_better = |nodes: &[u64]| {
-            let reached = nodes.iter().copied().map(NodeId).collect();
-            serves_more(&scene.control, &scene.reports, &reached)
-        };
+        let scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
+        assert!(asked(&scene, &[2, 3, 4, 5], 3).concat().is_empty());
+        assert_eq!(asked(&scene, &[3, 4, 5], 3), [[5], [4]]);
+        let is_better = |it: &[u64]| serves_more(&scene.control, &nodes(&[3, 4, 5]), &nodes(it));
         assert!(is_better(&[1, 2, 3, 4, 5]));
         assert!(!is_better(&[3, 4, 5]));
     }
 
     #[test]
     fn a_leader_in_the_active_site_stays() {
+        let scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
+        assert!(asked(&scene, &[1, 2, 5], 1).concat().is_empty());
+        assert!(!serves_more(&scene.control, &nodes(&[1, 2, 5]), &nodes(&[1, 2, 3, 4, 5])));
+    }
+
+    #[test]
+    fn a_node_that_answers_while_its_lease_runs_out_is_not_sustained() {
         let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
-        [3, 4].into_iter().for_each(|node| scene.lose(node));
-        assert!(candidates(&scene.control, &scene.reports, NodeId(1)).is_empty());
-        assert!(!serves_more(&scene.control, &scene.reports, &(1..=5).map(NodeId).collect()));
+        scene.node(1).gate = GateReport::Open(Millis(3900));
+        scene.node(2).gate = GateReport::Open(Millis(5000));
+        scene.node(2).last_heard = Millis(1100);
+        scene.node(3).gate = GateReport::Closed("it has just started".into());
+        scene.lose(4);
+        let after = |in_office| sustained(&scene.reports, Millis(8000), Millis(in_office));
+        assert_eq!(after(4000), nodes(&[3, 5]));
+        // A new leader inherits leases that the election has used up.
+        assert_eq!(after(3999), nodes(&[1, 2, 3, 5]));
     }
 }

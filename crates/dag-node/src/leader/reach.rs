@@ -1,11 +1,13 @@
 //! A control leader that is cut off from a database hands over to a voter that is not; see [`active_manager::reach`].
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use active_manager::control::ReplicaRecord;
-use active_manager::reach::{candidates, serves_more};
+use active_manager::reach::{candidates, serves_more, sustained};
+use active_manager::report::Reports;
 use dag_api::admin::v1 as api;
-use dag_types::NodeId;
+use dag_types::{Millis, NodeId};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -13,37 +15,54 @@ use super::{CONTROL, Leader, Look};
 use crate::cluster::reports::{INTERVAL, PATIENCE, STALE};
 
 pub(super) fn look(look: &Look<'_>) {
-    let voters = candidates(look.state, look.reports, look.leader.node.id());
-    if voters.is_empty() {
+    let (leader, in_office) = (look.leader.clone(), look.in_office);
+    let Some(sustained) = leader.sustained(look.reports, in_office) else { return };
+    let rounds = candidates(look.state, &sustained, leader.node.id());
+    if rounds.iter().all(Vec::is_empty) {
         return;
     }
-    let (leader, voters) = (look.leader.clone(), Vec::from_iter(voters.into_iter().cloned()));
+    let rounds = rounds.map(|voters| Vec::from_iter(voters.into_iter().cloned()));
     look.under_way.once(&look.leader.node, "reach".into(), async move {
-        join_all(voters.iter().map(|voter| leader.hand_over_if_better(voter))).await;
+        for voters in rounds {
+            let attempts = voters.iter().map(|it| leader.hand_over_if_better(it, in_office));
+            if join_all(attempts).await.contains(&Some(())) {
+                break;
+            }
+        }
         leader.node.pause(INTERVAL).await;
     });
 }
 
 impl Leader {
-    async fn hand_over_if_better(&self, voter: &ReplicaRecord) -> Option<()> {
+    /// Returns `None` during a fork, which only an operator ends.
+    fn sustained(&self, reports: &Reports, in_office: Duration) -> Option<BTreeSet<NodeId>> {
+        let lease = self.node.member().ok()?.lease_times().lease;
+        let in_office = Millis(in_office.as_millis() as u64);
+        (!reports.is_forked()).then(|| sustained(reports, lease, in_office))
+    }
+
+    /// Returns `None` if this node still leads.
+    async fn hand_over_if_better(&self, voter: &ReplicaRecord, in_office: Duration) -> Option<()> {
         let reached = recently_heard(&self.status_at(voter.node()).await.ok()?);
         let is_better = || {
             let state = self.node.control()?;
-            serves_more(&state, &self.node.cluster_reports(STALE), &reached).then_some(())
+            let sustained = self.sustained(&self.node.cluster_reports(STALE), in_office)?;
+            serves_more(&state, &sustained, &reached).then_some(())
         };
         is_better()?;
         // The voter may only have been the first to hear nodes that have just returned.
         self.node.ask_all(STALE).await;
         is_better()?;
         let (group, peer) = (self.node.group(CONTROL).ok()?, voter.node());
-        match group.transfer(voter.id(), Instant::now() + PATIENCE).await {
-            Ok(()) => tracing::warn!(
-                %peer,
-                "handed the control group over, because this node cannot reach servers that the \
-                 peer reaches; check the network between the sites"
-            ),
-            Err(error) => tracing::debug!(%peer, %error, "the control group was not handed over"),
+        if let Err(error) = group.transfer(voter.id(), Instant::now() + PATIENCE).await {
+            tracing::debug!(%peer, %error, "the control group was not handed over");
+            return None;
         }
+        tracing::warn!(
+            %peer,
+            "handed the control group over, because this node cannot reach servers that the \
+             peer reaches; check the network between the sites"
+        );
         Some(())
     }
 }

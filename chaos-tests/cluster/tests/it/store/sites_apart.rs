@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::sites::{ALPHA, BETA, expect_whole, fill};
-use cluster::{ask, cuts};
+use cluster::ask;
+use cluster::cuts::{self, Partition, Party};
+use cluster::sites::{ALPHA, BETA, Site, expect_whole, fill};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -78,14 +79,13 @@ async fn a_node_that_answers_on_its_admin_port_is_not_lost() -> anyhow::Result<(
     ask::refused_by_check(&cluster, &apply, "lost-is-silent")
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root, namespaces"]
-async fn the_active_site_serves_when_the_control_leader_is_beyond_the_broken_link()
--> anyhow::Result<()> {
-    /// The leases that were granted before the cut have expired by then.
-    const LEASE_OVER: Duration = Duration::from_secs(12);
+/// The leases that were granted before a cut have expired by then.
+const LEASE_OVER: Duration = Duration::from_secs(12);
+
+/// Two sites with a witness in a third, and the control leader in the passive one.
+async fn led_from_beta() -> anyhow::Result<Option<ScratchCluster>> {
     let shape = Scratch::shape("two-site-witness");
-    let Some(mut cluster) = cuts::separable_cluster(shape).await? else { return Ok(()) };
+    let Some(mut cluster) = cuts::separable_cluster(shape).await? else { return Ok(None) };
     cluster.dagctl(["dag", "create"])?;
     fill(&cluster)?;
     let in_beta = |status: &Value| BETA.nodes.iter().any(|it| status["control_leader"] == *it);
@@ -105,12 +105,43 @@ async fn the_active_site_serves_when_the_control_leader_is_beyond_the_broken_lin
         cluster.restart(&off).await?;
         expect_whole(&cluster)?;
     }
+    Ok(Some(cluster))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
+async fn the_active_site_serves_when_the_control_leader_is_beyond_the_broken_link()
+-> anyhow::Result<()> {
+    let Some(cluster) = led_from_beta().await? else { return Ok(()) };
     cuts::cut_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
     cuts::cut_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
     tokio::time::sleep(LEASE_OVER).await;
     ALPHA.deliver(&cluster, &["apart"]).await?;
     cuts::heal_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
     cuts::heal_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
+    expect_whole(&cluster)?;
+    BETA.expect_inbox(&cluster, &["apart"]).await.map(drop)
+}
+
+/// A flapping link has this effect by chance: status calls get through, and renewals do not.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
+async fn the_active_site_serves_when_it_answers_a_leader_that_cannot_renew_it() -> anyhow::Result<()>
+{
+    let Some(cluster) = led_from_beta().await? else { return Ok(()) };
+    let peer_ports = |site: Site| {
+        let nodes = site.nodes.iter().map(|name| cluster.node(name));
+        let parties = nodes.map(|node| {
+            let (number, peers) = node.map(|it| (it.id, it.peers))?;
+            Ok(Party { number, host: peers.ip(), ports: (peers.port(), peers.port()) })
+        });
+        parties.collect::<anyhow::Result<Vec<_>>>()
+    };
+    let (alpha, beta) = (peer_ports(ALPHA)?, peer_ports(BETA)?);
+    let partition = Partition::between(&alpha, &beta)?;
+    tokio::time::sleep(LEASE_OVER).await;
+    ALPHA.deliver(&cluster, &["apart"]).await?;
+    partition.heal()?;
     expect_whole(&cluster)?;
     BETA.expect_inbox(&cluster, &["apart"]).await.map(drop)
 }
