@@ -9,6 +9,8 @@ BIN   := target/debug
 # features of everything as for the tests, and builds nothing twice.
 CRATES   := --workspace --exclude sim --exclude model --example front_end
 PROGRAMS := --bins
+# The benchmarks are built beside these, so that cargo chooses the same features and reuses their dependencies.
+SHIPPED  := -p dag-server -p dagctl -p mail-front -p backup-agent -p dag-console
 MARKER  := holdfast: planted faults are in here
 SEED  ?= 1
 N     ?= 200
@@ -45,7 +47,7 @@ build: prepare ## The daemon and the admin CLI for daily work: target/debug/hold
 
 .PHONY: dist
 dist: prepare ## The programs as they are shipped, optimised as a whole: target/dist
-	$(BUILD) build --locked --profile dist -p dag-server -p dagctl -p mail-front -p backup-agent -p dag-console --bins 9>&2
+	$(BUILD) build --locked --profile dist $(SHIPPED) --bins 9>&2
 	@! grep -l "$(MARKER)" target/dist/holdfastd target/dist/dagctl target/dist/holdfast-backup target/dist/holdfast-console || \
 		{ echo "built with planted faults: do not ship"; exit 1; }
 
@@ -200,5 +202,5 @@ mutants: prepare ## Plants each fault in the simulator (docs/internals/testing.m
 
 .PHONY: bench
 bench: dist ## Deliveries a second, latency, gaps, memory, beside the disk's limit: SECS=30 a cell, BENCH=scale
-	$(BUILD) build --locked --profile dist -p bench 9>&2
+	$(BUILD) build --locked --profile dist $(SHIPPED) -p bench --bin bench 9>&2
 	HOLDFAST_BIN="$(CURDIR)/target/dist" target/dist/bench $(BENCH) --seconds $(SECS)
