@@ -78,6 +78,8 @@ const EXIT_SECOND_AGENT: u8 = 3;
 const THREADS: usize = 8;
 
 fn main() -> ExitCode {
+    // Huge pages would stay mostly unused after a large round. An old kernel may not know the request.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     let arguments: Arguments = daemon::parse_arguments();
     let program = Program {
         name: "holdfast-backup",

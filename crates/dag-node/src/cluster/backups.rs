@@ -9,8 +9,8 @@ use dag_api::admin::v1 as api;
 
 use crate::node::Node;
 
-/// The memory for the keys that the latest entries changed, for all copies of a node.
-const JOURNAL_BYTES: usize = 64 << 20;
+/// The most memory for the keys that the latest entries changed, for all copies of a node.
+const JOURNAL_BYTES_MAX: u64 = 64 << 20;
 
 /// The last report that this node has received about each repository.
 #[derive(Debug, Default)]
@@ -39,7 +39,8 @@ impl Node {
     /// cursors are accepted after a failover.
     pub fn journal_changes(&self) {
         if let Ok(member) = self.member() {
-            member.registry.journal_changes(JOURNAL_BYTES);
+            let bytes = JOURNAL_BYTES_MAX.min(self.settings.budget.memory.0 / 4);
+            member.registry.journal_changes(bytes as usize);
         }
     }
 

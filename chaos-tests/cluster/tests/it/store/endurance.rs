@@ -68,8 +68,9 @@ async fn exercise(mut provider: Provider, length: Duration) -> anyhow::Result<To
             0 => *damage::draw(&Fault::ALL, &mut dice).context("a fault")?,
             left => first.remove(dice.below(left) as usize),
         };
-        let is_second_half = !length.is_zero() && begun.elapsed() > length / 2;
-        provider.spares_some = is_second_half && first.is_empty();
+        // A program that has just started has empty caches, so it gets time before its memory is sampled.
+        provider.spares_some =
+            !length.is_zero() && first.is_empty() && begun.elapsed() > length / 3;
         if provider.spares_some && fault == Fault::SiteLoss {
             continue;
         }
@@ -79,7 +80,7 @@ async fn exercise(mut provider: Provider, length: Duration) -> anyhow::Result<To
         fault.inflict(&mut provider, &crowd, &mut dice).await.with_context(context)?;
         ask::wait_healthy(&provider.probed.cluster, PATIENCE).with_context(context)?;
         crowd.progress().with_context(context)?;
-        if provider.spares_some {
+        if provider.spares_some && begun.elapsed() > length / 2 {
             samples.take(&provider.spared_processes()?)?;
         }
         if !length.is_zero() {

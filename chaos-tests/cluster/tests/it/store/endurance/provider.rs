@@ -21,7 +21,7 @@ use super::user::{POP3, USERS, address};
 use crate::store::filters::put;
 
 pub const DATABASES: [&str; 3] = ["DB1", "DB2", "DB3"];
-/// With these, the first gateway, the console and the backup agent keep running in the second half.
+/// With these, the first gateway, the console and the backup agent keep running after the first third.
 const SPARED: [&str; 2] = ["a1", "b1"];
 const ONE_WAY: Duration = Duration::from_millis(5);
 const SCRIPT: &str = r#"require ["fileinto", "copy"];
@@ -54,7 +54,7 @@ impl Provider {
         let scrub = format!("scrub.every={}s", 10 + length.as_secs() / 60);
         let scratch = Scratch::shape("two-site-witness").tls().set(&scrub);
         // The caches must be full before the second half, or their filling could not be told from a leak.
-        let scratch = scratch.set("budget.cache=32MiB").set("budget.memory=32MiB");
+        let scratch = scratch.set("budget.cache=8MiB").set("budget.memory=16MiB");
         let (mut cluster, machines) = Machines::start(scratch).await?.context("its own mounts")?;
         ask::wait_healthy(&cluster, PATIENCE)?;
         ask::json(&cluster, &format!("db create {}", DATABASES.join(" ")))?;
