@@ -34,7 +34,7 @@ const BARS: [(&str, &str, Direction); 12] = [
     ("A provider's day: operations", "Operations per second", Direction::Higher),
     ("Deliveries of 50 KB (PostgreSQL)", "Messages per second, 50 KB", Direction::Higher),
     ("Download by POP3", "Downloading 10,000 messages by POP3", Direction::Lower),
-    ("Fetch all bodies", "All bodies, 20,000 messages", Direction::Lower),
+    ("Fetch all bodies", "All bodies", Direction::Lower),
     ("Deliveries of 4 KB (PostgreSQL)", "Messages per second, 4 KB", Direction::Higher),
     ("List the newest 50 messages", "Newest 50 with ENVELOPE and BODYSTRUCTURE", Direction::Lower),
     ("A provider's day: memory", "Peak memory of all processes", Direction::Lower),

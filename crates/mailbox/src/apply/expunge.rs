@@ -5,7 +5,7 @@
 use super::flags::messages_in;
 use super::message::{Target, note_vanished, take_out};
 use super::{access, email, items, live_folder, live_mailbox, parse_mailbox_id};
-use crate::command::Expunge;
+use crate::command::{Expunge, LOST_MESSAGES_ARE_SPARED};
 use crate::records::Placement;
 use crate::response::Expunged;
 use crate::transaction::{Stop, Transaction};
@@ -24,7 +24,10 @@ pub(super) fn expunge<V: MailboxView>(
     access::demand(transaction, mailbox_id, folder_id, rights::EXPUNGE)?;
     let keep = items::keeps(&mailbox.settings(), command.beyond_recovery)?;
     let mut messages = messages_in(transaction, mailbox_id, folder_id, &uids)?;
-    lost_numbers::note_removed(transaction, (mailbox_id, folder_id), &uids, 0)?;
+    // The flags of a lost message are unknown here. IMAP's EXPUNGE and CLOSE name every UID of their session.
+    if !command.only_deleted || transaction.version < LOST_MESSAGES_ARE_SPARED {
+        lost_numbers::note_removed(transaction, (mailbox_id, folder_id), &uids, 0)?;
+    }
     if command.only_deleted {
         messages.retain(|(_, message)| message.flags & flags::DELETED != 0);
     }

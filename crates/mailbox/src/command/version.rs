@@ -4,9 +4,9 @@ use dag_types::DagVersion;
 
 use super::{
     BODIES_ARE_COMPRESSED, BODIES_ARE_REPLACED, BRANCHES_CONVERGE, Command, Content,
-    DELIVERIES_ARE_FILED, FEWER_ROWS, FILTERS, KEYWORDS_ARE_KEPT, MAILBOXES_CHANGE,
-    NUMBERS_ARE_GUARDED, NUMBERS_TAKEN_OVER, OLD_COPIES_MERGE, Operation, PROBES, PROPERTIES_MERGE,
-    QUOTA_WARNINGS, SMALL_BODIES_ARE_STAGED, TIME_IS_CORRECTED, TRASH_IS_FREE,
+    DELIVERIES_ARE_FILED, FEWER_ROWS, FILTERS, KEYWORDS_ARE_KEPT, LOST_MESSAGES_ARE_SPARED,
+    MAILBOXES_CHANGE, NUMBERS_ARE_GUARDED, NUMBERS_TAKEN_OVER, OLD_COPIES_MERGE, Operation, PROBES,
+    PROPERTIES_MERGE, QUOTA_WARNINGS, SMALL_BODIES_ARE_STAGED, TIME_IS_CORRECTED, TRASH_IS_FREE,
     UID_VALIDITY_BY_TIME,
 };
 use crate::{keys, limits};
@@ -246,6 +246,9 @@ impl Command {
         let copies = matches!(self.operation, Some(Operation::CopyMessages(_)));
         let removes =
             matches!(self.operation, Some(Operation::Expunge(_) | Operation::MoveMessages(_)));
+        if matches!(operation, Some(Operation::Expunge(_))) && known() >= LOST_MESSAGES_ARE_SPARED {
+            self.version = self.version.max(LOST_MESSAGES_ARE_SPARED);
+        }
         let is_conditional = matches!(&self.operation, Some(Operation::StoreFlags(it)) if it.unchanged_since.is_some());
         if is_conditional && known() >= BRANCHES_CONVERGE {
             self.version = self.version.max(BRANCHES_CONVERGE);

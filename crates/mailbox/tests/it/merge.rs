@@ -176,6 +176,21 @@ fn nothing_returns_that_was_deleted_since() {
 }
 
 #[test]
+fn an_expunge_that_has_not_singled_out_a_lost_message_leaves_it() {
+    let (mut dallas, serving) = parted();
+    act(&mut dallas, deliver("lost", &[ANNA], "lost"));
+    // The first is a CLOSE in a session that began before the loss.
+    let close = Expunge { only_deleted: true, ..expunge(ANNA, &[(1, 5)]) };
+    let everything = expunge(ANNA, &[(1, serving.folder(ANNA, INBOX).uid_next - 1)]);
+    for command in [close, everything] {
+        let mut serving = serving.clone();
+        act(&mut serving, command);
+        merge(&dallas, &mut serving);
+        assert!(shown(&serving).contains(&"INBOX lost 0".into()), "{:?}", shown(&serving));
+    }
+}
+
+#[test]
 fn a_message_whose_folder_is_gone_is_recovered_and_one_on_hold_is_kept() {
     let (mut dallas, mut serving) = parted();
     for world in [&mut dallas, &mut serving] {
