@@ -94,7 +94,8 @@ pub const PROPERTIES_MERGE: u32 = 12;
 pub const NUMBERS_ARE_GUARDED: u32 = 12;
 /// From this version on mailboxes have Sieve scripts and an outbox.
 pub const FILTERS: u32 = 12;
-/// From this version on an expunge counts for lost messages only if it has singled them out.
+/// From this version on an expunge counts for a lost message only if it has singled that out, and a merge keeps the
+/// lost copies of a message that was changed since.
 pub(crate) const LOST_MESSAGES_ARE_SPARED: u32 = 12;
 
 /// The newest version of commands that every node of such a DAG can read.

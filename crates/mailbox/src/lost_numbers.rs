@@ -33,8 +33,7 @@ use dag_types::{MailboxId, Millis, Mutant, Write};
 
 use crate::backup::Counters;
 use crate::command::{
-    BRANCHES_CONVERGE, JumpDatabase, JumpMailbox, LOST_MESSAGES_ARE_SPARED, OLD_COPIES_MERGE,
-    PROPERTIES_MERGE, UidRange,
+    BRANCHES_CONVERGE, JumpDatabase, JumpMailbox, OLD_COPIES_MERGE, PROPERTIES_MERGE, UidRange,
 };
 use crate::keys::{self, table};
 use crate::limits;
@@ -391,7 +390,7 @@ pub(crate) fn of_mailbox<V: MailboxView>(
 }
 
 /// Remembers that a client expunged lost messages, or moved them `to_folder`. A range counts only if it ends among
-/// them: who says `1:*` may never have seen them. Nor may a client that ends a range just below the new UIDNEXT.
+/// them: who says `1:*` may never have seen them.
 pub(crate) fn note_removed<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
     (mailbox, folder): (MailboxId, u32),
@@ -406,10 +405,7 @@ pub(crate) fn note_removed<V: MailboxView>(
             continue;
         };
         let known = lost.removed.len();
-        let spares = transaction.version >= LOST_MESSAGES_ARE_SPARED;
-        let counts =
-            |it: &&UidRange| gap.contains(folder, it.last) && !(spares && it.last == gap.last);
-        for range in uids.iter().filter(counts) {
+        for range in uids.iter().filter(|range| gap.contains(folder, range.last)) {
             let first = range.first.max(gap.first);
             let removed = LostUids { folder, first, last: range.last, to_folder };
             if lost.removed.len() < REMEMBERED && !lost.removed.contains(&removed) {

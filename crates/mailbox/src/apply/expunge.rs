@@ -24,10 +24,12 @@ pub(super) fn expunge<V: MailboxView>(
     access::demand(transaction, mailbox_id, folder_id, rights::EXPUNGE)?;
     let keep = items::keeps(&mailbox.settings(), command.beyond_recovery)?;
     let mut messages = messages_in(transaction, mailbox_id, folder_id, &uids)?;
-    // The flags of a lost message are unknown here. IMAP's EXPUNGE and CLOSE name every UID of their session.
-    if !command.only_deleted || transaction.version < LOST_MESSAGES_ARE_SPARED {
-        lost_numbers::note_removed(transaction, (mailbox_id, folder_id), &uids, 0)?;
+    let mut meant = uids.clone();
+    if transaction.version >= LOST_MESSAGES_ARE_SPARED {
+        // A range does not show that the client knows its messages, and the flags of a lost one are unknown here.
+        meant.retain(|range| range.first == range.last && !command.only_deleted);
     }
+    lost_numbers::note_removed(transaction, (mailbox_id, folder_id), &meant, 0)?;
     if command.only_deleted {
         messages.retain(|(_, message)| message.flags & flags::DELETED != 0);
     }

@@ -7,6 +7,7 @@
 //! | came | came too, or was deleted since | nothing |
 //! | flagged, moved, expunged | untouched | the same is done here |
 //! | flagged, moved, expunged | touched | nothing: a conflict |
+//! | copied | touched, or expunged | the copy is made, and the conflict concerns only its source |
 //! | came and was expunged | came too, and untouched | expunged here |
 //! | came and was expunged | unknown | remembered, so that no retry and no lagging copy stores it |
 //! | came, and waits to be redirected | unknown, or only restored from a backup | queued |
@@ -34,8 +35,8 @@ use super::{
     transfer,
 };
 use crate::command::{
-    CommonPast, Content, Expunge, FlagAction, MergeEmail, MergeExpunge, OldPlacement,
-    PROPERTIES_MERGE, ReadHistories, StoreFlags, Transfer, UidRange, id_bytes,
+    CommonPast, Content, Expunge, FlagAction, LOST_MESSAGES_ARE_SPARED, MergeEmail, MergeExpunge,
+    OldPlacement, PROPERTIES_MERGE, ReadHistories, StoreFlags, Transfer, UidRange, id_bytes,
 };
 use crate::keys::{self, Due, IdHash, table};
 use crate::records::{
@@ -360,8 +361,34 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
             && wanted.iter().filter(|old| old.is_common).all(stands);
         match is_untouched {
             true => Ok((Merged::Changed, self.arrange(known.id, wanted, old.changed)?)),
-            false => Ok((Merged::Conflict, known)),
+            false => self.keep_copies(old, known, wanted),
         }
+    }
+
+    /// Ends a conflict. A copy is a message of its own, and a client may have deleted its source because it exists.
+    fn keep_copies(
+        &mut self,
+        old: &MergeEmail,
+        known: MergedRecord,
+        mut copies: Vec<OldPlacement>,
+    ) -> Result<(Merged, MergedRecord), V> {
+        let has_source = old.placements.iter().any(|it| it.is_common);
+        copies.retain(|it| has_source && !it.is_common);
+        if copies.is_empty() || self.transaction.version < LOST_MESSAGES_ARE_SPARED {
+            return Ok((Merged::Conflict, known));
+        }
+        let here = self.messages(known.id)?;
+        if here.is_empty() {
+            return self.bring(old, copies);
+        }
+        for mut copy in copies {
+            copy.folder = self.live_or_recovered(copy.folder)?;
+            if here.iter().all(|(at, _)| at.folder != copy.folder) {
+                let uid = self.place(known.id, None, copy.folder)?;
+                self.set_flags(uid, &copy)?;
+            }
+        }
+        Ok((Merged::Conflict, MergedRecord { through: old.changed, ..known }))
     }
 
     fn bring(

@@ -602,7 +602,8 @@ impl OldMailbox {
         let (chunks, content) = content(view, &keys::email(self.id, command.email))?;
         self.upload = chunks.into_iter().map(Operation::from).collect();
         let content = Some(content);
-        match self.arrival(view, &command)?.filter(|_| !self.adds_only) {
+        let is_new = !self.adds_only && command.email > self.common.last_email;
+        match self.arrival(view, &command)?.filter(|_| is_new) {
             Some(arrival) => {
                 self.upload.push_back(MergeEmail { content, ..arrival }.into());
                 self.upload.push_back(MergeEmail { is_untouched: false, ..command }.into());

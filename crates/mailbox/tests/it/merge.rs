@@ -3,7 +3,8 @@
 use dag_types::Millis;
 use mailbox::command::{
     CommonPast, CopyMessages, CreateMailbox, DeleteFolder, Deliver, Expunge, FlagAction,
-    JumpDatabase, MoveMessages, PROPERTIES_MERGE, SettingsChange, StoreFlags, Sweep, id_bytes,
+    JumpDatabase, MoveMessages, PROPERTIES_MERGE, SettingsChange, StoreFlags, Sweep, Transfer,
+    id_bytes,
 };
 use mailbox::flags::{DELETED, FLAGGED, SEEN};
 use mailbox::query::{self, MergeCount, OldMailbox};
@@ -181,13 +182,45 @@ fn an_expunge_that_has_not_singled_out_a_lost_message_leaves_it() {
     act(&mut dallas, deliver("lost", &[ANNA], "lost"));
     // The first is a CLOSE in a session that began before the loss.
     let close = Expunge { only_deleted: true, ..expunge(ANNA, &[(1, 5)]) };
+    let flagged = Expunge { only_deleted: true, ..expunge(ANNA, &[(5, 5)]) };
     let everything = expunge(ANNA, &[(1, serving.folder(ANNA, INBOX).uid_next - 1)]);
-    for command in [close, everything] {
+    for command in [close, flagged, everything, expunge(ANNA, &[(1, 100)])] {
         let mut serving = serving.clone();
         act(&mut serving, command);
         merge(&dallas, &mut serving);
         assert!(shown(&serving).contains(&"INBOX lost 0".into()), "{:?}", shown(&serving));
     }
+}
+
+#[test]
+fn a_lost_copy_returns_once_whatever_has_happened_to_its_source() {
+    let (mut dallas, mut serving) = parted();
+    let copy = |first, last| CopyMessages { transfer: transfer(&[(first, last)], ARCHIVE) };
+    act(&mut dallas, copy(1, 3));
+    act(&mut serving, expunge(ANNA, &[(1, 1)]));
+    act(&mut serving, flag(2, SEEN));
+    act(&mut serving, flag(3, SEEN));
+    act(&mut serving, copy(3, 3));
+    for _ in 0..2 {
+        merge_by(&dallas, &mut serving, COMMAND_VERSION);
+        let archived = ["Archive 1 0", "Archive 2 0", "Archive 3 1"];
+        assert_eq!(shown(&serving), [archived, ["INBOX 2 1", "INBOX 3 1", "INBOX 4 0"]].concat());
+    }
+}
+
+#[test]
+fn a_lost_copy_returns_although_its_source_had_left_the_folder_of_its_delivery() {
+    let (mut dallas, _) = parted();
+    act(&mut dallas, deliver("filed", &[ANNA], "filed"));
+    act(&mut dallas, archive(5));
+    act(&mut dallas, create_folder(ANNA, 0, "Kept"));
+    let mut serving = dallas.clone();
+    lose(&mut serving, 7);
+    let transfer = Transfer { folder: ARCHIVE, ..transfer(&[(1, 1)], ARCHIVE + 1) };
+    act(&mut dallas, CopyMessages { transfer });
+    act(&mut serving, Expunge { folder: ARCHIVE, ..expunge(ANNA, &[(1, 1)]) });
+    merge_by(&dallas, &mut serving, COMMAND_VERSION);
+    assert_eq!(shown(&serving)[4..], ["Kept filed 0"]);
 }
 
 #[test]
