@@ -111,8 +111,6 @@ impl Leader {
 struct Look<'a> {
     leader: &'a Leader,
     term: u64,
-    /// For how long this node has led in that term.
-    in_office: Duration,
     state: &'a ControlState,
     reports: &'a Reports,
     /// Work that is under way, by what it is about.
@@ -144,7 +142,8 @@ struct Duties {
     lost: active_manager::reform::LostSince,
     whole: site_return::WholeSince,
     balance: balance::Waiting,
-    first_look: Option<Instant>,
+    in_office: rehearsal::InOffice,
+    tenure: reach::Tenure,
     adoption: active_manager::control::timing::Adoption,
     hooks: hook_events::Cursor,
     under_way: UnderWay,
@@ -179,9 +178,7 @@ pub async fn run(node: Arc<Node>) {
 impl Duties {
     async fn look(&mut self, leader: &Leader, state: &ControlState) {
         let reports = &leader.node.cluster_reports(STALE);
-        let in_office = self.first_look.get_or_insert_with(Instant::now).elapsed();
-        let (term, under_way) = (self.term, &self.under_way);
-        let look = Look { leader, term, in_office, state, reports, under_way };
+        let look = Look { leader, term: self.term, state, reports, under_way: &self.under_way };
         operation::resume_orphaned(&look, &mut self.orphans);
         seed::look(&look, &mut self.seeds);
         reform::look(&look, &mut self.lost);
@@ -191,9 +188,9 @@ impl Duties {
         witness::look(&look);
         access::look(&look);
         backups::look(&look);
-        reach::look(&look);
+        reach::look(&look, &mut self.tenure);
         site_failover::look(&look);
-        rehearsal::look(&look);
+        rehearsal::look(&look, &mut self.in_office);
         site_return::look(&look, &mut self.whole);
         balance::look(&look, &mut self.balance).await;
         hook_events::look(&look, &mut self.hooks).await;

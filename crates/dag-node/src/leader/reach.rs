@@ -14,8 +14,24 @@ use tokio::time::Instant;
 use super::{CONTROL, Leader, Look};
 use crate::cluster::reports::{INTERVAL, PATIENCE, STALE};
 
-pub(super) fn look(look: &Look<'_>) {
-    let (leader, in_office) = (look.leader.clone(), look.in_office);
+/// The first and the last look since this node took office or was paused. The leases that ran down during a pause say
+/// nothing about its links.
+#[derive(Debug, Default)]
+pub(super) struct Tenure(Option<(Instant, Instant)>);
+
+impl Tenure {
+    fn extend(&mut self) -> Duration {
+        let now = Instant::now();
+        // Looks are at most two intervals apart.
+        let unbroken = self.0.filter(|(_, last)| now - *last < 3 * INTERVAL);
+        let first = unbroken.map_or(now, |(first, _)| first);
+        self.0 = Some((first, now));
+        now - first
+    }
+}
+
+pub(super) fn look(look: &Look<'_>, tenure: &mut Tenure) {
+    let (leader, in_office) = (look.leader.clone(), tenure.extend());
     let Some(sustained) = leader.sustained(look.reports, in_office) else { return };
     let rounds = candidates(look.state, &sustained, leader.node.id());
     if rounds.iter().all(Vec::is_empty) {

@@ -555,7 +555,7 @@ impl Leader {
 
 /// Databases that lost their majority, and nothing else, go on; those that serve again are no longer new.
 pub(super) fn look(look: &Look<'_>, lost: &mut LostSince) {
-    let Look { leader, term, state, reports, under_way, .. } = *look;
+    let Look { leader, term, state, reports, under_way } = *look;
     let anew = state.databases.iter().filter(|database| database.reforming != 0);
     for database in anew.filter(|it| reports.serving(it.id(), it.generation()).is_some()) {
         let DatabaseRecord { database, generation, .. } = *database;

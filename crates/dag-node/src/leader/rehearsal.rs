@@ -212,8 +212,12 @@ fn check_token(token: &str, found: &RehearsalPlan) -> Result<(), Problem> {
     Err(failed("plan-token", why))
 }
 
+/// Since when this node has led.
+#[derive(Debug, Default)]
+pub(super) struct InOffice(Option<Instant>);
+
 /// Runs the scheduled checks, and removes a canary that an interrupted rehearsal has left.
-pub(super) fn look(look: &Look<'_>) {
+pub(super) fn look(look: &Look<'_>, in_office: &mut InOffice) {
     let node = &look.leader.node;
     let state = look.state;
     let left = state.databases.iter().find(|database| database.canary);
@@ -228,7 +232,7 @@ pub(super) fn look(look: &Look<'_>) {
         });
     }
     let settling = SETTLING.min(Duration::from_millis(state.settings.rehearsal_check()));
-    if look.in_office < settling {
+    if in_office.0.get_or_insert_with(Instant::now).elapsed() < settling {
         return;
     }
     let Some(site) = rehearsal::due_check(state, look.reports.at_ms) else { return };

@@ -275,7 +275,7 @@ pub(super) type Waiting = FailedSince;
 
 /// Carries seeds on, and builds copies anew that have been failed for a while.
 pub(super) fn look(look: &Look<'_>, failed: &mut Waiting) {
-    let Look { leader, term, state, reports, under_way, .. } = *look;
+    let Look { leader, term, state, reports, under_way } = *look;
     for seed in &state.seeds {
         let SeedRecord { database, node, replica, .. } = *seed;
         let about = copy_object(database, node);
