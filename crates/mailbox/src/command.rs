@@ -95,7 +95,7 @@ pub const NUMBERS_ARE_GUARDED: u32 = 12;
 /// From this version on mailboxes have Sieve scripts and an outbox.
 pub const FILTERS: u32 = 12;
 /// From this version on an expunge counts for a lost message only if it has singled that out, and a merge keeps the
-/// lost copies of a message that was changed since.
+/// lost copies of a message that was changed since, and the lost move of one that was discarded since.
 pub(crate) const LOST_MESSAGES_ARE_SPARED: u32 = 12;
 
 /// The newest version of commands that every node of such a DAG can read.

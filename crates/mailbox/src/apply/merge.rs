@@ -8,6 +8,7 @@
 //! | flagged, moved, expunged | untouched | the same is done here |
 //! | flagged, moved, expunged | touched | nothing: a conflict |
 //! | copied | touched, or expunged | the copy is made, and the conflict concerns only its source |
+//! | moved, but not to Trash or Junk | expunged or discarded in another folder | it returns where it was moved to |
 //! | came and was expunged | came too, and untouched | expunged here |
 //! | came and was expunged | unknown | remembered, so that no retry and no lagging copy stores it |
 //! | came, and waits to be redirected | unknown, or only restored from a backup | queued |
@@ -38,18 +39,21 @@ use crate::command::{
     CommonPast, Content, Expunge, FlagAction, LOST_MESSAGES_ARE_SPARED, MergeEmail, MergeExpunge,
     OldPlacement, PROPERTIES_MERGE, ReadHistories, StoreFlags, Transfer, UidRange, id_bytes,
 };
+use crate::flags::DELETED;
 use crate::keys::{self, Due, IdHash, table};
 use crate::records::{
-    DeliveryRecord, EmailRecord, KeywordTable, MailboxRecord, Marker, MergedRecord, MessageRecord,
-    OutboxRecord, Placement, RequestRecord,
+    ChangeRecord, DeliveryRecord, EmailRecord, FolderProfile, KeywordTable, MailboxRecord, Marker,
+    MergedRecord, MessageRecord, OutboxRecord, Placement, RequestRecord,
 };
 use crate::response::{EmailMerged, Histories, Merged, Outcome, Response, StoredAt};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
-use crate::{keywords, limits, lost_numbers, query};
+use crate::{keywords, limits, lost_numbers, query, special_use};
 
 /// As [`MergedRecord::through`]: the email was expunged permanently, so no old copy has a later change of it.
 const FINAL: u64 = u64::MAX;
+/// Bounds the work of one conflict. A deletion beyond this many changes of a folder is missed, and the message returns.
+const CHANGES_SEARCHED: usize = 10_000;
 
 type Result<T, V> = core::result::Result<T, Stop<<V as MailboxView>::Error>>;
 
@@ -361,23 +365,37 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
             && wanted.iter().filter(|old| old.is_common).all(stands);
         match is_untouched {
             true => Ok((Merged::Changed, self.arrange(known.id, wanted, old.changed)?)),
-            false => self.keep_copies(old, known, wanted),
+            false => self.keep_filed(old, known, wanted),
         }
     }
 
-    /// Ends a conflict. A copy is a message of its own, and a client may have deleted its source because it exists.
-    fn keep_copies(
+    /// Ends a conflict. A copy is a message of its own, and a client may have deleted its source because it exists. For
+    /// the same reason, a message that was moved returns if it has been discarded here at its former place.
+    fn keep_filed(
         &mut self,
         old: &MergeEmail,
         known: MergedRecord,
-        mut copies: Vec<OldPlacement>,
+        wanted: Vec<OldPlacement>,
     ) -> Result<(Merged, MergedRecord), V> {
-        let has_source = old.placements.iter().any(|it| it.is_common);
-        copies.retain(|it| has_source && !it.is_common);
-        if copies.is_empty() || self.transaction.version < LOST_MESSAGES_ARE_SPARED {
+        if self.transaction.version < LOST_MESSAGES_ARE_SPARED {
             return Ok((Merged::Conflict, known));
         }
-        let here = self.messages(known.id)?;
+        let (here, is_move) = (self.messages(known.id)?, old.placements.len() == 1);
+        for (at, message) in here.iter().filter(|_| is_move) {
+            if message.flags & DELETED == 0 && !self.is_for_discarded(at.folder)? {
+                return Ok((Merged::Conflict, known));
+            }
+        }
+        let mut copies = Vec::new();
+        for at in wanted.into_iter().filter(|it| !it.is_common) {
+            let is_discarded = is_move && self.is_for_discarded(at.folder)?;
+            if !is_discarded && !self.has_changed_in(at.folder, known.id, old.common)? {
+                copies.push(at);
+            }
+        }
+        if copies.is_empty() {
+            return Ok((Merged::Conflict, known));
+        }
         if here.is_empty() {
             return self.bring(old, copies);
         }
@@ -389,6 +407,22 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
             }
         }
         Ok((Merged::Conflict, MergedRecord { through: old.changed, ..known }))
+    }
+
+    /// Whether a folder is Trash or Junk, whose messages can expire.
+    fn is_for_discarded(&mut self, folder: u32) -> Result<bool, V> {
+        let key = keys::folder_profile(self.mailbox, folder);
+        let profile = self.transaction.get::<FolderProfile>(&key)?.unwrap_or_default();
+        Ok(matches!(profile.special_use, special_use::TRASH | special_use::JUNK))
+    }
+
+    /// Whether an email has entered or left a folder since the common past, or has changed in it. If so, the decision
+    /// of this branch about that folder stands.
+    fn has_changed_in(&mut self, folder: u32, email: u64, common: CommonPast) -> Result<bool, V> {
+        let from = keys::change(self.mailbox, folder, common.modseq + 1, 0);
+        let to = keys::end_of(&keys::of_folder(table::CHANGE, self.mailbox, folder));
+        let changes = self.transaction.scan::<ChangeRecord>(&from, &to, CHANGES_SEARCHED)?;
+        Ok(changes.iter().any(|(_, change)| change.email == email))
     }
 
     fn bring(

@@ -514,7 +514,7 @@ impl OldMailbox {
             }
         };
         match merged {
-            Merged::NeedsContent => return self.begin_upload(view),
+            Merged::NeedsContent => return self.begin_upload(view, is_new && !follows_arrival),
             Merged::Known => {}
             Merged::Changed if follows_arrival => {}
             Merged::Stored => self.count.messages += 1,
@@ -594,7 +594,8 @@ impl OldMailbox {
         }))
     }
 
-    fn begin_upload<V: MailboxView>(&mut self, view: &V) -> Result<(), V::Error> {
+    /// `may_arrive` is false if the serving copy has had the email, and so would ignore its [`Self::arrival`].
+    fn begin_upload<V: MailboxView>(&mut self, view: &V, may_arrive: bool) -> Result<(), V::Error> {
         let Some(mut command) = self.next_email(view)? else { return Ok(()) };
         if self.has_properties && !command.delivery_id.is_empty() {
             command.recipient = self.recipient(view, &command)?;
@@ -602,8 +603,7 @@ impl OldMailbox {
         let (chunks, content) = content(view, &keys::email(self.id, command.email))?;
         self.upload = chunks.into_iter().map(Operation::from).collect();
         let content = Some(content);
-        let is_new = !self.adds_only && command.email > self.common.last_email;
-        match self.arrival(view, &command)?.filter(|_| is_new) {
+        match self.arrival(view, &command)?.filter(|_| may_arrive && !self.adds_only) {
             Some(arrival) => {
                 self.upload.push_back(MergeEmail { content, ..arrival }.into());
                 self.upload.push_back(MergeEmail { is_untouched: false, ..command }.into());

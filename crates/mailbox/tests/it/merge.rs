@@ -2,14 +2,14 @@
 
 use dag_types::Millis;
 use mailbox::command::{
-    CommonPast, CopyMessages, CreateMailbox, DeleteFolder, Deliver, Expunge, FlagAction,
-    JumpDatabase, MoveMessages, PROPERTIES_MERGE, SettingsChange, StoreFlags, Sweep, Transfer,
-    id_bytes,
+    CommonPast, CopyMessages, CreateFolder, CreateMailbox, DeleteFolder, Deliver, Expunge,
+    FlagAction, JumpDatabase, MoveMessages, PROPERTIES_MERGE, SettingsChange, StoreFlags, Sweep,
+    Transfer, id_bytes,
 };
 use mailbox::flags::{DELETED, FLAGGED, SEEN};
 use mailbox::query::{self, MergeCount, OldMailbox};
 use mailbox::response::{DeliverCode, Unmerged};
-use mailbox::{COMMAND_VERSION, Command, Operation, limits};
+use mailbox::{COMMAND_VERSION, Command, Operation, limits, special_use};
 
 use crate::invariants::invariant_digest_equals_recomputation;
 use crate::lost_numbers::lose;
@@ -161,7 +161,7 @@ fn nothing_returns_that_was_deleted_since() {
         act(&mut dallas, deliver(name, &[ANNA], name));
     }
     act(&mut dallas, append(ANNA, INBOX, "draft"));
-    act(&mut dallas, archive(1));
+    act(&mut dallas, flag(1, SEEN));
     act(&mut serving, expunge(ANNA, &[(5, 5)]));
     act(&mut serving, archive(6));
     act(&mut serving, deliver("again", &[ANNA], "again"));
@@ -221,6 +221,62 @@ fn a_lost_copy_returns_although_its_source_had_left_the_folder_of_its_delivery()
     act(&mut serving, Expunge { folder: ARCHIVE, ..expunge(ANNA, &[(1, 1)]) });
     merge_by(&dallas, &mut serving, COMMAND_VERSION);
     assert_eq!(shown(&serving)[4..], ["Kept filed 0"]);
+}
+
+#[test]
+fn a_lost_move_returns_a_message_that_was_discarded_at_its_former_place() {
+    const TRASH: u32 = ARCHIVE + 1;
+    let (mut dallas, _) = parted();
+    let special_use = special_use::TRASH;
+    act(&mut dallas, CreateFolder { special_use, ..create_folder(ANNA, 0, "Trash") });
+    let discard = |uid| MoveMessages { transfer: transfer(&[(uid, uid)], TRASH) };
+    for name in ["5", "6", "7"] {
+        act(&mut dallas, deliver(&format!("also {name}"), &[ANNA], name));
+    }
+    act(&mut dallas, discard(7));
+    let mut serving = dallas.clone();
+    lose(&mut serving, 7);
+    let rescue = Transfer { folder: TRASH, ..transfer(&[(1, 1)], INBOX) };
+    act(&mut dallas, MoveMessages { transfer: rescue });
+    act(&mut dallas, MoveMessages { transfer: transfer(&[(1, 5)], ARCHIVE) });
+    act(&mut dallas, discard(6));
+
+    act(&mut serving, Expunge { folder: TRASH, ..expunge(ANNA, &[(1, 1)]) });
+    act(&mut serving, expunge(ANNA, &[(1, 1), (6, 6)]));
+    act(&mut serving, discard(2));
+    act(&mut serving, flag(3, DELETED));
+    act(&mut serving, flag(4, SEEN));
+    // The move is repeated here, so the expunge is the later decision about the archive.
+    act(&mut serving, archive(5));
+    let uid = serving.uids(ANNA, ARCHIVE)[0];
+    act(&mut serving, Expunge { folder: ARCHIVE, ..expunge(ANNA, &[(uid, uid)]) });
+    let kept = ["Archive 1 0", "Archive 2 0", "Archive 3 0"];
+    let others = [&format!("INBOX 3 {DELETED}"), "INBOX 4 1", "INBOX 7 0", "Trash 2 0"];
+    for _ in 0..2 {
+        merge_by(&dallas, &mut serving, COMMAND_VERSION);
+        assert_eq!(shown(&serving), [&kept[..], &others].concat());
+    }
+    act(&mut serving, Expunge { folder: ARCHIVE, ..expunge(ANNA, &[(1, u32::MAX)]) });
+    act(&mut dallas, StoreFlags { folder: ARCHIVE, ..flag(1, SEEN) });
+    merge_by(&dallas, &mut serving, COMMAND_VERSION);
+    assert_eq!(shown(&serving), others);
+}
+
+#[test]
+fn what_the_lost_site_filed_returns_although_both_sites_had_received_it() {
+    let (mut dallas, mut serving) = parted();
+    for name in ["copied", "moved", "read"] {
+        act(&mut dallas, deliver(name, &[ANNA], name));
+        act(&mut serving, deliver(name, &[ANNA], name));
+    }
+    act(&mut dallas, CopyMessages { transfer: transfer(&[(5, 5)], ARCHIVE) });
+    act(&mut dallas, archive(6));
+    act(&mut dallas, flag(7, SEEN));
+    act(&mut serving, expunge(ANNA, &[(1, u32::MAX)]));
+    for _ in 0..2 {
+        merge_by(&dallas, &mut serving, COMMAND_VERSION);
+        assert_eq!(shown(&serving), ["Archive copied 0", "Archive moved 0"]);
+    }
 }
 
 #[test]
