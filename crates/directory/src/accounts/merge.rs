@@ -316,8 +316,10 @@ fn merge_account<V: StateView>(
         has_version_4.then(|| !has_sent && !history.has(field, at))
     };
     // Only its time tells whether the lost site has replaced a value of this site without having seen it.
+    let own_since = order.parted_ms.max(order.continued_ms);
+    let is_own = |_: Field<'_>, at: Stamp| Some(at.ms >= own_since);
     let is_overruled = current.as_ref().is_some_and(|current| {
-        has_version_4 && order.parted_ms != 0 && has_given_way(current, &new, order, |_, _| None)
+        has_version_4 && own_since != 0 && has_given_way(current, &new, order, is_own)
     });
     if is_overruled || has_given_way(old, &new, order, is_unknown) {
         merged.conflicts.push(old.mailbox.clone());

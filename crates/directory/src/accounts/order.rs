@@ -307,6 +307,10 @@ pub struct MergeAccounts {
     /// Markers included. From DAG version 4.
     #[prost(message, repeated, tag = "31")]
     pub scripts: Vec<super::scripts::ScriptRecord>,
+    /// The serving copy has made no change of its own before this time. It is 0 if only `parted_ms` is known. From DAG
+    /// version 4.
+    #[prost(uint64, tag = "32")]
+    pub continued_ms: u64,
 }
 
 /// The result of [`MergeAccounts`].

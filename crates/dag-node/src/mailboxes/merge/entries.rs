@@ -109,14 +109,15 @@ impl OldDirectory<'_> {
         let ignores_eras = self.state.ignores_eras();
         let (mut total, mut reader) = (Merged::default(), Reader::default());
         let has_owners = self.state.dag.version() >= DagVersion::PROPERTIES;
+        let continued_ms = self.state.continued_ms(DatabaseId::DIRECTORY).unwrap_or(0);
         let finder = has_owners.then(|| OwnerReader::new(&self.view)).transpose()?;
         while let Some(order) = reader.next_order(&self.view)? {
             let owners = match &finder {
                 Some(finder) => finder.owners(&self.view, &order.forwards)?,
                 None => Vec::new(),
             };
-            let order =
-                Order::MergeAccounts(MergeAccounts { parted_ms, ignores_eras, owners, ..order });
+            let order = MergeAccounts { parted_ms, continued_ms, ignores_eras, owners, ..order };
+            let order = Order::MergeAccounts(order);
             let Outcome::Merged(merged) = self.anywhere.directory(order, by()).await? else {
                 return Err(
                     Problem::new(Reason::Internal, "the merge of accounts has no result").into()
