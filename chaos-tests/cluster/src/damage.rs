@@ -166,8 +166,11 @@ pub fn find_mail(file: &Path) -> anyhow::Result<Option<u64>> {
 /// entries that are not purged, so damage there is found at once; that in a table waits for a reader.
 pub fn in_log(log: &Path, text: &[u8]) -> anyhow::Result<Option<(PathBuf, u64)>> {
     for file in files_below(log)? {
-        if let Some(at) = find(&file, text)? {
-            return Ok(Some((file, at)));
+        match find(&file, text) {
+            Ok(Some(at)) => return Ok(Some((file, at))),
+            // A running node may have removed the file since it was listed.
+            Err(error) if file.exists() => return Err(error),
+            Ok(None) | Err(_) => {}
         }
     }
     Ok(None)

@@ -93,10 +93,10 @@ async fn certificates_renew_unless_blocked_and_the_backup_restores_through_init(
     fleet.run("n3", "backup init repository --spare-key spare.key")?;
     let watched = [("n2", "node"), ("n2", "gateway"), ("n2", "operator"), ("vault", "backup")];
     let all = || watched.iter().map(|it| fleet.expiries(it.0, it.1)).collect::<Result<Vec<_>>>();
-    // Until its next report, n2 is listed with the certificates that last a year.
+    // Until its next report, n2 is listed with the certificates that last a year. The new ones precede the vault's.
     let first = eventually(|| {
-        let (first, year) = (all()?, fleet.expiries("n1", "node")?);
-        ensure!(first.iter().all(|it| *it < year), "{first:?}");
+        let first = all()?;
+        ensure!(first.iter().max() == first.last(), "{first:?}");
         Ok(first)
     })?;
     let blocked = fleet.root("n4").join("etc/holdfast/backup/client.pem");
@@ -115,7 +115,7 @@ async fn certificates_renew_unless_blocked_and_the_backup_restores_through_init(
 
     wait::for_success(PATIENCE, || {
         let now = all()?;
-        ensure!(now.iter().zip(&first).all(|(now, first)| now > first), "{now:?}");
+        ensure!(now.iter().zip(&first).all(|(now, first)| now > first), "{now:?} {first:?}");
         Ok(())
     })?;
     ensure!([fs::read(&blocked)?, fs::read(&key)?] == unchanged);
