@@ -346,15 +346,22 @@ impl Case {
             named.eq(damaged.iter().map(|uid| u64::from(*uid))),
             "{damaged:?} are damaged: {report:#}"
         );
-        let request = QueryMessagesRequest {
+        let mut request = QueryMessagesRequest {
             folder_id: client.inbox(ANN).await?.folder_id,
             query: Some(Query { condition: Some(Condition::Body("everywhere".into())) }),
             skip_damaged: true,
             ..QueryMessagesRequest::default()
         };
-        let page = client.query(ANN, request).await?;
-        let found = page.uids.iter().flat_map(|uids| uids.iter()).count() + page.damaged_uids.len();
-        ensure!(found == whole.len() + damaged.len(), "a search finds {page:?}");
+        let mut found = 0;
+        loop {
+            let page = client.query(ANN, request.clone()).await?;
+            found += page.count as usize + page.damaged_uids.len();
+            request.after_uid = page.next_after_uid;
+            if request.after_uid == 0 {
+                break;
+            }
+        }
+        ensure!(found == whole.len() + damaged.len(), "a search finds {found} messages");
         eprintln!("{} whole, {} damaged, {missing} missing", whole.len(), damaged.len());
 
         world.count += 1;
