@@ -96,8 +96,6 @@ pub fn merged(case: &Case) -> Expectation {
         (Merge::LaterWins, _) => later,
         // The merge neither lifts a hold nor deletes a folder.
         (Merge::Own(_), Kind::Hold | Kind::Folder) if is_lost => lost.clone().max(serving),
-        // It does not repeat the recovery of a message, which stays recoverable.
-        (Merge::Own(_), Kind::Item) if is_lost && lost.is_empty() => serving,
         (Merge::Own(_), Kind::Right) if is_lost && is_here => {
             lost.chars().filter(|letter| serving.contains(*letter)).collect()
         }
