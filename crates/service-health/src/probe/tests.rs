@@ -3,6 +3,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use core::cell::Cell;
 use core::ops::Range;
 
 use super::*;
@@ -277,6 +278,24 @@ fn hundreds_of_hanging_databases_are_all_named_within_45_s_and_the_others_stay_m
             }
         }
     }
+}
+
+#[test]
+fn a_success_that_is_reported_late_does_not_hide_the_outage_after_it() {
+    let mut world = World::new(1, true, 0);
+    let reads = Cell::new(0);
+    // Only the second read through the public address works. Its probe ends after later ones have failed.
+    world.run(200, |subject, via, component| match (subject, component) {
+        (Subject::Database(_), Component::Receiving) if reads.get() == 1 => {
+            Some((Outcome::Good, 3 * TIMEOUT))
+        }
+        (Subject::Database(_), Component::Reading) if via == 2 => {
+            hangs().filter(|_| reads.replace(reads.get() + 1) != 1)
+        }
+        _ => None,
+    });
+    assert_eq!(world.named(), [1]);
+    world.expect_failing(1, Component::Reading, 180..201);
 }
 
 #[test]

@@ -30,7 +30,12 @@ impl Track {
     /// Returns the streak of failures that this ends.
     pub fn succeed(&mut self, finished: u64) -> Option<Box<Streak>> {
         self.good_at = self.good_at.max(Some(finished));
-        self.streak.take_if(|streak| streak.latest <= finished)
+        let ended = self.streak.take_if(|streak| streak.latest <= finished);
+        // A success that arrives after later failures still ends the earlier ones.
+        if let Some(streak) = self.streak.as_mut().filter(|streak| streak.since < finished) {
+            (streak.since, streak.count) = (finished, 1);
+        }
+        ended
     }
 
     /// Returns whether this starts a streak. `heard` is the console's latest contact before the probe started.
