@@ -32,6 +32,7 @@ async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is
     cluster.pause(&follower)?;
 
     let mounts_before = mounts(&cluster, database.0)?;
+    let reader = trial::client(&cluster, Duration::from_secs(20))?;
     let flood = Arc::new(Flood::default());
     let mut clients = tokio::task::JoinSet::new();
     // Impatient, so that a refusal is seen instead of waited for.
@@ -40,24 +41,25 @@ async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is
         let client = trial::client(&cluster, patience)?;
         clients.spawn(flood.clone().send(client, number));
     }
-    flood.until_stored(1_000).await?;
+    until_stored(&reader, 1_000).await?;
     let early = cluster.figures();
-    flood.until_stored(4_000).await?;
+    until_stored(&reader, 4_000).await?;
     let late = cluster.figures();
     flood.stop.store(true, Ordering::Relaxed);
     while let Some(ended) = clients.join_next().await {
         ended?;
     }
+    let acknowledged = flood.acknowledged.load(Ordering::Relaxed);
     let refused = flood.refused.load(Ordering::Relaxed);
     let mib = |bytes: u64| bytes >> 20;
     eprintln!(
-        "{} stored, {refused} refused as OVERLOADED; memory {} -> {} MiB",
-        flood.stored.load(Ordering::Relaxed),
+        "{acknowledged} acknowledged, {refused} refused as OVERLOADED; memory {} -> {} MiB",
         mib(early.anonymous_bytes),
         mib(late.anonymous_bytes)
     );
     let elections = mounts(&cluster, database.0)? - mounts_before;
     ensure!(elections == 0, "the flood caused {elections} elections");
+    ensure!(acknowledged > 0, "nothing was acknowledged");
     ensure!(refused > 0, "nothing was refused");
     let grown = late.anonymous_bytes.saturating_sub(early.anonymous_bytes);
     ensure!(grown < 256 << 20, "memory grew by {} MiB for 3,000 mails", mib(grown));
@@ -65,7 +67,18 @@ async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is
     cluster.resume(&follower)?;
     ask::wait_healthy(&cluster, Duration::from_secs(120))?;
     ask::expect_equal(&cluster, "DB1", 3)?;
-    flood.expect_exactly_once(&trial::client(&cluster, Duration::from_secs(20))?).await
+    flood.expect_exactly_once(&reader).await
+}
+
+/// Counts in the mailbox, because the flood's clients saturate this process and read most answers too late.
+async fn until_stored(reader: &Client, count: u64) -> anyhow::Result<()> {
+    wait::until_async(Duration::from_secs(180), async || {
+        let stored = reader.inbox(ADDRESS).await?.exists;
+        wait::expect(stored >= count, || {
+            format!("only {stored} mails were stored beside the frozen node")
+        })
+    })
+    .await
 }
 
 /// How often a database has been mounted on any node.
@@ -79,7 +92,7 @@ fn mounts(cluster: &ScratchCluster, database: u64) -> anyhow::Result<usize> {
 #[derive(Default)]
 struct Flood {
     stop: AtomicBool,
-    stored: AtomicU64,
+    acknowledged: AtomicU64,
     refused: AtomicU64,
     /// Every mail by its digest, and whether it was acknowledged.
     sent: Mutex<HashMap<[u8; 32], bool>>,
@@ -101,7 +114,7 @@ impl Flood {
             match report.and_then(|mut report| report.recipients.remove(0).result) {
                 Ok(_) => {
                     self.sent.lock().expect("no panic inside").insert(digest, true);
-                    self.stored.fetch_add(1, Ordering::Relaxed);
+                    self.acknowledged.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) if says_overloaded(&error) => {
                     self.refused.fetch_add(1, Ordering::Relaxed);
@@ -109,16 +122,6 @@ impl Flood {
                 Err(_) => {}
             }
         }
-    }
-
-    async fn until_stored(&self, count: u64) -> anyhow::Result<()> {
-        wait::until_async(Duration::from_secs(180), async || {
-            let stored = self.stored.load(Ordering::Relaxed);
-            wait::expect(stored >= count, || {
-                format!("only {stored} mails were stored beside the frozen node")
-            })
-        })
-        .await
     }
 
     /// What was acknowledged is there once, what was not at most once, and nothing else is.
