@@ -278,7 +278,7 @@ impl Source {
             }
             Request::Close => {
                 self.targets.remove(&target);
-                self.rows = None;
+                self.release();
                 Ok(Served::Replies(Vec::new()))
             }
         }
@@ -306,10 +306,16 @@ impl Source {
     /// Removes a checkpoint at once, whoever reads it: its targets open another one.
     pub fn remove(&mut self, id: CheckpointId) -> Result<(), SeedFault> {
         self.held.remove(&id);
-        (self.open, self.rows) = (None, None);
+        self.release();
         self.targets.retain(|_, (_, used)| *used != id);
         remove(&*self.disk, &self.folder, id)
             .map_err(disk_fault("remove a checkpoint", &self.folder))
+    }
+
+    /// Drops what only speeds up the next read. A node has a source for each of its databases, and keeps it long after
+    /// the seed, so an idle one must not hold buffers or files.
+    fn release(&mut self) {
+        (self.open, self.rows, self.lender) = (None, None, Lender::default());
     }
 
     fn lease(&mut self, now: Millis, target: ReplicaId, known: Option<CheckpointId>) -> Served {
@@ -497,4 +503,35 @@ pub(crate) fn remove_all(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
         remove(disk, folder, manifest.checkpoint)?;
     }
     disk.remove_dir_all(folder)
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::disk::{SimDisk, SimDiskOptions};
+
+    use super::*;
+
+    #[test]
+    fn no_buffer_outlasts_a_target_or_a_checkpoint() {
+        let disk = Arc::new(SimDisk::new(1, SimDiskOptions::default()));
+        let (folder, id, now) = (Path::new("/checkpoints"), CheckpointId(1), Millis(0));
+        let mut source =
+            Source::open(disk.clone(), folder, SourceRules::default(), RateLimit::none(), now)
+                .unwrap();
+        disk.create_dir_all(&source.files_of(id)).unwrap();
+        // A buffer that is reused still has its content. This leaves one behind, and tells whether it found one.
+        let finds_buffer = |source: &Source| {
+            let mark = |bytes: &mut [u8]| {
+                bytes[0] += 1;
+                Ok(())
+            };
+            source.lender.lend(1, mark).unwrap()[0] > 1
+        };
+        assert!(!finds_buffer(&source));
+        assert!(finds_buffer(&source));
+        source.serve(now, ReplicaId(2), &Request::Close).unwrap();
+        assert!(!finds_buffer(&source));
+        source.remove(id).unwrap();
+        assert!(!finds_buffer(&source));
+    }
 }
