@@ -82,6 +82,12 @@ impl Stage {
                 (&[FROZEN], true)
             }
             State::SiteFrozen => {
+                // A new database is healthy before its copies know how complete they are.
+                ask::eventually("the loss of alpha can be estimated", CALM, || {
+                    let (_, sites) = ask::outcome(cluster, "site status")?;
+                    let alpha = ask::items(&sites).find(|it| it["site"] == ALPHA.name);
+                    Ok(alpha.is_some_and(|it| it["if_lost"]["unknown"][0].is_null()))
+                })?;
                 ALPHA.nodes.iter().try_for_each(|node| cluster.pause(node))?;
                 (&ALPHA.nodes, false)
             }

@@ -356,6 +356,10 @@ pub async fn delete_old_logs(cluster: &mut ScratchCluster) -> anyhow::Result<()>
         }
     }
     cluster.restart(&all).await?;
+    let are_open = |status: &serde_json::Value| {
+        ask::items(&status["nodes"]).all(|it| it["gate"] == "open" || it["gate"] == "none")
+    };
+    ask::wait_for(cluster, "every gate is open", CALM, are_open)?;
     ask::active(cluster, "DB2")?;
     Ok(())
 }
