@@ -44,6 +44,15 @@ impl Entry {
     pub fn own_time(&self) -> Nanos {
         self.clock.unwrap_or(self.at)
     }
+
+    /// When the node decided it, by its own clock. A node may freeze between the last check of its gate and the line
+    /// of the response, so only that check shows whether it was allowed to respond.
+    pub fn decided(&self) -> Nanos {
+        match self.event {
+            Event::Acknowledged { checked: Some(checked), .. } => checked,
+            _ => self.own_time(),
+        }
+    }
 }
 
 /// A start of a node, as [`dag_types::Boot`].
@@ -187,6 +196,10 @@ pub enum Event {
         request: String,
         /// Until when the answer counts for the client.
         deadline: Nanos,
+        /// When the gate was checked for the last time, by the node's own clock. The control group has no gate, and
+        /// earlier releases do not record it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        checked: Option<Nanos>,
     },
     /// A copy was made.
     ReplicaBorn {

@@ -165,6 +165,8 @@ pub struct Acknowledged<'a> {
     pub request: &'a str,
     /// BOOTTIME nanoseconds.
     pub deadline: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checked: Option<u64>,
 }
 
 /// A start of a node.

@@ -672,6 +672,7 @@ impl Node {
             applied: at.index,
             request,
             deadline: leased.unwrap_or_else(unleased),
+            checked: committed.checked.map(|at| at.0 * 1_000_000),
         }));
     }
 

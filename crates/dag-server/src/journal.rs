@@ -196,6 +196,7 @@ mod tests {
                 applied: 5,
                 request: "r1",
                 deadline: 9,
+                checked: Some(8),
             }),
             Event::GrantCommitted {
                 grant: 1,

@@ -25,8 +25,8 @@ pub trait ServingGate: Send + Sync + 'static {
     /// Leave to serve one request of a database. The deadline may come back shorter, never longer.
     fn permit(&self, database: DatabaseId, deadline: Instant) -> Result<Leave, Closed>;
 
-    /// Whether an answer may still go out under a permit.
-    fn upholds(&self, permit: &MountPermit) -> Result<(), Closed>;
+    /// Whether an answer may still go out under a permit. Returns the time of the check, by the gate's clock.
+    fn upholds(&self, permit: &MountPermit) -> Result<Millis, Closed>;
 
     /// A message about gates came from another node, whose stream was admitted. May not wait.
     fn heard(&self, from: &PeerIdentity, message: pb::GateMessage);
@@ -84,9 +84,10 @@ impl LockedGate {
     }
 
     /// See [`ServingGate::upholds`].
-    pub fn upholds(&self, permit: &MountPermit) -> Result<(), Closed> {
+    pub fn upholds(&self, permit: &MountPermit) -> Result<Millis, Closed> {
         let gate = self.lock();
-        gate.upholds((self.clock)(), permit)
+        let now = (self.clock)();
+        gate.upholds(now, permit).map(|()| now)
     }
 }
 

@@ -196,6 +196,8 @@ pub struct Committed {
     pub reply: Bytes,
     /// By the gate's clock: nothing is answered from here on. None without a gate.
     pub counts_until: Option<Millis>,
+    /// When the gate was last found open for it, by the same clock.
+    pub checked: Option<Millis>,
 }
 
 /// Where the leader is, as far as this copy knows.
@@ -727,16 +729,22 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         Ok((Under::Permit(permit), deadline))
     }
 
-    /// Whether an answer may go out: the same mount, and the gate open since the request came.
-    fn still_answers(&self, serving: Serving, under: &Under) -> Result<(), &'static str> {
+    /// Whether an answer may go out: the same mount, and the gate open since the request came. Returns the time at
+    /// which the gate was checked, if there is one.
+    fn still_answers(
+        &self,
+        serving: Serving,
+        under: &Under,
+    ) -> Result<Option<Millis>, &'static str> {
         if self.serves() != Some(serving) {
             return Err("this copy stopped serving while the request was in progress");
         }
         match (under, &self.inner.gate) {
             (Under::Permit(permit), Some(gate)) => gate
                 .upholds(permit)
+                .map(Some)
                 .map_err(|_| "the node's gate closed, or the deadline passed, during the request"),
-            _ => Ok(()),
+            _ => Ok(None),
         }
     }
 
@@ -775,9 +783,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let (under, deadline) = self.enter(serving, deadline)?;
         let (at, part, reply) = self.write_command(command, serving, deadline).await?;
         let still = self.still_answers(serving, &under);
-        still.map_err(|why| ProposeError::OutcomeUnknown { why })?;
+        let checked = still.map_err(|why| ProposeError::OutcomeUnknown { why })?;
         let counts_until = under.deadline();
-        Ok(Committed { at, part, reply, counts_until })
+        Ok(Committed { at, part, reply, counts_until, checked })
     }
 
     pub async fn mark_digest(

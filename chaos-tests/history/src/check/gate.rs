@@ -10,18 +10,32 @@ use crate::Nanos;
 use crate::history::History;
 use crate::journal::{BootOf, Entry, Event, GateLease};
 
+/// A node's latest lease.
+#[derive(Clone, Copy)]
+struct Held {
+    until: Nanos,
+    /// The position of the line that reported it.
+    by: usize,
+    closed: Option<Nanos>,
+}
+
 /// I4.
 pub(super) fn open_while_answering(looking: &mut Looking<'_>, history: &History) -> Step {
-    let mut open: BTreeMap<u64, (Nanos, usize)> = BTreeMap::new();
+    let mut open: BTreeMap<u64, Held> = BTreeMap::new();
     for (position, entry) in history.journal.iter().enumerate() {
         match &entry.event {
-            Event::Started { .. } | Event::Stopped | Event::GateClosed { .. } => {
+            Event::Started { .. } | Event::Stopped => {
                 open.remove(&entry.node);
+            }
+            Event::GateClosed { .. } => {
+                if let Some(held) = open.get_mut(&entry.node) {
+                    held.closed.get_or_insert(entry.own_time());
+                }
             }
             Event::GateOpened(lease) | Event::GateExtended(lease) => {
                 looking.one();
                 within_its_request(looking, entry, lease, position)?;
-                open.insert(entry.node, (lease.until, position));
+                open.insert(entry.node, Held { until: lease.until, by: position, closed: None });
             }
             // What opens gates is not gated itself.
             Event::Acknowledged { copy, .. } if copy.database == DatabaseId::CONTROL.0 => {}
@@ -56,18 +70,19 @@ fn answer_is_covered(
     looking: &Looking<'_>,
     entry: &Entry,
     position: usize,
-    lease: Option<(Nanos, usize)>,
+    lease: Option<Held>,
     deadline: Nanos,
     request: &str,
 ) -> Step {
-    let Some((until, by)) = lease else {
+    let was_open = |held: &Held| held.closed.is_none_or(|closed| entry.decided() < closed);
+    let Some(Held { until, by, .. }) = lease.filter(was_open) else {
         return looking.breach(
             format!("answer with a closed gate {} {request}", entry.node),
             format!("node {} answered request {request} while its gate was closed", entry.node),
             vec![Evidence::Journal(position)],
         );
     };
-    if entry.own_time() <= until && deadline <= until {
+    if entry.decided() <= until && deadline <= until {
         return Ok(());
     }
     looking.breach(
@@ -76,7 +91,7 @@ fn answer_is_covered(
             "node {}: request {request} was answered at {} with deadline {deadline}, the lease \
              ended at {until}",
             entry.node,
-            entry.own_time()
+            entry.decided()
         ),
         vec![Evidence::Journal(by), Evidence::Journal(position)],
     )

@@ -113,6 +113,7 @@ fn acknowledged(term: u64, index: u64, chain: &str, deadline: Nanos) -> Event {
         applied: index,
         request: "r".into(),
         deadline,
+        checked: None,
     }
 }
 
@@ -526,6 +527,22 @@ fn i4_finds_an_answer_while_the_gate_is_closed() {
     story.note(1, Event::GateClosed { why: "lease end".into() });
     story.note(1, acknowledged(1, 4, "c4", 900));
     breaks(&story, Rule::I4, "answer with a closed gate");
+}
+
+#[test]
+fn i4_judges_the_answer_of_a_frozen_node_by_its_last_check() {
+    let checked_at = |time| {
+        let mut story = sound();
+        story.clock = 5_000;
+        story.note(1, Event::GateClosed { why: "lease end".into() });
+        let entry = story.note(1, acknowledged(1, 4, "c4", 900));
+        let Event::Acknowledged { checked, .. } = &mut entry.event else { unreachable!() };
+        *checked = Some(time);
+        story
+    };
+    assert!(matches!(checked_at(899).verdict(Rule::I4), Verdict::Held(_)));
+    breaks(&checked_at(1_001), Rule::I4, "answer past the lease");
+    breaks(&checked_at(5_000), Rule::I4, "answer with a closed gate");
 }
 
 #[test]

@@ -155,7 +155,7 @@ impl ServingGate for NodeGate {
         self.gate.permit(database, deadline)
     }
 
-    fn upholds(&self, permit: &MountPermit) -> Result<(), Closed> {
+    fn upholds(&self, permit: &MountPermit) -> Result<Millis, Closed> {
         self.gate.upholds(permit)
     }
 

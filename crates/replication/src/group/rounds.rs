@@ -119,10 +119,10 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             let renewal = quarter.max(std::time::Duration::from_millis(1));
             let written = tokio::time::timeout(renewal, &mut write).await.ok().transpose()?;
             let next = self.enter(serving, deadline);
-            self.still_answers(serving, &under).map_err(unknown)?;
+            let checked = self.still_answers(serving, &under).map_err(unknown)?;
             if let Some((at, mut replies)) = written {
                 let (reply, counts_until) = (replies.remove(0), under.deadline());
-                return Ok(Committed { at, part: 0, reply, counts_until });
+                return Ok(Committed { at, part: 0, reply, counts_until, checked });
             }
             if let Ok(next) = next {
                 (under, end) = next;

@@ -83,9 +83,9 @@ impl ServingGate for HandGate {
         Ok(Leave { permit: gate.permit(*now, database, None)?, deadline })
     }
 
-    fn upholds(&self, permit: &MountPermit) -> Result<(), Closed> {
+    fn upholds(&self, permit: &MountPermit) -> Result<Millis, Closed> {
         let (gate, now) = &*self.gate.lock().unwrap();
-        gate.upholds(*now, permit)
+        gate.upholds(*now, permit).map(|()| *now)
     }
 
     fn heard(&self, _: &PeerIdentity, _: pb::GateMessage) {}

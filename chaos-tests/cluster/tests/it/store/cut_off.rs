@@ -18,7 +18,7 @@ pub fn journal_after(trial: &Trial, node: &str, from: u64) -> anyhow::Result<Vec
     let path = trial.cluster.node(node)?.folder.join("journal.jsonl");
     let text = std::fs::read_to_string(&path).with_context(|| format!("read {path:?}"))?;
     let lines = text.lines().filter_map(|line| serde_json::from_str::<Entry>(line).ok());
-    Ok(lines.filter(|entry| entry.at > from).collect())
+    Ok(lines.filter(|entry| entry.decided() > from).collect())
 }
 
 fn gate_of<'a>(status: &'a Value, node: &str) -> Option<&'a str> {
@@ -58,7 +58,7 @@ async fn a_site_that_is_cut_off_acknowledges_nothing_after_its_lease_and_follows
         ensure!(ended, "{node} closed no gate");
         let end = from + LEASE.as_nanos() as u64;
         let late = |entry: &&Entry| {
-            entry.at > end
+            entry.decided() > end
                 && matches!(entry.event, Event::Acknowledged { .. } | Event::Mounted { .. })
         };
         let late: Vec<_> = told.iter().filter(late).collect();
