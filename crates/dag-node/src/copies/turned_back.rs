@@ -64,7 +64,7 @@ fn compare(node: &Arc<Node>, member: &Member, peer: NodeId, said: &[api::Acknowl
         // It followed a later leader since, who lacked the entry as well: the group went on without. Without this
         // copy it might have no majority, and whoever has the entry keeps it: see [`keep_mail`].
         let went_on = status.last.is_some_and(|last| last.term > entry.term);
-        if known_here || serves || went_on || !lacks(node, database, &status, entry) {
+        if known_here || serves || went_on || !lacks(node, database, entry) {
             continue;
         }
         let last = status.last.map_or_else(|| "nothing".into(), |last| format!("entry {last}"));
@@ -83,12 +83,11 @@ fn compare(node: &Arc<Node>, member: &Member, peer: NodeId, said: &[api::Acknowl
 }
 
 /// Whether a copy's log has neither an entry nor anything behind it.
-fn lacks(node: &Node, database: DatabaseId, status: &GroupStatus, entry: LogId) -> bool {
-    if status.purged.is_some_and(|purged| purged.index >= entry.index) {
-        return false;
-    }
+fn lacks(node: &Node, database: DatabaseId, entry: LogId) -> bool {
     let Some(copy) = node.store.copy(database) else { return false };
+    // The purge point is read last, because the entry may be purged between the two reads.
     copy.log().id_at(entry.index) != Some(entry)
+        && copy.log().bounds().purged.is_none_or(|purged| purged.index < entry.index)
 }
 
 /// Keeps the mail of a copy whose leader lacks entries that were agreed to, before it is built anew: a
