@@ -252,7 +252,7 @@ impl CopyDirectory {
         disk.sync_dir(&path).map_err(io("sync the copy's directory"))?;
         replace_whole(&*disk, &path.join(META), &meta.encode()).map_err(io("write META"))?;
         sync_above(&*disk, &place.folder).map_err(io("sync the database's directory"))?;
-        place.root.remember_open(identity.database, identity.replica, session)?;
+        place.root.remember_open(&meta)?;
         if let Some(guard) = disk.guard() {
             guard.pin(&place.folder);
         }
@@ -274,13 +274,19 @@ impl CopyDirectory {
         let memory = place.root.remembered(identity.database, identity.replica);
         check_openings(&meta, memory, place.root.identity().boot.counter)?;
         let lock = lock(&*disk, &path, &identity)?;
+        // An interrupted opening is completed first. Otherwise a second interruption would leave META two
+        // openings ahead, which looks like a root that was rolled back.
+        if memory.map_or(0, |memory| memory.opens) < meta.opens {
+            disk.sync_dir(&path).map_err(io_fault("sync the copy's directory", &path))?;
+            place.root.remember_open(&meta)?;
+        }
         meta.opens += 1;
         meta.boot_counter = place.root.identity().boot.counter;
         meta.writer = WRITER.into();
         let session = meta.opens;
         replace_whole(&*disk, &path.join(META), &meta.encode())
             .map_err(io_fault("write META", &path))?;
-        place.root.remember_open(identity.database, identity.replica, session)?;
+        place.root.remember_open(&meta)?;
         adopt_next_state(&*disk, &path).map_err(io_fault("take over a new state", &path))?;
         let state = engine.open(&path.join(STATE))?;
         let flushed = state::applied(&*state)?;

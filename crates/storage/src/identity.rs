@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use dag_format::FormatError;
-use dag_format::meta::{CopyMemory, NodeMeta, TakenStep};
+use dag_format::meta::{CopyMemory, CopyMeta, NodeMeta, TakenStep};
 use dag_types::{
     ActivationId, Boot, DagId, DagVersion, DatabaseId, Generation, Lineage, NodeId,
     ReadableVersions, ReplicaId, StoreId,
@@ -389,17 +389,11 @@ impl NodeRoot {
         find(&self.held().meta.copies, database, replica).copied()
     }
 
-    /// Notes that a copy was opened. Durable on return.
-    pub(crate) fn remember_open(
-        &self,
-        database: DatabaseId,
-        replica: ReplicaId,
-        opens: u64,
-    ) -> Result<(), RootFault> {
+    /// Notes the last opening of a copy, which its META must hold durably. Durable on return.
+    pub(crate) fn remember_open(&self, copy: &CopyMeta) -> Result<(), RootFault> {
         self.change(|meta| {
-            let boot_counter = meta.boot_counter;
-            let memory = entry(&mut meta.copies, database, replica);
-            (memory.opens, memory.boot_counter) = (opens, boot_counter);
+            let memory = entry(&mut meta.copies, copy.database, copy.replica);
+            (memory.opens, memory.boot_counter) = (copy.opens, copy.boot_counter);
         })
     }
 

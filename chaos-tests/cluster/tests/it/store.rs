@@ -2,7 +2,7 @@
 
 pub mod accounts;
 pub mod addresses;
-mod bad_bodies;
+pub mod bad_bodies;
 pub mod body_files;
 pub mod catch_up;
 pub mod clocks;

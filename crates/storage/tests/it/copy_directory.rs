@@ -152,6 +152,37 @@ fn a_crash_at_any_moment_of_making_and_opening_never_fails_a_copy() {
 }
 
 #[test]
+fn openings_that_are_interrupted_in_a_row_never_fail_a_copy() {
+    const SYNCS: u64 = 7;
+    for seed in 0..SYNCS.pow(3) {
+        let mut node = Node::new(seed);
+        let copy = node.create(3).unwrap();
+        node.append(&copy, 0);
+        drop(copy);
+        node = node.restart();
+        for passed_syncs in [seed % SYNCS, seed / SYNCS % SYNCS, seed / SYNCS / SYNCS] {
+            node.disk.fail_sync("", passed_syncs, std::io::ErrorKind::Other);
+            drop(node.open(3));
+            node.disk.disarm();
+            node = node.restart();
+        }
+        let copy = node.open(3).unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
+        assert_eq!(copy.log.bounds().last, Some(LogId { term: 1, index: 0 }));
+    }
+}
+
+#[test]
+fn a_copy_opens_after_many_attempts_with_a_full_data_directory() {
+    let mut node = Node::new(13);
+    drop(node.create(3).unwrap());
+    for _ in 0..3 {
+        node.disk.fail_write("node.meta", 0, std::io::ErrorKind::StorageFull);
+        node.open(3).err().unwrap();
+    }
+    node.open(3).unwrap();
+}
+
+#[test]
 fn a_copy_has_one_owner_at_a_time() {
     let mut node = Node::new(2);
     let copy = node.create(3).unwrap();

@@ -405,6 +405,8 @@ async fn agree(state: State) -> anyhow::Result<()> {
         for case in all_cases() {
             faults.extend(fault(case, trial.in_first_seconds(*case).await));
         }
+        // The node was killed hundreds of times, often while it opened its copies.
+        crate::store::bad_bodies::expect_no_failure(&trial.stage.cluster)?;
     } else {
         std::thread::scope(|scope| {
             let chains: Vec<_> =

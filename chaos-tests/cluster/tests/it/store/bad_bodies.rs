@@ -72,7 +72,8 @@ fn wait_repaired(cluster: &ScratchCluster, node: &str, count: usize) -> anyhow::
     })
 }
 
-fn expect_no_failure(cluster: &ScratchCluster) -> anyhow::Result<()> {
+/// Fails if the log of any node says that a copy has failed.
+pub fn expect_no_failure(cluster: &ScratchCluster) -> anyhow::Result<()> {
     for node in cluster.nodes() {
         let log = std::fs::read_to_string(&node.log)?;
         let failure = log.lines().find(|line| line.contains("the copy has failed"));
