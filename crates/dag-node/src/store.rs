@@ -41,7 +41,7 @@ use seeding::install::{self, InstallOrder};
 use seeding::reform::{self, ReformOrder, RestoreOrder};
 use seeding::snapshot::SnapshotId;
 use seeding::{SeedFault, target};
-use storage::copy_directory::{CopyDirectory, CopyPlace, CopyStart, OpenFault};
+use storage::copy_directory::{CopyDirectory, CopyPlace, OpenFault};
 use storage::disk::{Disk, read_whole, replace_whole};
 use storage::durations::Durations;
 use storage::flusher::{Attached, Flusher, Pressure};
@@ -205,12 +205,7 @@ impl Store {
     ) -> Result<(CopyDirectory, Option<&'static str>), OpenFault> {
         let place = self.place(database, "");
         let identity = self.root.copy_identity(database, generation, replica);
-        let born = self.root.remembered(database, replica).is_none();
-        let directory = if born {
-            CopyDirectory::create(&place, identity, CopyStart::Empty, engine)?
-        } else {
-            CopyDirectory::open(&place, identity, engine)?
-        };
+        let (directory, born) = CopyDirectory::open_or_create(&place, identity, engine)?;
         Ok((directory, born.then_some("create")))
     }
 

@@ -310,6 +310,23 @@ impl CopyDirectory {
         Ok(Self { log, state, identity, path, volume, session, lock: Some(lock) })
     }
 
+    /// Opens a copy, or creates an empty one if this node has never had it. Returns whether it was created.
+    ///
+    /// The root alone cannot decide that: an interrupted creation may have left a whole copy that it does not know.
+    pub fn open_or_create(
+        place: &CopyPlace,
+        identity: CopyIdentity,
+        engine: &dyn StateEngine,
+    ) -> Result<(Self, bool), OpenFault> {
+        let is_unknown = place.root.remembered(identity.database, identity.replica).is_none();
+        match Self::open(place, identity, engine) {
+            Err(OpenFault::Missing { .. }) if is_unknown => {
+                Ok((Self::create(place, identity, CopyStart::Empty, engine)?, true))
+            }
+            opened => Ok((opened?, false)),
+        }
+    }
+
     /// Whose copy it is.
     pub fn identity(&self) -> &CopyIdentity {
         &self.identity

@@ -125,30 +125,26 @@ fn a_copy_comes_back_with_its_log_and_state_after_a_crash() {
 
 #[test]
 fn a_crash_at_any_moment_of_making_and_opening_never_fails_a_copy() {
-    let mut made = 0;
+    let mut unknown_to_the_root = 0;
     for seed in 0..40 {
         let mut node = Node::new(seed);
         // What is under way when the power goes is chosen by failing one of the calls.
         node.disk.fail_sync("", seed % 20, std::io::ErrorKind::Other);
         let first = node.create(3).map(drop);
         node = node.restart();
-        match node.open(3) {
-            Ok(_) => made += 1,
-            Err(OpenFault::Missing { .. }) => {
-                assert!(first.is_err(), "a copy that was made is there");
-                match node.create(3) {
-                    Ok(_) => made += 1,
-                    Err(fault) => panic!("seed {seed}: {fault}"),
-                }
-            }
-            Err(fault) => panic!("seed {seed}: {fault}"),
-        }
+        let is_known = node.place.root.remembered(DATABASE, ReplicaId(3)).is_some();
+        let (copy, is_new) =
+            CopyDirectory::open_or_create(&node.place, node.identity(3), &node.engine())
+                .unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
+        assert!(!is_new || first.is_err(), "a copy that was made is there");
+        unknown_to_the_root += u32::from(!is_new && !is_known);
+        drop(copy);
         node.disk.fail_sync("", seed % 7, std::io::ErrorKind::Other);
         drop(node.open(3));
         node = node.restart();
         node.open(3).expect("an interrupted opening is no fault");
     }
-    assert_eq!(made, 40);
+    assert!(unknown_to_the_root > 0, "no creation was interrupted between META and the root");
 }
 
 #[test]
@@ -200,6 +196,8 @@ fn a_replica_id_is_never_used_twice_even_after_the_copy_is_gone() {
     CopyDirectory::discard(&node.place, &node.identity(3)).unwrap();
     assert!(matches!(node.open(3), Err(OpenFault::Missing { .. })));
     assert!(matches!(node.create(3), Err(OpenFault::Used { .. })));
+    let again = CopyDirectory::open_or_create(&node.place, node.identity(3), &node.engine());
+    assert!(matches!(again, Err(OpenFault::Missing { .. })));
     assert!(node.create(4).is_ok());
     let trash = node.disk.list(Path::new("/volume/db-16/trash")).unwrap();
     assert_eq!(trash, [Path::new("gen-1-3")], "deleting is renaming");
