@@ -249,7 +249,7 @@ fn a_flush_that_fails_publishes_nothing_and_is_not_tried_again() {
     let (asker, answers) = answers();
     attached.flush(asker("before"));
     run(&flusher, 0);
-    let failed = "failed: flush the state: the volume is full: planted";
+    let failed = "failed: flush the state: the volume is full (planted); free up space, then restart holdfastd";
     assert_eq!(copy.done(), ["sync 7", "flush", failed]);
     copy.flush_fails.store(false, Ordering::SeqCst);
     attached.flush(asker("after"));

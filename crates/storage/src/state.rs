@@ -80,7 +80,9 @@ pub enum StateError {
         detail: String,
     },
     /// The volume is full. Writes should have been refused long before.
-    #[error("{operation} the state: the volume is full: {detail}")]
+    #[error(
+        "{operation} the state: the volume is full ({detail}); free up space, then restart holdfastd"
+    )]
     Full {
         /// Verb, as in "flush".
         operation: &'static str,
