@@ -9,6 +9,7 @@
 //! | [`access`] | names, and who may call what |
 //! | [`placement`] | where the copies and the voters of a database stand, and those of the control group |
 //! | [`report`] | how nodes and copies stand right now, as they were heard |
+//! | [`founding`] | whether the first copy of a database may form its group |
 //! | [`pace`] | how old what a copy lacks is |
 //! | [`best_copy`] | which copy becomes active, with a verdict per copy |
 //! | [`eligibility`] | which copies may become active, which starts are still to be registered |
@@ -56,6 +57,7 @@ pub mod dag_clock;
 pub mod damage;
 pub mod drain;
 pub mod eligibility;
+pub mod founding;
 #[cfg(test)]
 #[path = "fuzz_test.rs"]
 mod fuzz;

@@ -135,6 +135,9 @@ struct Inner<R: AsyncRuntime> {
     elections: Arc<Elections>,
     /// See [`Group::owe`].
     owes: Mutex<Option<LogId>>,
+    /// See [`Group::hear_committed`].
+    committed_elsewhere: Mutex<Option<LogId>>,
+    started: Instant,
     condition: Mutex<succession::Condition>,
     /// Wakes the task that looks for a successor.
     cannot_serve: Notify,
@@ -428,6 +431,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 must_purge: Mutex::default(),
                 elections: around.elections.clone(),
                 owes: Mutex::default(),
+                committed_elsewhere: Mutex::default(),
+                started: Instant::now(),
                 condition: Mutex::default(),
                 cannot_serve: Notify::new(),
                 instance: RwLock::new(None),
@@ -872,6 +877,11 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         NotActive { leader: leader.or_else(|| self.leader()), term: self.role().1 }.into()
     }
 
+    pub fn is_blank(&self) -> bool {
+        let (log, first_term) = (&self.inner.log, self.inner.spec.generation.base_term());
+        log.bounds().last.is_none() && log.vote().is_none_or(|vote| vote.term == first_term)
+    }
+
     pub async fn initialize(
         &self,
         voters: &BTreeMap<ReplicaId, Member>,
@@ -881,7 +891,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             return Err(InitializeError::NotAMember);
         }
         let _turn = inner.replacing.lock().await;
-        if inner.log.vote().is_some() || inner.log.bounds().last.is_some() {
+        if !self.is_blank() {
             return Err(InitializeError::Already);
         }
         self.stop_instance().await;

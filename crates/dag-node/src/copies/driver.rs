@@ -11,7 +11,7 @@ pub mod plan;
 mod replays;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use active_manager::control::access::grants;
@@ -19,10 +19,13 @@ use active_manager::control::command::Founder;
 use active_manager::control::{
     Command, ControlState, CreateDag, Order, Outcome, RegisterBoot, Response,
 };
+use active_manager::founding::{self, Verdict};
+use active_manager::report::Reports;
 use dac::keeper::Heard;
 use dag_api::admin::v1::ListCopiesRequest;
 use dag_types::change::Fault;
 use dag_types::{Boot, Candidacy, DatabaseId, Generation, LogId, NodeId, ReplicaId, StoreId};
+use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt, stream};
 use prost::Message as _;
 use replication::peer::PeerRegistry as _;
@@ -97,18 +100,7 @@ pub async fn collect_reports(node: Arc<Node>) {
     let (mut outages, mut positions) = (OutageLog::default(), KnownPositions::default());
     while !node.stopping.is_cancelled() {
         if let Ok(member) = node.member() {
-            let addresses = node.announce(member);
-            let others = member.peers.members().into_iter().filter(|(id, _)| *id != node.id());
-            let asking = others.map(|(id, _)| {
-                let (asking_node, addresses) = (node.id().0, addresses.clone());
-                let request =
-                    ListCopiesRequest { asking_node, addresses, ..ListCopiesRequest::default() };
-                // A late response still counts, but the round does not wait for it.
-                let (done, heard) = oneshot::channel::<()>();
-                node.spawn(hear(node.clone(), id, request).map(|()| drop(done)));
-                heard
-            });
-            let _ = tokio::time::timeout(PATIENCE, futures::future::join_all(asking)).await;
+            let _ = tokio::time::timeout(PATIENCE, join_all(ask_others(&node, member))).await;
             outages.update(&node, member);
             let groups = member.registry.status();
             node.note_active_copies(&groups);
@@ -121,6 +113,21 @@ pub async fn collect_reports(node: Arc<Node>) {
         }
         node.pause(if node.is_seeding() { SEEDING } else { INTERVAL }).await;
     }
+}
+
+/// Asks every other node for its report. Each receiver resolves when that call has ended, and a late response counts
+/// even if nobody waits for it.
+fn ask_others(node: &Arc<Node>, member: &Member) -> Vec<oneshot::Receiver<()>> {
+    let addresses = node.announce(member);
+    let others = member.peers.members().into_iter().filter(|(id, _)| *id != node.id());
+    let asking = others.map(|(id, _)| {
+        let (asking_node, addresses) = (node.id().0, addresses.clone());
+        let request = ListCopiesRequest { asking_node, addresses, ..ListCopiesRequest::default() };
+        let (done, heard) = oneshot::channel();
+        node.spawn(hear(node.clone(), id, request).map(|()| drop(done)));
+        heard
+    });
+    asking.collect()
 }
 
 /// Takes a node's word.
@@ -222,6 +229,8 @@ struct Driver {
 enum Step {
     CreateDag,
     RegisterBoot(NodeId),
+    /// The reports that new databases wait for.
+    Reports,
     /// One change of a group's members at a time.
     Members(DatabaseId),
 }
@@ -384,9 +393,34 @@ impl Driver {
         let (starts, others): (Vec<Action>, Vec<Action>) =
             actions.into_iter().partition(|action| matches!(action, Action::Start { .. }));
         self.start_all(member, starts).await;
+        let reports = OnceLock::new();
         for action in others {
-            self.perform(member, action).await;
+            match action {
+                Action::Initialize { database, .. } if !self.may_form(database, &reports) => {}
+                action => self.perform(member, action).await,
+            }
         }
+    }
+
+    /// Whether the other members confirm that a database is new. If they are about to, they are asked now, and not in
+    /// the next round. The control group is formed by the agreement of its founders.
+    fn may_form(&self, database: DatabaseId, reports: &OnceLock<Reports>) -> bool {
+        if database == DatabaseId::CONTROL {
+            return true;
+        }
+        let (node, state) = (self.node.clone(), self.node.control());
+        let Some(record) = state.as_ref().and_then(|it| it.database(database)) else {
+            return false;
+        };
+        let reports = reports.get_or_init(|| node.cluster_reports(STALE));
+        let verdict = founding::decide(record, reports, node.id());
+        if verdict == Verdict::Ask {
+            self.once(Step::Reports, async move {
+                let asking = node.member().map(|member| ask_others(&node, member));
+                let _ = tokio::time::timeout(PATIENCE, join_all(asking.unwrap_or_default())).await;
+            });
+        }
+        verdict == Verdict::Form
     }
 
     /// Opens copies side by side, because opening mostly waits for the disk, and starts each group
@@ -729,14 +763,14 @@ fn running(member: &Member, node: &Node) -> BTreeMap<DatabaseId, Running> {
         if let Some(reason) = &status.failed {
             node.failed.note(status.database, status.replica, reason);
         }
-        let vote = node.store.copy(status.database).and_then(|copy| copy.log().vote());
+        let group = member.registry.get(status.database);
         let voters = status.members.iter().filter(|member| member.voter);
         running.insert(
             status.database,
             Running {
                 replica: status.replica,
                 generation: status.generation,
-                blank: status.last.is_none() && vote.is_none(),
+                blank: group.is_some_and(|group| group.is_blank()),
                 leads: status.role == Role::Leader && !status.fenced,
                 term: status.term,
                 members: status.members.iter().map(|member| member.replica).collect(),

@@ -16,6 +16,9 @@
 //! Copies neither vote nor campaign in the first second of a node, so the answer comes before it matters. Where
 //! every node that knows is away, nobody notices, and the turned-back copy may help to elect a leader that
 //! lacks acknowledged mail. Then the others notice when they return: see [`keep_mail`].
+//!
+//! Nobody remembers what a leader acknowledged itself. Each node therefore also tells its last committed entries, and
+//! a copy that has just started rejects candidates without them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +38,26 @@ use crate::store::machine::machine;
 /// How long a failed copy's group may take to stop.
 const STOPPED: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(10);
+
+/// Stands for the whole group in an [`api::AcknowledgedEntry`]. No copy has this id, so older releases ignore it.
+const WHOLE_GROUP: u64 = 0;
+
+/// What this node remembers of another node's copies, and what it knows to be committed.
+pub fn tell(node: &Node, asking: NodeId) -> Vec<api::AcknowledgedEntry> {
+    if asking.0 == 0 {
+        return Vec::new();
+    }
+    let committed = node.store.copies().into_iter().filter_map(|(database, copy)| {
+        let LogId { term, index } = copy.log().committed()?;
+        Some(api::AcknowledgedEntry {
+            database_id: database.0,
+            replica_id: WHOLE_GROUP,
+            term,
+            index,
+        })
+    });
+    node.store.acknowledged.of(asking).into_iter().chain(committed).collect()
+}
 
 /// Takes what another node remembers of the copies here.
 pub fn hear(node: &Arc<Node>, member: &Member, peer: NodeId, said: Vec<api::AcknowledgedEntry>) {
@@ -56,6 +79,10 @@ fn compare(node: &Arc<Node>, member: &Member, peer: NodeId, said: &[api::Acknowl
         let database = DatabaseId(known.database_id);
         let entry = LogId { term: known.term, index: known.index };
         let Some(group) = member.registry.get(database) else { continue };
+        if known.replica_id == WHOLE_GROUP {
+            group.hear_committed(entry);
+            continue;
+        }
         if group.replica() != ReplicaId(known.replica_id) {
             continue;
         }

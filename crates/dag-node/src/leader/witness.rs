@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::orders::{refuse, show_checks};
 use super::{Caller, Leader, Look};
+use crate::access::caller::one_line;
 use crate::cluster::reports::STALE;
 use crate::request::named::named;
 use crate::request::status;
@@ -19,10 +20,16 @@ use crate::request::status;
 pub(super) fn look(look: &Look<'_>) {
     for database in &look.state.databases {
         if let Some((order, why)) = witness::due(look.state, look.reports, database) {
+            // The log is deleted, so only the audit log can tell later what was wrong with it.
+            let old = look.reports.witness(database);
+            let why = match old.filter(|log| order.renews && !log.failure.is_empty()) {
+                Some(log) => one_line(&format!("{why}; its old one failed: {}", log.failure)),
+                None => why.into(),
+            };
             look.order(
                 format!("voters of database {}", database.database),
                 Order::PlaceWitness(order),
-                why.into(),
+                why,
             );
         }
     }

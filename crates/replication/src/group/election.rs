@@ -7,7 +7,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use dag_types::{DatabaseId, NodeId, ReplicaId};
+use dag_types::{DatabaseId, Generation, LogId, NodeId, ReplicaId};
 use futures::future::OptionFuture;
 use openraft::AsyncRuntime;
 use openraft::async_runtime::WatchReceiver;
@@ -28,6 +28,9 @@ const SLOTS: usize = 16;
 const SLOT_TIME: Duration = Duration::from_millis(50);
 /// It does so after this many late timers in any case.
 const SLOT_TIMERS_MAX: usize = 10;
+/// How long after its start a copy waits for a candidate that has every committed entry. The wait ends, because the
+/// copy that has them may be unable to pass them on.
+const COMMITTED_WAIT: Duration = Duration::from_secs(30);
 /// The ID of no replica.
 const NOBODY: u64 = u64::MAX;
 
@@ -159,6 +162,19 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
     }
 
+    pub fn hear_committed(&self, entry: LogId) {
+        if Generation::of_term(entry.term) == self.inner.spec.generation {
+            let mut known = self.inner.committed_elsewhere.lock().expect("no panic while held");
+            *known = (*known).max(Some(entry));
+        }
+    }
+
+    /// Whether a log that ends here is too short for this copy's vote; see [`super::Group::hear_committed`].
+    fn awaits_more_than(&self, last: Option<LogId>) -> bool {
+        self.inner.started.elapsed() < COMMITTED_WAIT
+            && last < *self.inner.committed_elsewhere.lock().expect("no panic while held")
+    }
+
     /// Answers a candidate on the node `from`.
     pub(crate) async fn answer_vote(
         &self,
@@ -168,6 +184,11 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     ) -> Result<VoteResponse<Types<R>>, Refusal> {
         // A transfer is authorised by the leader whose lease the quarantine protects.
         if self.in_vote_quarantine() && !request.leadership_transfer {
+            return Err(Refusal::VoteQuarantine);
+        }
+        // Raft rejects a log that is shorter than this copy's own, and then campaigns with that.
+        let offered = request.last_log_id.as_ref().map(log_id);
+        if offered >= self.last() && self.awaits_more_than(offered) {
             return Err(Refusal::VoteQuarantine);
         }
         let (instance, link) = (self.running()?, &self.inner.link);

@@ -164,6 +164,17 @@ impl Group {
         self.0.owe(entry);
     }
 
+    /// Notes an entry that another copy knows to be committed. For a while after its start, this copy rejects
+    /// candidates that lack it. Only a rolled-back disk can give such a candidate a majority.
+    pub fn hear_committed(&self, entry: LogId) {
+        self.0.hear_committed(entry);
+    }
+
+    /// Whether it has no entry and has voted in no election. An interrupted [`Self::initialize`] leaves it blank.
+    pub fn is_blank(&self) -> bool {
+        self.0.is_blank()
+    }
+
     /// Ends a leadership: closes the way to it and replaces the Raft instance, because openraft
     /// has no step-down. The other voters elect another leader after their timeout.
     pub async fn demote(&self) -> Result<(), StartError> {
@@ -351,6 +362,8 @@ trait Calls: Send + Sync {
     fn purge_through(&self, index: Option<u64>);
     fn discard_unfinished_state(&self) -> Result<bool, storage::state::StateError>;
     fn owe(&self, entry: LogId);
+    fn hear_committed(&self, entry: LogId);
+    fn is_blank(&self) -> bool;
     fn serving(&self) -> Result<Serving, NotActive>;
     fn demote(&self) -> Future<'_, (), StartError>;
     fn step_down(&self) -> Future<'_, (), StartError>;
@@ -463,6 +476,14 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
 
     fn owe(&self, entry: LogId) {
         Self::owe(self, entry);
+    }
+
+    fn hear_committed(&self, entry: LogId) {
+        Self::hear_committed(self, entry);
+    }
+
+    fn is_blank(&self) -> bool {
+        Self::is_blank(self)
     }
 
     fn serving(&self) -> Result<Serving, NotActive> {

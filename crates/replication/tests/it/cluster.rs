@@ -436,6 +436,10 @@ impl Node {
         self.open_copy(database, false).await;
     }
 
+    pub fn log(&self, database: DatabaseId) -> storage::log::CopyLog {
+        self.life.as_ref().expect("a living node").copies[&database].0.log().clone()
+    }
+
     async fn open_copy(&mut self, database: DatabaseId, exists: bool) {
         let place = self.place(database);
         let identity = place.root.copy_identity(database, Generation::FIRST, replica(self.id));

@@ -154,3 +154,24 @@ async fn a_group_is_initialised_once() {
     assert_eq!(strange, Err(InitializeError::NotAMember));
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_initialisation_that_was_interrupted_after_the_vote_is_repeated() {
+    use dag_types::{Generation, NodeId};
+
+    use crate::cluster::{options, replica};
+
+    let mut cluster = Cluster::new(1, Ground::Simulated, options()).await;
+    cluster.node(1).create_copy(DB).await;
+    let (term, voted_for) = (Generation::FIRST.base_term(), replica(1).0);
+    let vote = dag_format::log::VoteRecord { term, voted_for, committed: false };
+    let (done, saved) = tokio::sync::oneshot::channel();
+    cluster.node(1).log(DB).save_vote(vote, Box::new(|result| drop(done.send(result))));
+    saved.await.unwrap().unwrap();
+    cluster.kill(1).await;
+    cluster.start_node(1).await;
+    let alone = [(replica(1), replication::Member::copy(NodeId(1)))].into();
+    cluster.group(1, DB).initialize(&alone).await.unwrap();
+    cluster.put("key", b"value").await;
+    cluster.stop().await;
+}

@@ -1,6 +1,7 @@
 //! Two servers and a witness: `docs/topologies.md`, `docs/runbooks/one-of-two-lost.md`.
 
 use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -175,6 +176,51 @@ async fn a_witness_from_an_old_image_does_not_vote() -> anyhow::Result<()> {
     ask::wait_healthy(&cluster, CALM)?;
     cluster.kill("n1")?;
     expect_mails(&cluster, 1).await
+}
+
+/// Rolls n1 back to an image, after it has acknowledged a message that only the witness has too.
+async fn roll_back_the_active_server(
+    cluster: &mut ScratchCluster,
+    image: &PathBuf,
+) -> anyhow::Result<()> {
+    deliver(cluster, "everywhere", 100).await?;
+    ask::expect_equal(cluster, "DB1", 2)?;
+    cluster.kill("n2")?;
+    deliver(cluster, "held", 100).await?;
+    wait_held_for(cluster, "n2")?;
+    // The witness saves that an entry is committed together with the next one.
+    deliver(cluster, "next", 100).await?;
+    cluster.kill("n1")?;
+    put_back(cluster, "n1", image)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_from_before_a_database_does_not_form_it_again() -> anyhow::Result<()> {
+    let mut cluster = Scratch::shape(SHAPE).formed().await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    let image = snapshot(&cluster, "n1")?;
+    cluster.dagctl(["db", "create", "DB1", "--copies", "n1,n2"])?;
+    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    roll_back_the_active_server(&mut cluster, &image).await?;
+    cluster.restart(&["n1".into(), "n2".into()]).await?;
+    expect_mails(&cluster, 3).await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    ask::expect_equal(&cluster, "DB1", 2)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_that_only_an_absent_witness_had_are_reported_as_lost() -> anyhow::Result<()> {
+    let mut cluster = setup::with_mailbox(Scratch::shape(SHAPE), ADDRESS).await?;
+    let image = snapshot(&cluster, "n1")?;
+    roll_back_the_active_server(&mut cluster, &image).await?;
+    cluster.kill("w")?;
+    cluster.restart(&["n1".into(), "n2".into()]).await?;
+    expect_mails(&cluster, 1).await?;
+    cluster.restart(&["w".into()]).await?;
+    ask::eventually("the audit log tells of the loss", CALM, || {
+        let events = ask::json(&cluster, "events")?.to_string();
+        Ok(events.contains("were committed, but the leader lacks them"))
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]

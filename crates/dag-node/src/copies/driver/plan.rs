@@ -49,7 +49,7 @@ pub struct Running {
     pub replica: ReplicaId,
     /// The incarnation of its group.
     pub generation: Generation,
-    /// It never voted and its log is empty.
+    /// It has voted in no election, and its log is empty.
     pub blank: bool,
     /// It leads, by its own word.
     pub leads: bool,
@@ -113,7 +113,7 @@ pub enum Action {
         database: DatabaseId,
     },
     /// Make this copy the first of its group. Only the first of the voters does that, and only
-    /// while its copy holds nothing.
+    /// while its copy holds nothing. [`active_manager::founding`] decides whether the others agree.
     Initialize {
         /// The database.
         database: DatabaseId,
