@@ -736,6 +736,13 @@ fn of_database(
         };
         let is_awaited = tolerance.can_lose.is_none() && !tolerance.is_majority_lost();
         match is_awaited && !is_blocked {
+            _ if witness::is_ahead_of_every_copy(reports, database) => say(
+                code,
+                format!(
+                    "{name} is not mounted, because every copy lacks acknowledged entries that the \
+                     witness no longer holds (see docs/runbooks/disk-turned-back.md)"
+                ),
+            ),
             true => say(code, tolerance.words()),
             false => say(code, format!("{name} is not mounted on any node")),
         }

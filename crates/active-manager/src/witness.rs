@@ -147,6 +147,18 @@ pub fn held_for(state: &ControlState, reports: &Reports, database: &DatabaseReco
     behind
 }
 
+/// Whether all copies run, and each lacks entries that the witness has released. Only a rollback of their disks leads
+/// there. The database then stays unmounted for as long as the witness leads it.
+pub(crate) fn is_ahead_of_every_copy(reports: &Reports, database: &DatabaseRecord) -> bool {
+    let Some(log) = reports.witness(database).filter(|log| log.running) else { return false };
+    database.replicas.iter().all(|copy| {
+        let known = reports.copy(database.id(), copy.node());
+        known.is_some_and(|it| {
+            (it.is_sound() || it.is_disconnected()) && it.last.index < log.released
+        })
+    })
+}
+
 /// Microseconds that a change on `active` waits for the network, by that node's measurements.
 pub fn round_trip_us(reports: &Reports, database: &DatabaseRecord, active: NodeId) -> Option<u64> {
     let measured = &reports.node(active)?.round_trips_us;

@@ -83,3 +83,20 @@ fn a_server_stays_while_only_the_witness_has_its_mail() {
     scene.copy("DB1", 1).last.index = 7;
     assert!(check(&scene).is_none());
 }
+
+#[test]
+fn the_status_says_when_every_copy_lacks_what_the_witness_has_released() {
+    let mut scene = scene("A1 A2 C3w");
+    for node in [1, 2] {
+        let copy = scene.copy("DB1", node);
+        (copy.status, copy.last.index) = (dag_types::CopyStatus::Healthy, 6);
+    }
+    scene.reports.witness_logs.iter_mut().for_each(|log| log.released = 7);
+    let is_said = |scene: &Scene| {
+        let findings = crate::health::findings(&scene.control, &scene.reports);
+        findings.iter().any(|it| it.message.starts_with("DB1 is not mounted, because every copy"))
+    };
+    assert!(is_said(&scene));
+    scene.copy("DB1", 2).last.index = 7;
+    assert!(!is_said(&scene));
+}
