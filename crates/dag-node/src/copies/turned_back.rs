@@ -33,31 +33,12 @@ use tokio::time::Instant;
 use crate::access::Caller;
 use crate::copies::snapshots::{KEEPER, Wish};
 use crate::node::{Member, Node};
+use crate::store::acknowledged::WHOLE_GROUP;
 use crate::store::machine::machine;
 
 /// How long a failed copy's group may take to stop.
 const STOPPED: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(10);
-
-/// Stands for the whole group in an [`api::AcknowledgedEntry`]. No copy has this id, so older releases ignore it.
-const WHOLE_GROUP: u64 = 0;
-
-/// What this node remembers of another node's copies, and what it knows to be committed.
-pub fn tell(node: &Node, asking: NodeId) -> Vec<api::AcknowledgedEntry> {
-    if asking.0 == 0 {
-        return Vec::new();
-    }
-    let committed = node.store.copies().into_iter().filter_map(|(database, copy)| {
-        let LogId { term, index } = copy.log().committed()?;
-        Some(api::AcknowledgedEntry {
-            database_id: database.0,
-            replica_id: WHOLE_GROUP,
-            term,
-            index,
-        })
-    });
-    node.store.acknowledged.of(asking).into_iter().chain(committed).collect()
-}
 
 /// Takes what another node remembers of the copies here.
 pub fn hear(node: &Arc<Node>, member: &Member, peer: NodeId, said: Vec<api::AcknowledgedEntry>) {

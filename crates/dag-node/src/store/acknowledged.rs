@@ -12,7 +12,11 @@ use replication::{GroupStatus, Role};
 use storage::disk::{Disk, read_whole, replace_whole};
 use storage::log::CopyLog;
 
+use super::Store;
+
 const FILE: &str = "acknowledged";
+/// Stands for the whole group in an [`api::AcknowledgedEntry`]. No copy has this id, so older releases ignore it.
+pub const WHOLE_GROUP: u64 = 0;
 
 /// Up to where copies of other nodes acknowledged what is committed, by what their leaders here saw.
 pub struct Acknowledged {
@@ -142,6 +146,25 @@ impl Acknowledged {
 
     fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().expect("no panic while it is held")
+    }
+}
+
+impl Store {
+    /// What this node remembers of another node's copies, and what it knows to be committed.
+    pub fn entries_to_tell(&self, asking: NodeId) -> Vec<api::AcknowledgedEntry> {
+        if asking.0 == 0 {
+            return Vec::new();
+        }
+        let committed = self.copies().into_iter().filter_map(|(database, copy)| {
+            let LogId { term, index } = copy.log().committed()?;
+            Some(api::AcknowledgedEntry {
+                database_id: database.0,
+                replica_id: WHOLE_GROUP,
+                term,
+                index,
+            })
+        });
+        self.acknowledged.of(asking).into_iter().chain(committed).collect()
     }
 }
 

@@ -17,7 +17,6 @@ use replication::peer::PeerRegistry as _;
 use super::copies::known_copies;
 use super::{STALE, gates, seeds};
 use crate::cluster::peers;
-use crate::copies::turned_back;
 use crate::formation::Stage;
 use crate::host::Protection;
 use crate::node::{Member, Node};
@@ -258,7 +257,7 @@ impl Node {
             consoles: self.consoles.heard(&self.access.policy()),
             backups: self.backups.all().iter().map(|it| it.encode_to_vec().into()).collect(),
         };
-        let acknowledged = turned_back::tell(self, asking);
+        let acknowledged = self.store.entries_to_tell(asking);
         let (age, gate) = (Some(self.age()), self.own_gate());
         Ok(api::ListCopiesResponse {
             copies,
