@@ -146,6 +146,16 @@ impl Generation {
     pub fn of_term(term: u64) -> Self {
         Self((term >> 32) as u32)
     }
+
+    /// A number or an ID for an attempt to move a mailbox while the directory has this generation.
+    pub fn move_number(self, low: u64) -> u64 {
+        u64::from(self.0) << 40 | low & ((1 << 40) - 1)
+    }
+
+    /// The generation that a [`Self::move_number`] belongs to.
+    pub fn of_move(number: u64) -> Self {
+        Self((number >> 40) as u32)
+    }
 }
 
 /// One start of a node: a counter fsynced at each start, and a random id made at the same time.

@@ -9,6 +9,7 @@
 //! What changes about a mailbox later is one order each; see `alter` and [`moves`]. Mailboxes from a backup are
 //! entered by [`placing`]. Accounts, domains and forwards are in [`accounts`]. What a lost site has changed
 //! returns by [`merge`], which needs the [`stamps`] and writes the [`report`]. [`holds`] outlast the restore of a database.
+//! A move that the directory has forgotten leaves [`strays`].
 //!
 //! What the directory says may be out of date where it is read from a passive copy. It may then
 //! send a caller to the wrong place, which refuses; a message is never delivered by the directory's
@@ -42,6 +43,7 @@ pub mod report;
 pub mod response;
 pub mod shares;
 pub mod stamps;
+pub mod strays;
 pub mod table;
 
 pub use apply::{RESERVED_MS, apply, digest};

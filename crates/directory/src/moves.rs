@@ -81,7 +81,7 @@ pub(super) fn claim<V: StateView>(
     }
     if order.expected == 0 {
         // Lost entries give their places to others only in a later generation.
-        moving.attempt = u64::from(Generation::of_term(at.term).0) << 40 | at.index;
+        moving.attempt = Generation::of_term(at.term).move_number(at.index);
     }
     moving.move_id = order.move_id;
     moving.messages = order.messages;

@@ -7,6 +7,7 @@ use dag_types::{DatabaseId, LogId, MailboxId};
 use recorded::State;
 
 use super::*;
+use crate::strays::{MoveMarks, Placement, placement};
 use crate::{Command, Confirm, Order, Reserve, Retire, apply, query};
 
 #[derive(Default)]
@@ -157,4 +158,31 @@ fn a_mailbox_whose_database_is_lost_comes_from_a_snapshot_although_it_was_moving
     directory.run(claim(2, 0));
     directory.run(relocate(2));
     assert_eq!(directory.home().0, 18);
+}
+
+#[test]
+fn rows_are_a_stray_unless_the_directory_or_a_move_accounts_for_them() {
+    let (lost, now) = (Generation(1), Generation(2));
+    let placed = |directory: &Directory, database, move_id, sealed_by| {
+        let rows = (DatabaseId(database), MailboxId([1; 16]));
+        placement(&directory.0, now, rows, MoveMarks { move_id, sealed_by }).unwrap()
+    };
+    let (forgotten, stray) = (lost.move_number(5), Placement::Stray(DatabaseId(16)));
+    assert_eq!(placed(&Directory::default(), 17, forgotten, None), Placement::Unlisted);
+    let mut directory = with_ann();
+    assert_eq!(placed(&directory, 16, 0, None), Placement::Settled);
+    assert_eq!(placed(&directory, 16, 0, Some(forgotten)), Placement::Sealed);
+    assert_eq!(placed(&directory, 16, 0, Some(now.move_number(1))), Placement::Settled);
+    assert_eq!(placed(&directory, 17, forgotten, None), stray);
+
+    directory.run(to(17));
+    assert_eq!(placed(&directory, 17, 0, None), stray);
+    assert_eq!(placed(&directory, 16, 0, Some(forgotten)), Placement::Settled);
+    directory.run(claim(forgotten, 0));
+    assert_eq!(placed(&directory, 17, forgotten, None), Placement::Settled);
+    directory.run(claim(now.move_number(6), 0));
+    assert_eq!(placed(&directory, 17, forgotten, None), stray);
+    assert_eq!(placed(&directory, 17, now.move_number(5), None), Placement::Settled);
+    directory.run(relocate(now.move_number(6)));
+    assert_eq!(placed(&directory, 16, 0, Some(now.move_number(1))), Placement::Settled);
 }

@@ -188,6 +188,14 @@ pub fn is_served<V: MailboxView>(view: &V, id: MailboxId) -> Result<Option<bool>
     Ok(record.map(|record| record.deleted_ms.is_none() && record.moving_to == 0))
 }
 
+/// The stored record of a mailbox, in whatever state it is.
+pub fn mailbox_record<V: MailboxView>(
+    view: &V,
+    id: MailboxId,
+) -> Result<Option<MailboxRecord>, V::Error> {
+    read::<MailboxRecord, V>(view, &keys::mailbox(id))
+}
+
 /// Whether all rows of a mailbox are here. They stay for a while after it has been sealed, moved or deleted.
 pub fn has_all_rows<V: MailboxView>(view: &V, id: MailboxId) -> Result<bool, V::Error> {
     let record = read::<MailboxRecord, V>(view, &keys::mailbox(id))?;

@@ -174,6 +174,11 @@ impl ControlState {
         self.node(id).map_or_else(|| format!("node {id}"), |node| node.name.clone())
     }
 
+    /// The directory's generation. After the first, it may have forgotten changes.
+    pub fn directory_generation(&self) -> Generation {
+        self.database(DatabaseId::DIRECTORY).map_or(Generation::FIRST, DatabaseRecord::generation)
+    }
+
     /// The database with a number.
     pub fn database(&self, id: DatabaseId) -> Option<&DatabaseRecord> {
         self.databases

@@ -11,11 +11,14 @@
 //! only the merge creates.
 //!
 //! Only counts are written down on the way: after a start it begins again, and what was merged is known to the database.
+//!
+//! The same task merges the [`strays`] of the databases that are active here.
 
 mod entries;
 mod mail;
 mod progress;
 mod settings;
+mod strays;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -34,6 +37,7 @@ use storage::state::gaps::GapView;
 use self::entries::OldDirectory;
 use self::mail::OldCopy;
 use self::progress::{MergeError, Progress, damaged_entry, report};
+use self::strays::Strays;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::node::Node;
 use crate::store::closed::CopyFolder;
@@ -65,9 +69,10 @@ impl Merges {
 
 /// Merges whenever the control log waits for it, until the node is stopped. Blocks its thread at times.
 pub async fn run(node: Arc<Node>) {
-    let mut progress = Progress::default();
+    let (mut progress, mut strays) = (Progress::default(), Strays::default());
     while node.pause(LOOK).await {
         let Some(state) = node.control() else { continue };
+        node.stopping.run_until_cancelled(strays.settle(&node, &state)).await;
         let Some(round) = state.pending_merge(node.id()) else {
             (progress, *node.merges.lock()) = (Progress::default(), None);
             continue;
@@ -237,8 +242,16 @@ async fn merge_copy(
     let rows: Arc<dyn StateRead> =
         if node.dag_version() >= DagVersion::GAPS { Arc::new(GapView(rows)) } else { rows };
     let (view, lost) = (View(&*rows), progress.lost.clone());
-    let old =
-        OldCopy { view, database: copy.database, copy, fidelity, node, state, anywhere, lost };
+    let old = OldCopy {
+        view,
+        database: copy.database,
+        copy: Some(copy),
+        fidelity,
+        node,
+        state,
+        anywhere,
+        lost,
+    };
     let mailboxes = old.compare().await?;
     let parted_ms = old.parted_ms(&mailboxes);
     let (mailboxes, others): (Vec<_>, Vec<_>) =

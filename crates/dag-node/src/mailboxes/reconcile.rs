@@ -16,6 +16,7 @@
 //!
 //! What is under way differs for a moment as well, so removals and the reversal of a deletion are done only where they are seen twice. And
 //! nothing is deleted where the directory itself went on from an older state: it may not know who lives here.
+//! A mailbox that it lists elsewhere is then merged by [`super::merge`].
 //!
 //! A mailbox that is moving is left to its move, and the comparison is repeated when that has ended.
 //!
@@ -93,7 +94,7 @@ pub async fn run(node: Arc<Node>) {
             return;
         }
         let Some(control) = node.control() else { continue };
-        let directory = directory_generation(&control);
+        let directory = control.directory_generation();
         let anew = |record: &&DatabaseRecord| {
             record.is_mailbox_database() && record.generation().max(directory) > Generation::FIRST
         };
@@ -140,13 +141,9 @@ fn has_settled(node: &Node, mailbox: MailboxId) -> bool {
     directory.is_ok_and(|it| matches!(moves::of(&View(&*it), &mailbox.0), Ok(None)))
 }
 
-fn directory_generation(control: &ControlState) -> Generation {
-    control.database(DatabaseId::DIRECTORY).map_or(Generation::FIRST, DatabaseRecord::generation)
-}
-
 /// Whether the directory is surely younger than the database.
 fn deletes(control: &ControlState, record: &DatabaseRecord) -> bool {
-    let is_whole = directory_generation(control) == Generation::FIRST;
+    let is_whole = control.directory_generation() == Generation::FIRST;
     is_whole && record.replicas.iter().any(|copy| !copy.from_snapshot.is_empty())
 }
 
@@ -164,7 +161,7 @@ async fn compare(
     anywhere.level_directory(Instant::now() + STEP).await?;
     let directory = node.group(DatabaseId::DIRECTORY)?.view();
     let may_lack = node.control().is_some_and(|state| {
-        directory_generation(&state) > Generation::FIRST
+        state.directory_generation() > Generation::FIRST
             && state.dag.version() >= DagVersion::SITES_CHANGE
     });
     let found = node.blocking(move || {

@@ -24,11 +24,11 @@ use std::time::Duration;
 use active_manager::damage::BodyVerdict;
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, MailboxId, NodeId};
+use dag_types::{DagVersion, DatabaseId, Generation, MailboxId, NodeId};
 use directory::{Claim, EndMove, MoveRecord, Order, Relocate, moves};
 use mailbox::command::{
     AdoptMailbox, AdoptRows, BODIES_ARE_REPLACED, ChangeAddresses, CreateMailbox, LeaveMailbox,
-    PurgeMailbox, SealMailbox, StageChunk, id_bytes,
+    PROPERTIES_MERGE, PurgeMailbox, SealMailbox, StageChunk, id_bytes,
 };
 use mailbox::limits::SWEEP_ROWS;
 use mailbox::query::{self, ChangedRows, Shipment};
@@ -124,7 +124,7 @@ struct Relocation<'a> {
     mailbox: MailboxId,
     from: DatabaseId,
     to: DatabaseId,
-    /// Of this attempt.
+    /// Of this attempt. It is random, except that it tells the directory's generation.
     id: u64,
     /// Commands that brought rows so far.
     steps: AtomicU64,
@@ -137,7 +137,8 @@ impl<'a> Relocation<'a> {
         source: Source,
         moving: &MoveRecord,
     ) -> Self {
-        let id = node.random() as u64;
+        let generation = node.control().map_or(Generation::FIRST, |it| it.directory_generation());
+        let id = generation.move_number(node.random() as u64);
         let mailbox = MailboxId::from_slice(&moving.mailbox).unwrap_or(MailboxId::NIL);
         let (from, to) = (DatabaseId(moving.from), DatabaseId(moving.to));
         Self { node, anywhere, source, mailbox, from, to, id, steps: AtomicU64::new(0) }
@@ -148,21 +149,36 @@ impl<'a> Relocation<'a> {
         if moving.is_relocated {
             return self.leave().await;
         }
+        // A directory that has continued from an older state may have forgotten an earlier move.
+        let generation = Some(Generation::of_move(moving.attempt)).filter(|it| {
+            *it > Generation::FIRST && self.node.mailbox_commands() >= PROPERTIES_MERGE
+        });
         if matches!(self.source, Source::Copy(_)) {
             // Nobody was sent to the other database, and with the claim nobody will be.
             let open = SealMailbox::new(self.mailbox, 0);
-            self.change(self.from, SealMailbox { attempt: moving.attempt, ..open }).await?;
+            let jump = if generation.is_some() { self.id as u32 | 1 } else { 0 };
+            self.change(self.from, SealMailbox { attempt: moving.attempt, jump, ..open }).await?;
         }
-        self.clear().await?;
+        let is_clear = self.clear(generation).await?;
         if moving.is_cancelled {
-            self.purge(self.to, 0).await?;
+            if is_clear {
+                self.purge(self.to, 0).await?;
+            }
             return self.end().await;
+        }
+        if !is_clear {
+            let text = format!(
+                "database {} has mail of this mailbox from a move that the directory has lost; the \
+                 move continues once that mail has been merged into the mailbox",
+                self.to
+            );
+            return Err(Problem::new(Reason::CheckFailed, text).check("no-stray-mail"));
         }
         match &self.source {
             Source::Copy(group) => self.copy(group, moving.attempt).await?,
             Source::Snapshot(rows) => self.restore(rows).await?,
         }
-        let keeps_homes = self.node.dag_version() >= dag_types::DagVersion::FORMER_HOMES;
+        let keeps_homes = self.node.dag_version() >= DagVersion::FORMER_HOMES;
         let at_ms = if keeps_homes { self.node.wall().0 } else { 0 };
         let relocate = Relocate { mailbox: id_bytes(self.mailbox), move_id: self.id, at_ms };
         self.anywhere.directory(Order::Relocate(relocate), by()).await?;
@@ -198,8 +214,9 @@ impl<'a> Relocation<'a> {
         drop(self.anywhere.directory(Order::Claim(order), Instant::now() + LOOK).await);
     }
 
-    /// Removes what earlier attempts left in the target, until it takes rows of this one.
-    async fn clear(&self) -> Result<(), Problem> {
+    /// Removes what earlier attempts left in the target, until it takes rows of this one. Returns false if the target
+    /// has a [stray](directory::strays), which is any mailbox that did not come in the directory's `generation`.
+    async fn clear(&self, generation: Option<Generation>) -> Result<bool, Problem> {
         loop {
             let nothing = AdoptRows {
                 mailbox_id: id_bytes(self.mailbox),
@@ -211,12 +228,18 @@ impl<'a> Relocation<'a> {
                 Outcome::Rejected(refused)
                     if refused.reason() == mailbox::Reason::MailboxExists =>
                 {
+                    if generation.is_some_and(|it| it != Generation::of_move(refused.value)) {
+                        let there = self.anywhere.history(self.to, self.mailbox).await?;
+                        if there.presence() != Presence::Absent {
+                            return Ok(false);
+                        }
+                    }
                     // As long as the claim holds, nobody lives where another attempt ended.
                     self.claim(self.id, Progress::default()).await?;
                     self.purge(self.to, refused.value).await?;
                 }
                 Outcome::Rejected(refused) => return Err(status::mailbox(&refused, self.to)),
-                _ => return Ok(()),
+                _ => return Ok(true),
             }
         }
     }
@@ -303,7 +326,7 @@ impl<'a> Relocation<'a> {
         let record = record.map_err(|fault| status::fault(&fault, self.from))?;
         // A mailbox that was once restored from a snapshot needs the mark on every later move too.
         let record = match record {
-            Some(record) if self.node.dag_version() >= dag_types::DagVersion::BACKUP => {
+            Some(record) if self.node.dag_version() >= DagVersion::BACKUP => {
                 let guarded = mailbox::backup::guarded(self.mailbox, &record);
                 Some(guarded.map_err(|it| Problem::new(Reason::RecordCorrupt, it.to_string()))?)
             }
@@ -426,7 +449,7 @@ impl<'a> Relocation<'a> {
                 return Ok(false);
             }
         }
-        self.node.check_dag_version(dag_types::DagVersion::GAPS)?;
+        self.node.check_dag_version(DagVersion::GAPS)?;
         tracing::warn!(db = %self.from, count, "a mailbox moves without lost message bodies");
         Ok(true)
     }

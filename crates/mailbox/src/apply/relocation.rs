@@ -12,7 +12,7 @@
 use alloc::string::ToString;
 
 use bytes::Bytes;
-use dag_types::MailboxId;
+use dag_types::{Generation, MailboxId};
 use prost::Message;
 
 use super::{email, known_mailbox, parse_mailbox_id, removal, staging};
@@ -66,8 +66,13 @@ pub(super) fn seal<V: MailboxView>(
             return Err(Rejection::new(Reason::MailboxDeleted).about(id.to_string()).into());
         }
     }
+    let may_have_moved = mailbox.moving_to != 0
+        && Generation::of_move(mailbox.sealed_by) < Generation::of_move(command.attempt);
     (mailbox.moving_to, mailbox.sealed_by) = (command.moving_to, command.attempt);
     transaction.update(&keys::mailbox(id), &mailbox);
+    if may_have_moved && command.jump != 0 {
+        lost_numbers::jump_mailbox(transaction, id, mailbox, command.jump)?;
+    }
     Ok(Done {})
 }
 

@@ -22,6 +22,10 @@ pub struct SealMailbox {
     /// The directory's number of the attempt, which only grows. Refused behind a later one.
     #[prost(uint64, tag = "3")]
     pub attempt: u64,
+    /// If this is not 0 and a seal from an earlier generation of the directory is opened, the counters jump, with this
+    /// as the random part. The mailbox may have continued in the other database.
+    #[prost(uint32, tag = "4")]
+    pub jump: u32,
 }
 
 /// A sealed mailbox lives elsewhere now: its rows here can be purged.
@@ -87,7 +91,7 @@ pub struct AdoptMailbox {
 impl SealMailbox {
     /// Of that mailbox.
     pub fn new(mailbox: MailboxId, moving_to: u64) -> Self {
-        Self { mailbox_id: id_bytes(mailbox), moving_to, attempt: 0 }
+        Self { mailbox_id: id_bytes(mailbox), moving_to, attempt: 0, jump: 0 }
     }
 }
 

@@ -160,6 +160,7 @@ impl Operation {
     fn needs_properties(&self) -> bool {
         match self {
             Self::CreateMailbox(create) => create.jump != 0,
+            Self::SealMailbox(seal) => seal.jump != 0,
             Self::DeleteMailbox(delete) => delete.despite_hold,
             Self::AdoptRows(adopt) => adopt.rows.iter().any(|row| is_since_properties(&row.key)),
             Self::ReadHistories(read) => !read.emails.is_empty(),

@@ -252,6 +252,24 @@ fn an_earlier_attempt_opens_nothing_that_a_later_one_sealed() {
 }
 
 #[test]
+fn a_mailbox_jumps_when_a_later_directory_opens_its_seal() {
+    let mut world = anna_and_ben();
+    let mut jumps_after = |moving_to, generation, index| {
+        let attempt = dag_types::Generation(generation).move_number(index);
+        let jump = u32::from(moving_to == 0);
+        world.run(SealMailbox { attempt, jump, ..SealMailbox::new(id(ANNA), moving_to) });
+        query::history(&world.view, id(ANNA)).expect("readable").losses.len()
+    };
+    jumps_after(DB2, 1, 7);
+    assert_eq!(jumps_after(0, 1, 8), 0, "this directory knows that the move did not finish");
+    assert_eq!(jumps_after(0, 2, 1), 0, "it was not sealed");
+    jumps_after(DB2, 2, 9);
+    assert_eq!([jumps_after(0, 3, 0), jumps_after(0, 3, 0)], [1, 1]);
+    assert!(world.append(append(ANNA, INBOX, "new")).uid > 1 << 20);
+    world.check_digest();
+}
+
+#[test]
 fn rows_that_come_late_change_nothing() {
     let (_, mut to) = used();
     let key = keys::address(id(ANNA), "anna@example.org");

@@ -64,7 +64,7 @@ async fn move_under_fire(
 }
 
 /// The rows of what moved away stay until a copy in each site has them elsewhere.
-async fn remove_when_empty(cluster: &ScratchCluster, database: &str) -> anyhow::Result<()> {
+pub async fn remove_when_empty(cluster: &ScratchCluster, database: &str) -> anyhow::Result<()> {
     wait::until(CALM, || {
         wait::expect(cluster.try_dagctl(["db", "remove", database])?.status.success(), || {
             format!("{database} is never empty")

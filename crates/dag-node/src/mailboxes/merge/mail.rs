@@ -33,11 +33,19 @@ pub(super) struct Compared {
     pub is_sealed: bool,
 }
 
-/// An old copy, open for reading.
+impl Compared {
+    /// A mailbox that the directory lists in another database, where the merge then finds it.
+    pub fn stray(view: &View<'_>, id: MailboxId) -> Result<Self, MergeError> {
+        Ok(Self { id, old: query::history(view, id)?, now: History::default(), is_sealed: true })
+    }
+}
+
+/// An old copy, or an active one that has a stray, open for reading.
 pub(super) struct OldCopy<'a> {
     pub view: View<'a>,
     pub database: DatabaseId,
-    pub copy: &'a CopyFolder,
+    /// None for an active copy.
+    pub copy: Option<&'a CopyFolder>,
     pub fidelity: Fidelity,
     pub node: &'a Node,
     pub state: &'a ControlState,
@@ -110,7 +118,18 @@ impl OldCopy<'_> {
         if self.has_properties() && old.presence() != now.presence() {
             self.anywhere.follow(id).await?;
         }
-        let Some(common) = old.common_past(&now) else { return Ok(()) };
+        let Some(common) = old.common_past(&now) else {
+            // Only the source of a forgotten move is behind without a jump. It rejects this one while it is sealed.
+            if self.has_properties()
+                && database != self.database
+                && old.highest_modseq > now.highest_modseq
+            {
+                self.jump_above(id, database, old.highest_modseq).await?;
+                let text = "the mailbox had not raised its UIDs and MODSEQs yet";
+                return Err(Problem::new(Reason::Overloaded, text).into());
+            }
+            return Ok(());
+        };
         let last_jump = |history: &History| history.losses.last().map_or(0, |loss| loss.end);
         if common.modseq > 0 && last_jump(&old) > last_jump(&now) {
             self.jump_above(id, database, old.highest_modseq).await?;
@@ -129,7 +148,11 @@ impl OldCopy<'_> {
         loop {
             *count = mailbox.count;
             let Some(operation) = mailbox.next(&self.view)? else { break };
-            let outcome = match self.fidelity.permit(operation, self.copy.replica) {
+            let permitted = match self.copy {
+                Some(copy) => self.fidelity.permit(operation, copy.replica),
+                None => Some(operation),
+            };
+            let outcome = match permitted {
                 Some(operation) => self.anywhere.merge_step(database, operation).await?,
                 None => Outcome::EmailMerged(EmailMerged::default()),
             };
@@ -255,7 +278,7 @@ impl OldCopy<'_> {
     /// Adds changes to the report, and tells where missing messages can be exported from.
     async fn report(&self, mut changes: Vec<UnmergedChange>) -> Result<(), Problem> {
         for change in changes.iter_mut().filter(|it| it.kind() == ChangeKind::MissingMessage) {
-            change.old_copy = Some(place(self.node, self.state, self.copy));
+            change.old_copy = self.copy.map(|copy| place(self.node, self.state, copy));
         }
         report(self.anywhere, &changes).await
     }

@@ -15,7 +15,7 @@ use mailbox::command::{
 };
 use mailbox::records::{BodyRecord, MailboxRecord};
 use mailbox::view::MailboxView as _;
-use mailbox::{Outcome, Response, keys, limits};
+use mailbox::{Outcome, Response, keys, limits, query};
 use prost::Message as _;
 
 use super::{Purpose, Restore, mailbox_id, unexpected, unreadable};
@@ -86,7 +86,7 @@ impl Restore {
         let node = self.node.clone();
         let commands = self.apart(move || {
             let view = View(&*view);
-            let here = read_record(view, id).map_err(unreadable(database))?;
+            let here = query::mailbox_record(&view, id).map_err(unreadable(database))?;
             if !here.is_some_and(|record| is_arriving_by(&record, request.attempt)) {
                 return Err(superseded(database, id));
             }
@@ -168,7 +168,8 @@ impl Restore {
         id: MailboxId,
     ) -> Result<Option<MailboxRecord>, Problem> {
         let view = self.node.read(database, self.deadline).await?.view;
-        self.apart(move || read_record(View(&*view), id).map_err(unreadable(database))).await
+        self.apart(move || query::mailbox_record(&View(&*view), id).map_err(unreadable(database)))
+            .await
     }
 
     /// Proposes on this node, under the permit of the whole request.
@@ -215,11 +216,6 @@ impl Restore {
 
 fn no_rows(id: MailboxId, attempt: u64) -> AdoptRows {
     AdoptRows { mailbox_id: id_bytes(id), move_id: attempt, ..AdoptRows::default() }
-}
-
-fn read_record(view: View<'_>, id: MailboxId) -> Result<Option<MailboxRecord>, ReadFault> {
-    let decode = |value| MailboxRecord::decode(value).map_err(|it| damaged(&it.to_string()));
-    view.get(&keys::mailbox(id))?.map(decode).transpose()
 }
 
 fn is_arriving_by(record: &MailboxRecord, attempt: u64) -> bool {

@@ -1,0 +1,97 @@
+//! Alpha moves mailboxes while beta is down, and is then lost. Beta's directory knows of none of these moves.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use cluster::mail::deliver_one;
+use cluster::sites::{ALPHA, BETA};
+use cluster::trial::client;
+use cluster::{ask, wait};
+use dag_client::Client;
+use testkit::scratch::{Scratch, ScratchCluster};
+
+use crate::store::mailboxes::remove_when_empty;
+use crate::store::sent::insist;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+/// Each mailbox with its source and its target. Only alpha has the databases `A1` and `A2`.
+const MOVES: [(&str, &str, &str); 4] = [
+    ("to-alpha@example.org", "DB1", "A2"),
+    ("repeated@example.org", "DB1", "A1"),
+    ("within-alpha@example.org", "A1", "A2"),
+    ("from-alpha@example.org", "A1", "DB1"),
+];
+
+/// The subject's length identifies the message.
+async fn deliver(mail: &Client, address: &str, length: usize) -> anyhow::Result<u32> {
+    let (id, text) = (format!("{address}-{length}"), message(length));
+    Ok(deliver_one(mail, &id, address, text).await?.result.uid)
+}
+
+fn message(length: usize) -> String {
+    format!("Subject: {}\r\n\r\n", "x".repeat(length))
+}
+
+async fn expect_messages(mail: &Client, address: &str, lengths: &[usize]) -> anyhow::Result<()> {
+    let wanted: Vec<_> = lengths.iter().map(|it| message(*it).len() as u64).collect();
+    let end = tokio::time::Instant::now() + PATIENCE;
+    loop {
+        let listed = mail.list_all(address, &mail.inbox(address).await?.folder_id).await?;
+        let mut sizes: Vec<_> = listed.iter().map(|it| it.size).collect();
+        sizes.sort_unstable();
+        if sizes == wanted {
+            return Ok(());
+        }
+        ensure!(tokio::time::Instant::now() < end, "{address} has {sizes:?}, not {wanted:?}");
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+fn wait_until_listed(cluster: &ScratchCluster, address: &str, db: &str) -> anyhow::Result<()> {
+    wait::until(PATIENCE, || {
+        let list = ask::json(cluster, &format!("mailbox list --db {db}"))?;
+        wait::expect(list.to_string().contains(address), || format!("{address} is not in {db}"))
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mail_that_arrived_after_a_forgotten_move_is_merged() -> anyhow::Result<()> {
+    let mut cluster = Scratch::shape("two-site-witness").formed().await?;
+    cluster.dagctl(["db", "create", "DB1"])?;
+    cluster.dagctl(["db", "create", "A1", "A2", "--copies", "a1,a2"])?;
+    let mail = client(&cluster, PATIENCE)?;
+    for (address, source, _) in MOVES {
+        insist(&cluster, &format!("mailbox create {address} --db {source}"))?;
+        deliver(&mail, address, 1).await?;
+    }
+    ask::expect_equal(&cluster, "DB1", 4)?;
+    ask::expect_equal(&cluster, "directory", 4)?;
+
+    cluster.kill_all(&BETA.names())?;
+    let mut lost_uid = 0;
+    for (address, _, target) in MOVES {
+        insist(&cluster, &format!("mailbox move {address} --to {target} --no-wait"))?;
+        wait_until_listed(&cluster, address, target)?;
+        lost_uid = deliver(&mail, address, 2).await?;
+    }
+    cluster.kill_all(&ALPHA.names())?;
+    cluster.restart(&BETA.names()).await?;
+    // The exit code reports that beta has no copy of two databases.
+    let (_, apply) = BETA.plan(&cluster, "--lost alpha")?;
+    ensure!(cluster.try_dagctl(apply.split_whitespace())?.status.code() == Some(4));
+    for (address, ..) in &MOVES[..2] {
+        deliver(&mail, address, 3).await?;
+    }
+    let repeat = format!("mailbox move {} --to A1 --no-wait", MOVES[1].0);
+    cluster.dagctl(BETA.command(&cluster, &repeat)?.split_whitespace())?;
+
+    cluster.restart(&ALPHA.names()).await?;
+    wait_until_listed(&cluster, MOVES[1].0, "A1")?;
+    for (address, ..) in &MOVES[2..] {
+        ensure!(deliver(&mail, address, 3).await? > lost_uid, "{address} has reused a UID");
+    }
+    for (address, ..) in MOVES {
+        expect_messages(&mail, address, &[1, 2, 3]).await?;
+    }
+    remove_when_empty(&cluster, "A2").await
+}

@@ -1,0 +1,188 @@
+//! Finishes what a move has left behind when the directory forgot it. See [`directory::strays`].
+//!
+//! The active copy of each database seals a stray, merges it like a mailbox of an old copy, and lets its rows go if
+//! no message is missing. Every step can be repeated, so whoever is active next continues.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use active_manager::control::ControlState;
+use dag_api::{Problem, Reason};
+use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
+use directory::moves;
+use directory::strays::{self, MoveMarks, Placement};
+use mailbox::Outcome;
+use mailbox::backup::state_of;
+use mailbox::command::{LeaveMailbox, SealMailbox, UndeleteMailbox};
+use mailbox::query::{self, MergeCount};
+use mailbox::salvage::Fidelity;
+use replication::Group;
+use tokio::time::Instant;
+
+use super::AGAIN;
+use super::mail::{Compared, OldCopy};
+use super::progress::MergeError;
+use crate::mailboxes::anywhere::Anywhere;
+use crate::mailboxes::follow::by;
+use crate::node::Node;
+use crate::request::status;
+use crate::store::machine::View;
+
+/// The pause between two searches of a database doubles up to this. They are repeated, because a mailbox that was
+/// unlisted or moving can turn out to be a stray.
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+const PAGE: usize = 1_000;
+
+/// The last search of a database.
+struct Search {
+    /// Those of the database and of the directory.
+    generations: (Generation, Generation),
+    ended: Instant,
+    pause: Duration,
+}
+
+/// The searches of the databases that are active on this node.
+#[derive(Default)]
+pub(super) struct Strays(BTreeMap<DatabaseId, Search>);
+
+impl Strays {
+    /// Searches the databases that are due.
+    pub async fn settle(&mut self, node: &Arc<Node>, state: &ControlState) {
+        let generation = state.directory_generation();
+        if generation == Generation::FIRST || state.dag.version() < DagVersion::PROPERTIES {
+            return;
+        }
+        for record in state.databases.iter().filter(|it| it.is_mailbox_database() && !it.holding) {
+            let (db, generations) = (record.id(), (record.generation(), generation));
+            let last = self.0.remove(&db).filter(|it| it.generations == generations);
+            let Some(group) = node.group(db).ok().filter(|it| it.serving().is_ok()) else {
+                continue;
+            };
+            let pause = match last {
+                None => AGAIN,
+                Some(last) if last.ended.elapsed() >= last.pause => last.pause * 2,
+                Some(last) if last.ended.elapsed() >= AGAIN && blocks_a_move(node, db) => AGAIN,
+                Some(last) => {
+                    self.0.insert(db, last);
+                    continue;
+                }
+            };
+            let anywhere = &Anywhere::new(node.clone());
+            let pause = match (Database { node, state, anywhere, group }).settle().await {
+                Ok(()) => pause.min(LONGEST_PAUSE),
+                Err(MergeError::Passing(problem)) => {
+                    tracing::debug!(%db, %problem, "stray mailboxes have not been merged yet");
+                    AGAIN
+                }
+                Err(MergeError::Unreadable(why)) => {
+                    tracing::error!(%db, why, "a stray mailbox cannot be merged, and is kept");
+                    pause.min(LONGEST_PAUSE)
+                }
+            };
+            self.0.insert(db, Search { generations, ended: Instant::now(), pause });
+        }
+    }
+}
+
+fn blocks_a_move(node: &Node, database: DatabaseId) -> bool {
+    let Ok(directory) = node.group(DatabaseId::DIRECTORY) else { return false };
+    let all = moves::all(&View(&*directory.view())).unwrap_or_default();
+    all.iter().any(|it| it.to == database.0 && !it.is_relocated && !it.trouble.is_empty())
+}
+
+/// A database that is active on this node.
+struct Database<'a> {
+    node: &'a Node,
+    state: &'a ControlState,
+    anywhere: &'a Anywhere,
+    group: Group,
+}
+
+impl Database<'_> {
+    fn id(&self) -> DatabaseId {
+        self.group.spec().database
+    }
+
+    /// A mailbox that has to wait keeps no other waiting.
+    async fn settle(&self) -> Result<(), MergeError> {
+        let (view, generation) = (self.group.view(), self.state.directory_generation());
+        let directory = self.node.group(DatabaseId::DIRECTORY)?;
+        if directory.spec().generation != generation {
+            let text = "this node's copy of the directory is being rebuilt";
+            return Err(Problem::new(Reason::Overloaded, text).into());
+        }
+        self.anywhere.level_directory(by()).await?;
+        let (directory, mut after, mut result) = (directory.view(), None, Ok(()));
+        loop {
+            let page = query::list_mailboxes(&View(&*view), after, PAGE)?;
+            for id in page.items.iter().map(|mailbox| mailbox.id) {
+                let record = query::mailbox_record(&View(&*view), id)?;
+                let Some(record) = record.filter(|it| state_of(it).is_complete()) else { continue };
+                let sealed_by = (record.moving_to != 0).then_some(record.sealed_by);
+                let marks = MoveMarks { move_id: record.move_id, sealed_by };
+                let placed =
+                    strays::placement(&View(&*directory), generation, (self.id(), id), marks);
+                let settled = match placed? {
+                    Placement::Settled | Placement::Unlisted => continue,
+                    Placement::Sealed => self.open(id, generation).await,
+                    Placement::Stray(home) => self.merge(id, home, record.sealed_by).await,
+                };
+                result = result.and(settled);
+            }
+            after = page.next;
+            if after.is_none() {
+                return result;
+            }
+        }
+    }
+
+    async fn open(&self, id: MailboxId, generation: Generation) -> Result<(), MergeError> {
+        let (attempt, jump) = (generation.move_number(0), self.node.random() as u32 | 1);
+        self.change(SealMailbox { attempt, jump, ..SealMailbox::new(id, 0) }).await?;
+        tracing::info!(db = %self.id(), "opened a mailbox whose move the directory has lost");
+        Ok(())
+    }
+
+    /// The seal carries the stray's own attempt, so it is rejected if the mailbox has moved here since the search.
+    async fn merge(&self, id: MailboxId, home: DatabaseId, attempt: u64) -> Result<(), MergeError> {
+        // A restore from the backup puts a mailbox into its target while it is listed in a lost or a holding database.
+        if self.node.is_holding(home) || self.node.is_interrupted(home) {
+            return Err(status::not_active(home, None).into());
+        }
+        self.anywhere.history(home, id).await?;
+        self.anywhere.mailbox(self.id(), UndeleteMailbox::new(id).into(), by()).await?;
+        let sealed = self.change(SealMailbox { attempt, ..SealMailbox::new(id, home.0) }).await?;
+        if self.group.status().applied.is_none_or(|at| at.index < sealed) {
+            return Err(status::not_active(self.id(), None).into());
+        }
+        let rows = self.group.view();
+        let old = OldCopy {
+            view: View(&*rows),
+            database: self.id(),
+            copy: None,
+            fidelity: Fidelity::Whole,
+            node: self.node,
+            state: self.state,
+            anywhere: self.anywhere,
+            lost: Some(BTreeMap::new()),
+        };
+        let mut count = MergeCount::default();
+        old.merge(Compared::stray(&old.view, id)?, Some(0), &mut count).await?;
+        if count.missing > 0 {
+            let why = format!("{} of its messages could not be stored", count.missing);
+            return Err(MergeError::Unreadable(why));
+        }
+        self.change(LeaveMailbox::new(id)).await?;
+        tracing::info!(db = %self.id(), messages = count.messages, "merged a stray mailbox");
+        Ok(())
+    }
+
+    /// Returns the index of the entry. A rejection is a problem.
+    async fn change(&self, operation: impl Into<mailbox::Operation>) -> Result<u64, Problem> {
+        match self.anywhere.mailbox(self.id(), operation.into(), by()).await? {
+            (Outcome::Rejected(refused), _) => Err(status::mailbox(&refused, self.id())),
+            (_, index) => Ok(index),
+        }
+    }
+}
