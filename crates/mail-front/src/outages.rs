@@ -83,9 +83,18 @@ impl Outages {
         Self { client, monitors: Arc::default(), creations, unavailable }
     }
 
-    /// Fails if the mailbox's database is down.
+    /// Fails if the mailbox's database is down. The mailbox then becomes the sample, or one that stays unavailable would
+    /// keep the outage from ending.
     pub fn check(&self, place: Place) -> Result<(), Outage> {
-        self.monitors().get(&Subject::Database(place.database.0)).map_or(Ok(()), |it| it.check())
+        let monitors = self.monitors();
+        let Some(monitor) = monitors.get(&Subject::Database(place.database.0)) else {
+            return Ok(());
+        };
+        monitor.check().inspect_err(|_| {
+            if !probe::is_place(place) {
+                *monitor.sample() = Some(place);
+            }
+        })
     }
 
     /// Waits for a lookup of an address. While the directory is down, known addresses are still found.
@@ -361,6 +370,8 @@ mod tests {
     use std::cell::Cell;
     use std::future::pending;
 
+    use dag_types::{DatabaseId, MailboxId};
+
     use super::*;
 
     /// A monitor whose probes wait while the returned switch is off. The tests run on virtual time.
@@ -450,6 +461,18 @@ mod tests {
         for _ in 0..10 {
             assert_eq!(deliver(&monitor, 1, Some(3)).await, (3, Ok(())));
         }
+    }
+
+    #[tokio::test]
+    async fn a_recipient_that_is_deferred_becomes_the_sample() {
+        let client = Client::connect(["127.0.0.1:1"], Default::default()).unwrap();
+        let (outages, (monitor, _is_readable)) =
+            (Outages::new(client, Gauge::default()), monitor());
+        outages.monitors().insert(monitor.subject, monitor.clone());
+        monitor.change(|_| State::Down);
+        let place = Place { mailbox: MailboxId([7; 16]), database: DatabaseId(16) };
+        assert!(outages.check(place).is_err());
+        assert_eq!(*monitor.sample(), Some(place));
     }
 
     #[tokio::test(start_paused = true)]
