@@ -316,7 +316,7 @@ impl Shared {
             let question = LocateMailboxRequest { mailbox: Some(subject), authoritative: false };
             let request = attempt.request(question);
             if let Ok(answer) = attempt.service.clone().locate_mailbox(request).await {
-                return self.lineage.learn(&answer.into_inner().lineage_chain);
+                return self.learn_lineages(answer.get_ref());
             }
         }
     }

@@ -548,8 +548,15 @@ impl Shared {
         }
     }
 
+    /// A site activation can take the directory back, so it outdates every place that is known.
+    pub(crate) fn learn_lineages(&self, answer: &LocateMailboxResponse) {
+        if self.lineage.learn(&answer.lineage_chain) {
+            self.places.clear();
+        }
+    }
+
     fn located(&self, name: &MailboxName, answer: &LocateMailboxResponse) -> Result<Place, Error> {
-        self.lineage.learn(&answer.lineage_chain);
+        self.learn_lineages(answer);
         let mailbox = answer.mailbox.clone().unwrap_or_default();
         let place = read_place(&mailbox.mailbox_id, mailbox.database_id)?;
         if !answer.active_endpoint.is_empty() {

@@ -46,17 +46,21 @@ impl LineageMemory {
         }
     }
 
-    /// Follows a chain if it goes on from the newest lineage known. A malformed one is ignored.
-    pub(crate) fn learn(&self, links: &[LineageLink]) {
+    /// Follows a chain if it goes on from the newest lineage known. A malformed one is ignored. Returns whether
+    /// the newest lineage has been replaced.
+    pub(crate) fn learn(&self, links: &[LineageLink]) -> bool {
         let mut known = self.0.lock().expect("nobody panics while holding it");
-        let Some((chain, rejected)) = read(links) else { return };
+        let Some((chain, rejected)) = read(links) else { return false };
         let goes_on = match known.last() {
             None => true,
             Some(newest) => chain.contains(newest) || rejected.contains(&newest.activation),
         };
-        if goes_on && !chain.is_empty() {
-            *known = chain;
+        if !goes_on || chain.is_empty() {
+            return false;
         }
+        let is_replaced = !known.is_empty() && known.last() != chain.last();
+        *known = chain;
+        is_replaced
     }
 }
 

@@ -96,6 +96,10 @@ impl Places {
         places.insert(name.clone(), place);
     }
 
+    pub(crate) fn clear(&self) {
+        self.0.lock().expect("nobody panics while holding it").clear();
+    }
+
     pub(crate) fn forget(&self, name: &MailboxName) {
         self.0.lock().expect("nobody panics while holding it").remove(name);
     }

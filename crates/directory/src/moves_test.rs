@@ -15,7 +15,11 @@ struct Directory(State);
 
 impl Directory {
     fn run(&mut self, order: Order) -> Outcome {
-        let command = Command { at_ms: 1, stamp: None, order: Some(order) };
+        self.run_with(None, order)
+    }
+
+    fn run_with(&mut self, stamp: Option<dag_types::Stamp>, order: Order) -> Outcome {
+        let command = Command { at_ms: 1, stamp, order: Some(order) };
         let applied = apply(&self.0, LogId::default(), &command).unwrap();
         self.0.write_step(recorded::Machine::Directory, LogId::default(), &command, applied.writes);
         self.0.check_digest();
@@ -163,12 +167,13 @@ fn a_mailbox_whose_database_is_lost_comes_from_a_snapshot_although_it_was_moving
 #[test]
 fn rows_are_a_stray_unless_the_directory_or_a_move_accounts_for_them() {
     let (lost, now) = (Generation(1), Generation(2));
-    let placed = |directory: &Directory, database, move_id, sealed_by| {
+    let placed = |directory: &Directory, database, move_id, sealed_by: Option<u64>| {
         let rows = (DatabaseId(database), MailboxId([1; 16]));
-        placement(&directory.0, now, rows, MoveMarks { move_id, sealed_by }).unwrap()
+        let (attempt, is_sealed) = (sealed_by.unwrap_or(move_id), sealed_by.is_some());
+        placement(&directory.0, now, rows, MoveMarks { move_id, attempt, is_sealed }).unwrap()
     };
     let (forgotten, stray) = (lost.move_number(5), Placement::Stray(DatabaseId(16)));
-    assert_eq!(placed(&Directory::default(), 17, forgotten, None), Placement::Unlisted);
+    assert_eq!(placed(&Directory::default(), 17, forgotten, None), Placement::Settled);
     let mut directory = with_ann();
     assert_eq!(placed(&directory, 16, 0, None), Placement::Settled);
     assert_eq!(placed(&directory, 16, 0, Some(forgotten)), Placement::Sealed);
@@ -185,4 +190,18 @@ fn rows_are_a_stray_unless_the_directory_or_a_move_accounts_for_them() {
     assert_eq!(placed(&directory, 17, now.move_number(5), None), Placement::Settled);
     directory.run(relocate(now.move_number(6)));
     assert_eq!(placed(&directory, 16, 0, Some(now.move_number(1))), Placement::Settled);
+}
+
+#[test]
+fn the_rows_of_a_purged_mailbox_are_left_to_a_restore_unless_a_forgotten_move_brought_them() {
+    let mut directory = with_ann();
+    directory.run(Order::Retire(Retire { mailbox: ann(), kept_until_ms: 9, ..Retire::default() }));
+    let stamp = Some(dag_types::Stamp { era: 1, ms: 2 });
+    directory.run_with(stamp, Order::Forget(crate::Forget { mailbox: ann() }));
+    let placed = [0, Generation(1).move_number(5), Generation(2).move_number(5)].map(|attempt| {
+        let (rows, marks) =
+            ((DatabaseId(17), MailboxId([1; 16])), MoveMarks { attempt, ..MoveMarks::default() });
+        placement(&directory.0, Generation(2), rows, marks).unwrap()
+    });
+    assert_eq!(placed, [Placement::Settled, Placement::Purged, Placement::Settled]);
 }

@@ -37,7 +37,6 @@ use storage::state::gaps::GapView;
 use self::entries::OldDirectory;
 use self::mail::OldCopy;
 use self::progress::{MergeError, Progress, damaged_entry, report};
-use self::strays::Strays;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::node::Node;
 use crate::store::closed::CopyFolder;
@@ -69,25 +68,28 @@ impl Merges {
 
 /// Merges whenever the control log waits for it, until the node is stopped. Blocks its thread at times.
 pub async fn run(node: Arc<Node>) {
-    let (mut progress, mut strays) = (Progress::default(), Strays::default());
+    futures::future::join(run_rounds(&node), strays::run(&node)).await;
+}
+
+async fn run_rounds(node: &Arc<Node>) {
+    let mut progress = Progress::default();
     while node.pause(LOOK).await {
         let Some(state) = node.control() else { continue };
-        node.stopping.run_until_cancelled(strays.settle(&node, &state)).await;
         let Some(round) = state.pending_merge(node.id()) else {
             (progress, *node.merges.lock()) = (Progress::default(), None);
             continue;
         };
-        if !is_due(&node, &state) {
+        if !is_due(node, &state) {
             continue;
         }
-        progress.enter(&node, round);
-        match node.stopping.run_until_cancelled(merge_all(&node, &state, &mut progress)).await {
+        progress.enter(node, round);
+        match node.stopping.run_until_cancelled(merge_all(node, &state, &mut progress)).await {
             Some(true) => {
-                let (own, result) = (node.id().0, progress.end(&node));
+                let (own, result) = (node.id().0, progress.end(node));
                 *node.merges.lock() = Some(EndMerge { node: own, round, result });
             }
             _ => {
-                progress.save(&node);
+                progress.save(node);
                 node.pause(AGAIN).await;
             }
         }
@@ -193,11 +195,16 @@ fn has_open_entries(node: &Node) -> bool {
     })
 }
 
-fn old_copies(node: &Node, state: &ControlState) -> std::io::Result<Vec<CopyFolder>> {
+fn all_copies(node: &Node) -> std::io::Result<Vec<CopyFolder>> {
     let mut copies = Vec::new();
     for (database, folder) in node.store.folders()? {
         copies.extend(node.store.copies_in(database, &folder)?);
     }
+    Ok(copies)
+}
+
+fn old_copies(node: &Node, state: &ControlState) -> std::io::Result<Vec<CopyFolder>> {
+    let mut copies = all_copies(node)?;
     copies.retain(|copy| {
         copy.replica.0 < state.next_replica
             && state.awaits_copy(node.id(), copy.database, copy.generation)
@@ -242,16 +249,8 @@ async fn merge_copy(
     let rows: Arc<dyn StateRead> =
         if node.dag_version() >= DagVersion::GAPS { Arc::new(GapView(rows)) } else { rows };
     let (view, lost) = (View(&*rows), progress.lost.clone());
-    let old = OldCopy {
-        view,
-        database: copy.database,
-        copy: Some(copy),
-        fidelity,
-        node,
-        state,
-        anywhere,
-        lost,
-    };
+    let old =
+        OldCopy { view, database: copy.database, copy, fidelity, node, state, anywhere, lost };
     let mailboxes = old.compare().await?;
     let parted_ms = old.parted_ms(&mailboxes);
     let (mailboxes, others): (Vec<_>, Vec<_>) =

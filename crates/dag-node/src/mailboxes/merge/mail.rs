@@ -44,8 +44,7 @@ impl Compared {
 pub(super) struct OldCopy<'a> {
     pub view: View<'a>,
     pub database: DatabaseId,
-    /// None for an active copy.
-    pub copy: Option<&'a CopyFolder>,
+    pub copy: &'a CopyFolder,
     pub fidelity: Fidelity,
     pub node: &'a Node,
     pub state: &'a ControlState,
@@ -148,11 +147,7 @@ impl OldCopy<'_> {
         loop {
             *count = mailbox.count;
             let Some(operation) = mailbox.next(&self.view)? else { break };
-            let permitted = match self.copy {
-                Some(copy) => self.fidelity.permit(operation, copy.replica),
-                None => Some(operation),
-            };
-            let outcome = match permitted {
+            let outcome = match self.fidelity.permit(operation, self.copy.replica) {
                 Some(operation) => self.anywhere.merge_step(database, operation).await?,
                 None => Outcome::EmailMerged(EmailMerged::default()),
             };
@@ -278,7 +273,7 @@ impl OldCopy<'_> {
     /// Adds changes to the report, and tells where missing messages can be exported from.
     async fn report(&self, mut changes: Vec<UnmergedChange>) -> Result<(), Problem> {
         for change in changes.iter_mut().filter(|it| it.kind() == ChangeKind::MissingMessage) {
-            change.old_copy = self.copy.map(|copy| place(self.node, self.state, copy));
+            change.old_copy = Some(place(self.node, self.state, self.copy));
         }
         report(self.anywhere, &changes).await
     }

@@ -10,19 +10,19 @@ use std::time::Duration;
 use active_manager::control::ControlState;
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
-use directory::moves;
 use directory::strays::{self, MoveMarks, Placement};
+use directory::{Order, Place, PlacedMailbox, moves};
 use mailbox::Outcome;
 use mailbox::backup::state_of;
-use mailbox::command::{LeaveMailbox, SealMailbox, UndeleteMailbox};
+use mailbox::command::{DeleteMailbox, LeaveMailbox, SealMailbox, UndeleteMailbox, id_bytes};
 use mailbox::query::{self, MergeCount};
 use mailbox::salvage::Fidelity;
 use replication::Group;
 use tokio::time::Instant;
 
-use super::AGAIN;
 use super::mail::{Compared, OldCopy};
 use super::progress::MergeError;
+use super::{AGAIN, LOOK, all_copies};
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::follow::by;
 use crate::node::Node;
@@ -42,13 +42,20 @@ struct Search {
     pause: Duration,
 }
 
-/// The searches of the databases that are active on this node.
-#[derive(Default)]
-pub(super) struct Strays(BTreeMap<DatabaseId, Search>);
+/// Searches the databases that are active here, until the node is stopped.
+pub(super) async fn run(node: &Arc<Node>) {
+    let mut searches = Searches::default();
+    while node.pause(LOOK).await {
+        let Some(state) = node.control() else { continue };
+        node.stopping.run_until_cancelled(searches.repeat_due(node, &state)).await;
+    }
+}
 
-impl Strays {
-    /// Searches the databases that are due.
-    pub async fn settle(&mut self, node: &Arc<Node>, state: &ControlState) {
+#[derive(Default)]
+struct Searches(BTreeMap<DatabaseId, Search>);
+
+impl Searches {
+    async fn repeat_due(&mut self, node: &Arc<Node>, state: &ControlState) {
         let generation = state.directory_generation();
         if generation == Generation::FIRST || state.dag.version() < DagVersion::PROPERTIES {
             return;
@@ -119,14 +126,19 @@ impl Database<'_> {
             for id in page.items.iter().map(|mailbox| mailbox.id) {
                 let record = query::mailbox_record(&View(&*view), id)?;
                 let Some(record) = record.filter(|it| state_of(it).is_complete()) else { continue };
-                let sealed_by = (record.moving_to != 0).then_some(record.sealed_by);
-                let marks = MoveMarks { move_id: record.move_id, sealed_by };
+                let (attempt, is_sealed) = (record.sealed_by, record.moving_to != 0);
+                let marks = MoveMarks { move_id: record.move_id, attempt, is_sealed };
                 let placed =
                     strays::placement(&View(&*directory), generation, (self.id(), id), marks);
                 let settled = match placed? {
-                    Placement::Settled | Placement::Unlisted => continue,
+                    Placement::Settled => continue,
+                    Placement::Purged if record.deleted_ms.is_some() => continue,
+                    Placement::Purged => self.delete(id, attempt).await,
                     Placement::Sealed => self.open(id, generation).await,
-                    Placement::Stray(home) => self.merge(id, home, record.sealed_by).await,
+                    Placement::Stray(home) if attempt != 0 && self.state.was_removed(home) => {
+                        self.list_here(id, home).await
+                    }
+                    Placement::Stray(home) => self.merge_and_leave(id, home, attempt).await,
                 };
                 result = result.and(settled);
             }
@@ -144,8 +156,37 @@ impl Database<'_> {
         Ok(())
     }
 
+    /// The merge finds no mailbox, and reports the mail as missing. It can be exported for as long as the rows are kept.
+    async fn delete(&self, id: MailboxId, attempt: u64) -> Result<(), MergeError> {
+        self.merge(id).await?;
+        self.change(SealMailbox { attempt, ..SealMailbox::new(id, 0) }).await?;
+        self.change(DeleteMailbox { despite_hold: true, ..DeleteMailbox::new(id) }).await?;
+        tracing::warn!(db = %self.id(), "deleted the stray of a purged mailbox");
+        Ok(())
+    }
+
+    /// The source was removed after the move, so the stray is all that is left of the mailbox.
+    async fn list_here(&self, id: MailboxId, removed: DatabaseId) -> Result<(), MergeError> {
+        let Some(entry) = self.anywhere.locate(id, by()).await? else { return Ok(()) };
+        let placed = PlacedMailbox {
+            mailbox: id_bytes(id),
+            addresses: entry.addresses,
+            from: removed.0,
+            deleted_until_ms: entry.deleted_until_ms,
+        };
+        let order = Order::Place(Place { database: self.id().0, mailboxes: vec![placed] });
+        self.anywhere.directory(order, by()).await?;
+        tracing::info!(db = %self.id(), "listed a stray whose former database was removed");
+        Ok(self.anywhere.follow(id).await?)
+    }
+
     /// The seal carries the stray's own attempt, so it is rejected if the mailbox has moved here since the search.
-    async fn merge(&self, id: MailboxId, home: DatabaseId, attempt: u64) -> Result<(), MergeError> {
+    async fn merge_and_leave(
+        &self,
+        id: MailboxId,
+        home: DatabaseId,
+        attempt: u64,
+    ) -> Result<(), MergeError> {
         // A restore from the backup puts a mailbox into its target while it is listed in a lost or a holding database.
         if self.node.is_holding(home) || self.node.is_interrupted(home) {
             return Err(status::not_active(home, None).into());
@@ -156,11 +197,27 @@ impl Database<'_> {
         if self.group.status().applied.is_none_or(|at| at.index < sealed) {
             return Err(status::not_active(self.id(), None).into());
         }
+        let count = self.merge(id).await?;
+        if count.missing > 0 {
+            let why = format!("{} of its messages could not be stored", count.missing);
+            return Err(MergeError::Unreadable(why));
+        }
+        self.change(LeaveMailbox::new(id)).await?;
+        tracing::info!(db = %self.id(), messages = count.messages, "merged a stray mailbox");
+        Ok(())
+    }
+
+    async fn merge(&self, id: MailboxId) -> Result<MergeCount, MergeError> {
+        let copies = all_copies(self.node).map_err(|it| MergeError::Unreadable(it.to_string()))?;
+        let copy = copies
+            .into_iter()
+            .find(|it| (it.database, it.replica) == (self.id(), self.group.spec().replica));
+        let copy = copy.ok_or_else(|| status::not_active(self.id(), None))?;
         let rows = self.group.view();
         let old = OldCopy {
             view: View(&*rows),
             database: self.id(),
-            copy: None,
+            copy: &copy,
             fidelity: Fidelity::Whole,
             node: self.node,
             state: self.state,
@@ -169,13 +226,7 @@ impl Database<'_> {
         };
         let mut count = MergeCount::default();
         old.merge(Compared::stray(&old.view, id)?, Some(0), &mut count).await?;
-        if count.missing > 0 {
-            let why = format!("{} of its messages could not be stored", count.missing);
-            return Err(MergeError::Unreadable(why));
-        }
-        self.change(LeaveMailbox::new(id)).await?;
-        tracing::info!(db = %self.id(), messages = count.messages, "merged a stray mailbox");
-        Ok(())
+        Ok(count)
     }
 
     /// Returns the index of the entry. A rejection is a problem.

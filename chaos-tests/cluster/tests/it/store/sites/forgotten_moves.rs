@@ -14,13 +14,16 @@ use crate::store::mailboxes::remove_when_empty;
 use crate::store::sent::insist;
 
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Each mailbox with its source and its target. Only alpha has the databases `A1` and `A2`.
-const MOVES: [(&str, &str, &str); 4] = [
+/// Each mailbox with its source and its target. Only alpha has the databases `A1` to `A3`.
+const MOVES: [(&str, &str, &str); 5] = [
     ("to-alpha@example.org", "DB1", "A2"),
     ("repeated@example.org", "DB1", "A1"),
     ("within-alpha@example.org", "A1", "A2"),
     ("from-alpha@example.org", "A1", "DB1"),
+    ("source-removed@example.org", "A3", "A1"),
 ];
+/// Alpha moves it to `A1` and puts it on hold. Beta purges it, and gives its address to a new mailbox.
+const PURGED: (&str, &str, &str) = ("purged@example.org", "DB1", "A1");
 
 /// The subject's length identifies the message.
 async fn deliver(mail: &Client, address: &str, length: usize) -> anyhow::Result<u32> {
@@ -58,9 +61,9 @@ fn wait_until_listed(cluster: &ScratchCluster, address: &str, db: &str) -> anyho
 async fn mail_that_arrived_after_a_forgotten_move_is_merged() -> anyhow::Result<()> {
     let mut cluster = Scratch::shape("two-site-witness").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
-    cluster.dagctl(["db", "create", "A1", "A2", "--copies", "a1,a2"])?;
+    cluster.dagctl(["db", "create", "A1", "A2", "A3", "--copies", "a1,a2"])?;
     let mail = client(&cluster, PATIENCE)?;
-    for (address, source, _) in MOVES {
+    for (address, source, _) in MOVES.into_iter().chain([PURGED]) {
         insist(&cluster, &format!("mailbox create {address} --db {source}"))?;
         deliver(&mail, address, 1).await?;
     }
@@ -69,11 +72,13 @@ async fn mail_that_arrived_after_a_forgotten_move_is_merged() -> anyhow::Result<
 
     cluster.kill_all(&BETA.names())?;
     let mut lost_uid = 0;
-    for (address, _, target) in MOVES {
+    for (address, _, target) in MOVES.into_iter().chain([PURGED]) {
         insist(&cluster, &format!("mailbox move {address} --to {target} --no-wait"))?;
         wait_until_listed(&cluster, address, target)?;
         lost_uid = deliver(&mail, address, 2).await?;
     }
+    insist(&cluster, &format!("mailbox set-quota {} --hold true", PURGED.0))?;
+    remove_when_empty(&cluster, "A3").await?;
     cluster.kill_all(&ALPHA.names())?;
     cluster.restart(&BETA.names()).await?;
     // The exit code reports that beta has no copy of two databases.
@@ -82,10 +87,17 @@ async fn mail_that_arrived_after_a_forgotten_move_is_merged() -> anyhow::Result<
     for (address, ..) in &MOVES[..2] {
         deliver(&mail, address, 3).await?;
     }
-    let repeat = format!("mailbox move {} --to A1 --no-wait", MOVES[1].0);
-    cluster.dagctl(BETA.command(&cluster, &repeat)?.split_whitespace())?;
+    for command in [
+        format!("mailbox move {} --to A1 --no-wait", MOVES[1].0),
+        format!("mailbox delete {}", PURGED.0),
+        format!("mailbox purge {} --apply", PURGED.0),
+        format!("mailbox create {} --db DB1", PURGED.0),
+    ] {
+        cluster.dagctl(BETA.command(&cluster, &command)?.split_whitespace())?;
+    }
 
     cluster.restart(&ALPHA.names()).await?;
+    deliver(&mail, PURGED.0, 3).await?;
     wait_until_listed(&cluster, MOVES[1].0, "A1")?;
     for (address, ..) in &MOVES[2..] {
         ensure!(deliver(&mail, address, 3).await? > lost_uid, "{address} has reused a UID");
@@ -93,5 +105,11 @@ async fn mail_that_arrived_after_a_forgotten_move_is_merged() -> anyhow::Result<
     for (address, ..) in MOVES {
         expect_messages(&mail, address, &[1, 2, 3]).await?;
     }
+    expect_messages(&mail, PURGED.0, &[3]).await?;
+    wait::until(PATIENCE, || {
+        let listed = ask::json(&cluster, "site unmerged")?.to_string();
+        let has_both = listed.contains("missing-message") && listed.contains("purged-hold");
+        wait::expect(has_both, || listed.clone())
+    })?;
     remove_when_empty(&cluster, "A2").await
 }
