@@ -16,6 +16,7 @@ use mailbox::Outcome;
 use mailbox::backup::state_of;
 use mailbox::command::{DeleteMailbox, LeaveMailbox, SealMailbox, UndeleteMailbox, id_bytes};
 use mailbox::query::{self, MergeCount};
+use mailbox::response::Presence;
 use mailbox::salvage::Fidelity;
 use replication::Group;
 use tokio::time::Instant;
@@ -165,18 +166,18 @@ impl Database<'_> {
         Ok(())
     }
 
-    /// The source was removed after the move, so the stray is all that is left of the mailbox.
-    async fn list_here(&self, id: MailboxId, removed: DatabaseId) -> Result<(), MergeError> {
+    /// The stray is all that is left of the mailbox. If its source creates an empty one meanwhile, that is a stray in turn.
+    async fn list_here(&self, id: MailboxId, source: DatabaseId) -> Result<(), MergeError> {
         let Some(entry) = self.anywhere.locate(id, by()).await? else { return Ok(()) };
         let placed = PlacedMailbox {
             mailbox: id_bytes(id),
             addresses: entry.addresses,
-            from: removed.0,
+            from: source.0,
             deleted_until_ms: entry.deleted_until_ms,
         };
         let order = Order::Place(Place { database: self.id().0, mailboxes: vec![placed] });
         self.anywhere.directory(order, by()).await?;
-        tracing::info!(db = %self.id(), "listed a stray whose former database was removed");
+        tracing::info!(db = %self.id(), "listed a stray that its former database does not have");
         Ok(self.anywhere.follow(id).await?)
     }
 
@@ -191,7 +192,10 @@ impl Database<'_> {
         if self.node.is_holding(home) || self.node.is_interrupted(home) {
             return Err(status::not_active(home, None).into());
         }
-        self.anywhere.history(home, id).await?;
+        // A source that was about to be removed cannot create the mailbox again.
+        if self.anywhere.history(home, id).await?.presence() == Presence::Absent && attempt != 0 {
+            return self.list_here(id, home).await;
+        }
         self.anywhere.mailbox(self.id(), UndeleteMailbox::new(id).into(), by()).await?;
         let sealed = self.change(SealMailbox { attempt, ..SealMailbox::new(id, home.0) }).await?;
         if self.group.status().applied.is_none_or(|at| at.index < sealed) {
