@@ -465,7 +465,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_recipient_that_is_deferred_becomes_the_sample() {
-        let client = Client::connect(["127.0.0.1:1"], Default::default()).unwrap();
+        let client = Client::connect(["http://127.0.0.1:1"], Default::default()).unwrap();
         let (outages, (monitor, _is_readable)) =
             (Outages::new(client, Gauge::default()), monitor());
         outages.monitors().insert(monitor.subject, monitor.clone());
