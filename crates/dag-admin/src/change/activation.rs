@@ -21,6 +21,8 @@ use crate::view::sites::Missing;
 
 /// Between two looks at sites that are not settled.
 const LOOK: Duration = Duration::from_millis(500);
+/// The check that fails only for a moment.
+const SETTLED: &str = "sites-settled";
 
 /// The plan or the result of an activation.
 #[derive(Debug, Serialize)]
@@ -259,7 +261,7 @@ pub async fn plan(
     let (end, mut told) = (Instant::now() + patience, false);
     loop {
         let answer = ask_plan(request(site, lost), admin).await?;
-        let unsure = answer.checks.iter().find(|it| it.name == "sites-settled" && !it.passed);
+        let unsure = answer.checks.iter().find(|it| it.name == SETTLED && !it.passed);
         let Some(unsure) = unsure.filter(|_| Instant::now() + LOOK < end) else {
             return Ok(answer);
         };
@@ -270,7 +272,7 @@ pub async fn plan(
     }
 }
 
-/// Starts the activation. It continues without the caller.
+/// Starts the activation. It continues without the caller. Like [`plan`], this waits for the sites to settle.
 pub async fn start(
     (site, lost): (&str, &[String]),
     approval: Approval,
@@ -279,7 +281,15 @@ pub async fn start(
     let Approval { token, request_id, reason } = approval;
     let request = ActivateSiteRequest { token, request_id, reason, ..request(site, lost) };
     let doing = format!("Cannot activate {site}.");
-    admin.change(&doing, ATTEMPT, &request, Client::activate_site).await
+    let end = Instant::now() + admin.patience();
+    loop {
+        match admin.change(&doing, ATTEMPT, &request, Client::activate_site).await {
+            Err(it) if it.check.as_deref() == Some(SETTLED) && Instant::now() + LOOK < end => {
+                tokio::time::sleep(LOOK).await;
+            }
+            answer => return answer,
+        }
+    }
 }
 
 /// The sites and nodes that an operator has to declare lost before this plan passes. A node of an earlier release
