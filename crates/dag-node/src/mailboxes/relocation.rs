@@ -172,7 +172,8 @@ impl<'a> Relocation<'a> {
                  move continues once that mail has been merged into the mailbox",
                 self.to
             );
-            return Err(Problem::new(Reason::CheckFailed, text).check("no-stray-mail"));
+            let problem = Problem::new(Reason::CheckFailed, text).check("no-stray-mail");
+            return Err(problem.next("dagctl site status"));
         }
         match &self.source {
             Source::Copy(group) => self.copy(group, moving.attempt).await?,
