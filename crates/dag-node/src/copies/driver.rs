@@ -40,7 +40,7 @@ use crate::cluster::gate::keeper::settle;
 use crate::cluster::outages::OutageLog;
 use crate::cluster::reports::{INTERVAL, PATIENCE, SEEDING, STALE};
 use crate::copies::retention::KnownPositions;
-use crate::copies::turned_back;
+use crate::copies::{seeds, turned_back};
 use crate::journal::{CopyOf, Event};
 use crate::node::{Member, Node, journal_opening};
 use crate::store::Opened;
@@ -452,7 +452,7 @@ impl Driver {
         while let Some((place, opened)) = opening.next().await {
             match opened {
                 Some(Ok(opened)) => self.replay_or_start(member, place, opened).await,
-                Some(Err(fault)) => self.not_opened(place, &fault),
+                Some(Err(fault)) => self.not_opened(place, &fault).await,
                 None => {}
             }
         }
@@ -580,7 +580,7 @@ impl Driver {
     }
 
     /// A passing reason is tried again; any other fault fails the copy for good.
-    fn not_opened(&mut self, place: CopyPlace, fault: &SeedFault) {
+    async fn not_opened(&mut self, place: CopyPlace, fault: &SeedFault) {
         let CopyPlace { database, generation, replica, .. } = place;
         if passes(fault) {
             tracing::warn!(db = %database, %replica, %fault, "failed to open a copy; retrying");
@@ -589,8 +589,18 @@ impl Driver {
         }
         // Until the control log is replayed, its state may name a copy that this node has already replaced.
         let is_behind = self.node.control().is_some() && self.node.control_state().is_err();
-        if is_behind && matches!(fault, SeedFault::Copy(OpenFault::Missing { .. })) {
-            return;
+        if matches!(fault, SeedFault::Copy(OpenFault::Missing { .. })) {
+            if is_behind {
+                return;
+            }
+            let node = self.node.clone();
+            match self.node.blocking(move || seeds::take_back(&node, database, replica)).await {
+                None | Some(Ok(true)) => return self.node.wake.notify_one(),
+                Some(Ok(false)) => {}
+                Some(Err(error)) => {
+                    tracing::warn!(db = %database, %error, "failed to take a copy from the trash");
+                }
+            }
         }
         self.fail(database, generation, replica, &fault.to_string());
     }

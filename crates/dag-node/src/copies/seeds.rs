@@ -30,8 +30,8 @@ use seeding::source::Source;
 use seeding::target::Way;
 use tokio::time::Instant;
 
-pub(super) use house::discard_unused;
 pub use house::keep_house;
+pub(super) use house::{discard_unused, take_back};
 pub(super) use strays::{Folder, parse as parse_folder};
 
 /// Where checkpoints lie below a database's folder.

@@ -65,9 +65,11 @@ async fn move_under_fire(
 
 /// The rows of what moved away stay until a copy in each site has them elsewhere.
 pub async fn remove_when_empty(cluster: &ScratchCluster, database: &str) -> anyhow::Result<()> {
-    wait::until(CALM, || {
-        wait::expect(cluster.try_dagctl(["db", "remove", database])?.status.success(), || {
-            format!("{database} is never empty")
+    // A mailbox that has left is swept once a minute, and can miss a sweep while expiry lags after a restart.
+    wait::until(3 * CALM, || {
+        let output = cluster.try_dagctl(["db", "remove", database])?;
+        wait::expect(output.status.success(), || {
+            format!("{database} is never empty: {}", String::from_utf8_lossy(&output.stderr))
         })
     })?;
     Ok(())

@@ -2,6 +2,7 @@
 //! the trash, seeds that nobody wants and checkpoints that nobody reads are removed, the trash is
 //! emptied when its time has come.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,6 +87,35 @@ pub fn discard_unused(node: &Node, database: DatabaseId, folder: &Path) -> Resul
     }
     node.seeds.close_source(database);
     remove(node, &folder.join(CHECKPOINTS))
+}
+
+/// Returns a copy from the trash that the control log names again, as after an activation that has undone the removal
+/// of its database. That is the same as if this node had never heard of the removal. A copy that has a successor on
+/// this node stays in the trash, because it lacks what the successor has received.
+pub fn take_back(node: &Node, database: DatabaseId, replica: ReplicaId) -> io::Result<bool> {
+    let _turn = node.seeds.housekeeping.lock().expect(UNPOISONED);
+    let (store, mut copies) = (&node.store, Vec::new());
+    for (_, folder) in store.folders()?.into_iter().filter(|(id, _)| *id == database) {
+        for within in [folder.join(trash::TRASH), folder] {
+            if store.disk.exists(&within)? {
+                copies.extend(store.copies_in(database, &within)?);
+            }
+        }
+    }
+    let newest = copies.into_iter().max();
+    let Some(copy) = newest.filter(|it| it.replica == replica && it.within.ends_with(trash::TRASH))
+    else {
+        return Ok(false);
+    };
+    let mut folder = copy.within.clone();
+    folder.pop();
+    let identity = store.root.copy_identity(database, copy.generation, replica);
+    let path = |within: &Path| install::copy_folder(&store.place_in(within.into()), &identity);
+    store.disk.rename(&path(&copy.within), &path(&folder))?;
+    store.disk.sync_dir(&folder)?;
+    store.disk.sync_dir(&copy.within)?;
+    tracing::info!(db = %database, %replica, "took the copy back from the trash");
+    Ok(true)
 }
 
 fn discard_strays(

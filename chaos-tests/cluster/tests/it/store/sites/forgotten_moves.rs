@@ -59,7 +59,23 @@ fn wait_until_listed(cluster: &ScratchCluster, address: &str, db: &str) -> anyho
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mail_that_arrived_after_a_forgotten_move_is_merged() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("two-site-witness").formed().await?;
+    forget_moves("two-site-witness").await.map(drop)
+}
+
+/// Without a witness, beta has not heard of the removal of `A3` either.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_whose_removal_is_forgotten_returns_from_the_trash() -> anyhow::Result<()> {
+    let cluster = forget_moves("two-site").await?;
+    wait::until(PATIENCE, || {
+        let line = BETA.wait_until(&cluster, ALPHA, "serves")?;
+        let is_merged = line["merged"]["pending"].as_array().is_none_or(Vec::is_empty);
+        wait::expect(is_merged, || format!("alpha is not merged: {line:#}"))
+    })?;
+    remove_when_empty(&cluster, "A3").await
+}
+
+async fn forget_moves(shape: &str) -> anyhow::Result<ScratchCluster> {
+    let mut cluster = Scratch::shape(shape).formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     cluster.dagctl(["db", "create", "A1", "A2", "A3", "--copies", "a1,a2"])?;
     let mail = client(&cluster, PATIENCE)?;
@@ -79,6 +95,14 @@ async fn mail_that_arrived_after_a_forgotten_move_is_merged() -> anyhow::Result<
     }
     insist(&cluster, &format!("mailbox set-quota {} --hold true", PURGED.0))?;
     remove_when_empty(&cluster, "A3").await?;
+    for node in ALPHA.nodes {
+        let copies = cluster.node(node)?.folder.join("copies");
+        wait::until(PATIENCE, || {
+            let mut folders = std::fs::read_dir(&copies)?.flatten();
+            let has_trash = folders.any(|it| it.path().join("trash").exists());
+            wait::expect(has_trash, || format!("{node} has not discarded its copy of A3"))
+        })?;
+    }
     cluster.kill_all(&ALPHA.names())?;
     cluster.restart(&BETA.names()).await?;
     // The exit code reports that beta has no copy of two databases.
@@ -111,5 +135,6 @@ async fn mail_that_arrived_after_a_forgotten_move_is_merged() -> anyhow::Result<
         let has_both = listed.contains("missing-message") && listed.contains("purged-hold");
         wait::expect(has_both, || listed.clone())
     })?;
-    remove_when_empty(&cluster, "A2").await
+    remove_when_empty(&cluster, "A2").await?;
+    Ok(cluster)
 }
