@@ -28,6 +28,7 @@ pub mod parsed;
 pub mod paths;
 pub mod readable;
 pub mod salvage;
+pub(crate) mod strays;
 pub mod summary;
 pub mod watchers;
 

@@ -17,7 +17,6 @@ pub mod giver;
 mod house;
 mod old;
 pub mod old_copies;
-mod strays;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -32,7 +31,6 @@ use tokio::time::Instant;
 
 pub use house::keep_house;
 pub(super) use house::{discard_unused, take_back};
-pub(super) use strays::{Folder, parse as parse_folder};
 
 /// Where checkpoints lie below a database's folder.
 const CHECKPOINTS: &str = "seed-source";

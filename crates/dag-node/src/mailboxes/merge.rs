@@ -37,11 +37,13 @@ use storage::state::gaps::GapView;
 use self::entries::OldDirectory;
 use self::mail::OldCopy;
 use self::progress::{MergeError, Progress, damaged_entry, report};
+use crate::cluster::reports::STALE;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::node::Node;
 use crate::store::closed::CopyFolder;
 use crate::store::machine::{ReadFault, View};
 use crate::store::readable::ReadFailure;
+use crate::store::strays::{is_stray, may_be_ahead};
 
 const LOOK: Duration = Duration::from_secs(1);
 /// After an attempt that did not get through.
@@ -160,6 +162,7 @@ async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progre
         progress.done.insert(copy.clone());
     }
     copies.iter().all(|copy| progress.done.contains(copy))
+        && !has_forgotten_copy(node, state)
         && report_rest(&Anywhere::new(node.clone()), state, progress)
             .await
             .inspect_err(|problem| {
@@ -169,6 +172,18 @@ async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progre
                 );
             })
             .is_ok()
+}
+
+/// Whether a copy that the control log does not name may be ahead of those that it names. The merge stays pending, so
+/// that a reform of the database makes that copy an old one.
+fn has_forgotten_copy(node: &Node, state: &ControlState) -> bool {
+    let Ok(copies) = all_copies(node) else { return true };
+    let reports = node.cluster_reports(STALE);
+    copies.iter().any(|copy| {
+        copy.database != DatabaseId::CONTROL
+            && is_stray(node.id(), state, copy.database, copy.replica)
+            && may_be_ahead(state, &reports, copy.database, copy.generation)
+    })
 }
 
 /// Lists what concerns no single mailbox.

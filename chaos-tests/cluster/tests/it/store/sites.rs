@@ -1,6 +1,7 @@
 //! A site that is lost for good, or only seems to be, with a witness and without:
 //! `docs/runbooks/active-site-lost.md`.
 
+mod forgotten_copies;
 mod forgotten_moves;
 mod identity;
 mod old_copies;

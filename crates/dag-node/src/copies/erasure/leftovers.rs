@@ -7,8 +7,9 @@ use seeding::snapshot::Shelf;
 use seeding::{SeedFault, relocate, trash};
 
 use super::Subject;
-use crate::copies::seeds::{self, Folder};
+use crate::copies::seeds;
 use crate::node::Node;
+use crate::store::strays::{self, Folder};
 
 pub(super) const SEED: &str = "a seed of this database is in progress; wait for it to end";
 
@@ -57,7 +58,7 @@ fn clear(node: &Node, database: DatabaseId, folder: &Path) -> Result<Option<Stri
     let open = node.member().ok().and_then(|member| member.registry.get(database));
     let open = open.map(|group| group.replica());
     for name in node.store.disk.list(folder).map_err(|error| unlisted(folder, &error))? {
-        match seeds::parse_folder(&name) {
+        match strays::parse(&name) {
             Some(Folder::Copy(_, replica)) if Some(replica) != open => {
                 let path = folder.join(name);
                 return Ok(Some(format!(

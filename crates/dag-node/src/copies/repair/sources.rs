@@ -23,10 +23,11 @@ use storage::copy_directory::{LOG, STATE};
 use storage::log::remains::LogRemains;
 use storage::state::{StateError, StateRead, applied};
 
-use crate::copies::seeds::{self, Folder};
+use crate::copies::seeds;
 use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::{ReadFault, machine};
+use crate::store::strays::{self, Folder};
 
 /// The time for one response, which has to carry a whole row over a thin link.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -238,7 +239,7 @@ fn closed_copies(node: &Node, database: DatabaseId, folder: &Path) -> io::Result
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             names => names?,
         };
-        let is_copy = |name: &PathBuf| matches!(seeds::parse_folder(name), Some(Folder::Copy(..)));
+        let is_copy = |name: &PathBuf| matches!(strays::parse(name), Some(Folder::Copy(..)));
         paths.extend(names.into_iter().filter(is_copy).map(|name| within.join(name)));
     }
     paths.retain(|path| node.store.path_of(database).as_ref() != Some(path));

@@ -12,10 +12,11 @@ use dag_types::{DatabaseId, Generation, Millis, ReplicaId};
 use seeding::source::Source;
 use seeding::{SeedFault, install, relocate, trash};
 
-use super::strays::{Folder, is_stray, parse};
 use super::{CHECKPOINTS, UNPOISONED, giver};
+use crate::cluster::reports::STALE;
 use crate::journal::{CopyOf, Event};
 use crate::node::Node;
+use crate::store::strays::{Folder, is_stray, may_be_ahead, parse};
 
 const ROUND: Duration = Duration::from_secs(2);
 /// Rounds between two looks at what only time makes useless.
@@ -63,7 +64,7 @@ fn round(node: &Node, slow: bool, before: Option<&Seen>) -> Option<Seen> {
     let folders = node.store.folders().unwrap_or_default();
     let mut clean = true;
     for (database, folder) in folders.into_iter().filter(|(id, _)| *id != DatabaseId::CONTROL) {
-        let mut tidied = discard_strays(node, &state, database, &folder);
+        let mut tidied = discard_strays(node, &state, database, &folder).map(|all| clean &= all);
         if (slow || node.is_witness()) && tidied.is_ok() {
             tidied = expire(node, &state, database, &folder);
         }
@@ -90,8 +91,8 @@ pub fn discard_unused(node: &Node, database: DatabaseId, folder: &Path) -> Resul
 }
 
 /// Returns a copy from the trash that the control log names again, as after an activation that has undone the removal
-/// of its database. That is the same as if this node had never heard of the removal. A copy that has a successor on
-/// this node stays in the trash, because it lacks what the successor has received.
+/// of the copy or its database. For its group, that is a member that was slow to hear of its removal. The copy stays in
+/// the trash if this node has one of a later generation, which its own group knows nothing of.
 pub fn take_back(node: &Node, database: DatabaseId, replica: ReplicaId) -> io::Result<bool> {
     let _turn = node.seeds.housekeeping.lock().expect(UNPOISONED);
     let (store, mut copies) = (&node.store, Vec::new());
@@ -102,9 +103,9 @@ pub fn take_back(node: &Node, database: DatabaseId, replica: ReplicaId) -> io::R
             }
         }
     }
-    let newest = copies.into_iter().max();
-    let Some(copy) = newest.filter(|it| it.replica == replica && it.within.ends_with(trash::TRASH))
-    else {
+    let newest = copies.iter().map(|it| it.generation).max();
+    copies.retain(|it| it.replica == replica && it.within.ends_with(trash::TRASH));
+    let Some(copy) = copies.pop().filter(|it| Some(it.generation) == newest) else {
         return Ok(false);
     };
     let mut folder = copy.within.clone();
@@ -118,12 +119,14 @@ pub fn take_back(node: &Node, database: DatabaseId, replica: ReplicaId) -> io::R
     Ok(true)
 }
 
+/// Returns false if a copy has to wait for its database to serve.
 fn discard_strays(
     node: &Node,
     state: &ControlState,
     database: DatabaseId,
     folder: &Path,
-) -> Result<(), SeedFault> {
+) -> Result<bool, SeedFault> {
+    let mut is_done = true;
     let place = node.store.place_in(folder.to_path_buf());
     let open = node.member().ok().and_then(|member| member.registry.get(database));
     let open = open.map(|group| group.replica());
@@ -136,6 +139,11 @@ fn discard_strays(
                     && (node.is_witness() || !state.is_fenced(database))
                     && !state.keeps_copy(node.id(), database, generation) =>
             {
+                let reports = node.cluster_reports(STALE);
+                if !node.is_witness() && may_be_ahead(state, &reports, database, generation) {
+                    is_done = false;
+                    continue;
+                }
                 let old = node.store.root.copy_identity(database, generation, replica);
                 install::retire(&place, &old, node.retention_start())?;
                 let copy = CopyOf::new(database, generation, replica);
@@ -158,7 +166,7 @@ fn discard_strays(
             _ => {}
         }
     }
-    Ok(())
+    Ok(is_done)
 }
 
 fn generation_of(state: &ControlState, database: DatabaseId) -> Generation {

@@ -26,7 +26,7 @@ const MOVES: [(&str, &str, &str); 5] = [
 const PURGED: (&str, &str, &str) = ("purged@example.org", "DB1", "A1");
 
 /// The subject's length identifies the message.
-async fn deliver(mail: &Client, address: &str, length: usize) -> anyhow::Result<u32> {
+pub(super) async fn deliver(mail: &Client, address: &str, length: usize) -> anyhow::Result<u32> {
     let (id, text) = (format!("{address}-{length}"), message(length));
     Ok(deliver_one(mail, &id, address, text).await?.result.uid)
 }
@@ -35,7 +35,11 @@ fn message(length: usize) -> String {
     format!("Subject: {}\r\n\r\n", "x".repeat(length))
 }
 
-async fn expect_messages(mail: &Client, address: &str, lengths: &[usize]) -> anyhow::Result<()> {
+pub(super) async fn expect_messages(
+    mail: &Client,
+    address: &str,
+    lengths: &[usize],
+) -> anyhow::Result<()> {
     let wanted: Vec<_> = lengths.iter().map(|it| message(*it).len() as u64).collect();
     let end = tokio::time::Instant::now() + PATIENCE;
     loop {
@@ -54,6 +58,20 @@ fn wait_until_listed(cluster: &ScratchCluster, address: &str, db: &str) -> anyho
     wait::until(PATIENCE, || {
         let list = ask::json(cluster, &format!("mailbox list --db {db}"))?;
         wait::expect(list.to_string().contains(address), || format!("{address} is not in {db}"))
+    })
+}
+
+/// Waits until the node has a trash in this many databases.
+pub(super) fn wait_until_discarded(
+    cluster: &ScratchCluster,
+    node: &str,
+    databases: usize,
+) -> anyhow::Result<()> {
+    let copies = cluster.node(node)?.folder.join("copies");
+    wait::until(PATIENCE, || {
+        let folders = std::fs::read_dir(&copies)?.flatten();
+        let found = folders.filter(|it| it.path().join("trash").exists()).count();
+        wait::expect(found >= databases, || format!("{node} has discarded {found} copies"))
     })
 }
 
@@ -95,14 +113,7 @@ async fn forget_moves(shape: &str) -> anyhow::Result<ScratchCluster> {
     }
     insist(&cluster, &format!("mailbox set-quota {} --hold true", PURGED.0))?;
     remove_when_empty(&cluster, "A3").await?;
-    for node in ALPHA.nodes {
-        let copies = cluster.node(node)?.folder.join("copies");
-        wait::until(PATIENCE, || {
-            let mut folders = std::fs::read_dir(&copies)?.flatten();
-            let has_trash = folders.any(|it| it.path().join("trash").exists());
-            wait::expect(has_trash, || format!("{node} has not discarded its copy of A3"))
-        })?;
-    }
+    ALPHA.nodes.iter().try_for_each(|node| wait_until_discarded(&cluster, node, 1))?;
     cluster.kill_all(&ALPHA.names())?;
     cluster.restart(&BETA.names()).await?;
     // The exit code reports that beta has no copy of two databases.

@@ -1,9 +1,10 @@
-//! Which folders of copies and seeds are of no use any more. Pure, by their names and the control log.
+//! Which folders of copies and seeds are of no use any more. Pure, by their names, the control log and reports.
 
 use std::path::Path;
 
 use active_manager::control::{ControlState, SeedPhase};
-use dag_types::{DatabaseId, Generation, NodeId, ReplicaId};
+use active_manager::report::Reports;
+use dag_types::{CopyStatus, DatabaseId, Generation, NodeId, ReplicaId};
 
 use crate::store::closed::copy_named;
 
@@ -45,6 +46,23 @@ pub fn is_stray(
             || (seed.phase() == SeedPhase::Joining && seed.replaces == replica.0)
     });
     own != Some(replica) && !kept && given_out
+}
+
+/// Whether a stray copy may have mail that the copies in the control log lack. An activation can make that log forget
+/// the copies that the lost site has added. Once a copy that it names is active, that one has everything that its
+/// generation has committed. If the database is reformed instead, the stray is an old copy, and is merged.
+pub fn may_be_ahead(
+    state: &ControlState,
+    reports: &Reports,
+    database: DatabaseId,
+    generation: Generation,
+) -> bool {
+    state.database(database).filter(|it| it.generation() == generation).is_some_and(|record| {
+        !record.replicas.iter().any(|named| {
+            let report = reports.copy(database, named.node());
+            report.is_some_and(|it| it.replica == named.id() && it.status == CopyStatus::Mounted)
+        })
+    })
 }
 
 #[cfg(test)]
