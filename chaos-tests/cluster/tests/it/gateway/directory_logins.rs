@@ -55,7 +55,10 @@ fn expect_end(mut session: Wire) -> anyhow::Result<()> {
 
 fn expect_open(mut session: Wire) -> anyhow::Result<()> {
     session.send("DONE")?;
-    let line = session.line()?;
+    let mut line = session.line()?;
+    while line.starts_with("* OK still here") {
+        line = session.line()?;
+    }
     ensure!(line.starts_with("t OK"), "{line}");
     Ok(())
 }
