@@ -163,6 +163,7 @@ fn answer<V: MailboxView>(
                 && operation.effect() == Effect::ChangesProperties
             {
                 stamps::write(transaction, mailbox)?;
+                stamps::confirm(transaction, mailbox, operation)?;
             }
             if transaction.teaches {
                 outbox::teach(transaction, operation, &outcome)?;

@@ -5,8 +5,9 @@ use alloc::string::{String, ToString};
 
 use dag_types::MailboxId;
 
-use super::{live_folder, live_mailbox, next_modseq, parse_mailbox_id};
+use super::{live_folder, live_mailbox, next_modseq, parse_mailbox_id, stamps};
 use crate::command::{FlagAction, Operation, SetRights};
+use crate::properties::Property;
 use crate::records::{FolderProfile, FolderRecord, MailboxRecord, RightsEntry, RightsTable};
 use crate::response::{FolderUpdated, Reason, Rejection};
 use crate::transaction::{Stop, Transaction};
@@ -185,10 +186,13 @@ pub(super) fn set_rights<V: MailboxView>(
     limits::RIGHTS_PER_FOLDER.check(new.entries.len())?;
     let profile_key = keys::folder_profile(mailbox_id, command.folder);
     let mut profile = transaction.need::<FolderProfile>(&profile_key)?;
-    if new == old.clone().unwrap_or_default() {
+    let is_same = new == old.clone().unwrap_or_default();
+    let right = (command.folder, Property::Right, keys::hash_id(&command.identifier));
+    if is_same && !stamps::awaits_confirmation(transaction, mailbox_id, right)? {
         return Ok(FolderUpdated { modseq: modseq_of(&profile, &folder) });
     }
     match old {
+        _ if is_same => {}
         Some(_) if new.entries.is_empty() => transaction.remove(&key),
         Some(_) => transaction.update(&key, &new),
         None => transaction.insert(key, &new),

@@ -7,12 +7,13 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::{MailboxId, Stamp};
 
+use crate::command::{Operation, PROPERTIES_MERGE, ScriptChange};
 use crate::keys::{self, IdHash, Table};
-use crate::limits;
-use crate::properties::{self, OF_MAILBOX, Property, UNNAMED, Values};
+use crate::properties::{self, OF_MAILBOX, Property, UNNAMED, Value, Values};
 use crate::records::{FolderProfile, MailboxRecord, Marker, PropertyRecord, RightsTable};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
+use crate::{limits, lost_numbers};
 
 type Result<T, V> = core::result::Result<T, Stop<<V as MailboxView>::Error>>;
 
@@ -53,6 +54,48 @@ pub(super) fn write<V: MailboxView>(
         }
     }
     Ok(())
+}
+
+/// Whether nothing has set a property since the mailbox last lost changes. The lost site may have another value, so a
+/// command that only confirms the present one must count as a change, or the merge would overrule it.
+pub(super) fn awaits_confirmation<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    id: MailboxId,
+    (folder, kind, name): (u32, Property, IdHash),
+) -> Result<bool, V> {
+    if transaction.version < PROPERTIES_MERGE {
+        return Ok(false);
+    }
+    let Some((key, lost)) = lost_numbers::of_mailbox(transaction, id)?.pop() else {
+        return Ok(false);
+    };
+    let record = transaction.get::<PropertyRecord>(&keys::property(id, folder, kind, &name))?;
+    Ok(record.is_none_or(|it| it.modseq <= keys::last_u64(&key).max(lost.replayed_through)))
+}
+
+/// Follows [`write`], and stamps a right or the active script if it still [awaits confirmation](awaits_confirmation).
+pub(super) fn confirm<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    id: MailboxId,
+    operation: &Operation,
+) -> Result<(), V> {
+    let property @ (folder, kind, name) = match operation {
+        Operation::SetRights(set) => (set.folder, Property::Right, keys::hash_id(&set.identifier)),
+        Operation::ChangeScript(it) if it.activates || it.change() == ScriptChange::Activate => {
+            (OF_MAILBOX, Property::ActiveScript, UNNAMED)
+        }
+        _ => return Ok(()),
+    };
+    if !awaits_confirmation(transaction, id, property)? {
+        return Ok(());
+    }
+    let modseq = transaction.need::<MailboxRecord>(&keys::mailbox(id))?.highest_modseq;
+    let mut group = Group { transaction, id, folder, modseq };
+    if folder == OF_MAILBOX {
+        return group.stamp(kind, &name).map(drop);
+    }
+    let confirmed = Values::from([((kind, name), Value::default())]);
+    group.stamp_changes([Values::new(), confirmed], [modseq; 2])
 }
 
 /// The properties of a mailbox or of one of its folders.

@@ -229,6 +229,25 @@ fn a_merge_queues_the_redirect_of_a_message_that_was_restored_meanwhile() {
 }
 
 #[test]
+fn the_later_choice_of_a_script_wins_even_if_it_changed_nothing() {
+    use ScriptChange::{Activate, Save};
+    for chosen in ["rules", ""] {
+        let (mut dallas, _) = parted();
+        act(&mut dallas, script(Save, "rules", "keep;"));
+        act(&mut dallas, script(Activate, chosen, ""));
+        let mut serving = dallas.clone();
+        crate::lost_numbers::lose(&mut serving, 7);
+        act(&mut dallas, script(Save, "away", "new"));
+        act(&mut dallas, script(Activate, "away", ""));
+        serving.now_ms = dallas.now_ms + 500;
+        act(&mut serving, script(Activate, chosen, ""));
+        merge_by(&dallas, &mut serving, COMMAND_VERSION);
+        let active = query::active_script(&serving.view, id(ANNA)).unwrap();
+        assert_eq!(active.unwrap_or_default(), chosen);
+    }
+}
+
+#[test]
 fn a_merge_keeps_the_losing_edit_of_a_script() {
     use ScriptChange::{Activate, Save};
     let (mut dallas, mut serving) = parted();

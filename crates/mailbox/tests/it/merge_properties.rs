@@ -1,5 +1,7 @@
 //! The merge carries settings, rights, names and subscriptions. Nothing widens, and no hold lapses.
 
+use std::collections::BTreeSet;
+
 use dag_types::Millis;
 use mailbox::command::{
     CommonPast, CreateMailbox, DeleteFolder, DeleteMailbox, FlagAction, PROPERTIES_MERGE,
@@ -211,6 +213,24 @@ fn rights_that_both_sites_changed_end_no_wider_than_either() {
     act(&mut serving, grant(ARCHIVE, "carl", "lr"));
     assert_eq!(merge(&dallas, &mut serving).len(), 2);
     assert_eq!(folders(&serving, ANNA)[0], "/Archive -eve=rs bob=l carl=lr");
+}
+
+#[test]
+fn a_withdrawal_counts_even_if_only_the_lost_site_had_granted_the_right() {
+    let (mut dallas, mut serving) = parted_after(vec![grant(ARCHIVE, "bob", "l").into()]);
+    for who in ["bob", "carl", "dan"] {
+        act(&mut dallas, grant(ARCHIVE, who, "lr"));
+    }
+    act(&mut dallas, create_folder(ANNA, ARCHIVE, "2027"));
+    act(&mut serving, grant(ARCHIVE, "bob", "l"));
+    act(&mut serving, grant(ARCHIVE, "dan", ""));
+    let modseq = serving.mailbox(ANNA).highest_modseq;
+    act(&mut serving, grant(ARCHIVE, "dan", ""));
+    assert_eq!(serving.mailbox(ANNA).highest_modseq, modseq, "a repetition changes nothing");
+    let unmerged = merge(&dallas, &mut serving).into_iter().map(|it| it.2);
+    assert_eq!(BTreeSet::from_iter(unmerged), BTreeSet::from(["bob".into(), "dan".into()]));
+    let expected = ["/Archive bob=l carl=lr", "/INBOX", "Archive/2027 bob=l carl=lr"];
+    assert_eq!(folders(&serving, ANNA), expected);
 }
 
 #[test]
