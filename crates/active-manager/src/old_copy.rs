@@ -67,14 +67,14 @@ impl ControlState {
     }
 }
 
-/// Whether every current copy is on an unreachable node or is certain not to run.
+/// Whether every current copy is on an unreachable node or [cannot serve](reform::cannot_serve).
 pub(crate) fn has_no_current_copy(
     state: &ControlState,
     reports: &Reports,
     database: &DatabaseRecord,
 ) -> bool {
     database.replicas.iter().all(|copy| {
-        !reports.reaches(copy.node()) || reform::has_failed(state, reports, database.id(), copy)
+        !reports.reaches(copy.node()) || reform::cannot_serve(state, reports, database.id(), copy)
     })
 }
 

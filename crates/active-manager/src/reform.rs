@@ -103,7 +103,7 @@ impl Reform {
 }
 
 /// The nodes with a copy of which nothing is heard that counts: neither that it runs, nor that it
-/// has failed. Their gates must be closed.
+/// [`cannot_serve`]. Their gates must be closed.
 pub fn missing(
     state: &ControlState,
     reports: &Reports,
@@ -111,7 +111,7 @@ pub fn missing(
     left: &[Survivor],
 ) -> Vec<NodeId> {
     let given_up = |copy: &&ReplicaRecord| {
-        !is_left(copy, left) && !has_failed(state, reports, database.id(), copy)
+        !is_left(copy, left) && !cannot_serve(state, reports, database.id(), copy)
     };
     database.replicas.iter().filter(given_up).map(ReplicaRecord::node).collect()
 }
@@ -132,6 +132,19 @@ pub fn has_failed(
     let failed = reports.copy(database, copy.node()).is_some_and(CopyReport::has_failed);
     let replaced = state.node(copy.node()).is_some_and(|node| node.store() != copy.store());
     replaced || ((failed || copy.left_behind) && reports.reaches(copy.node()))
+}
+
+/// Whether a copy is no survivor although its state is known: it [`has_failed`], or it is blank because its node never
+/// reached the active copy. Such a copy must not keep a database from being recovered in another way.
+pub fn cannot_serve(
+    state: &ControlState,
+    reports: &Reports,
+    database: DatabaseId,
+    copy: &ReplicaRecord,
+) -> bool {
+    let is_blank = |it: &CopyReport| it.replica == copy.id() && it.is_blank();
+    has_failed(state, reports, database, copy)
+        || reports.reaches(copy.node()) && reports.copy(database, copy.node()).is_some_and(is_blank)
 }
 
 /// Plans it. `left`: the copies that are left. `wait`: what is left of the takeover wait for

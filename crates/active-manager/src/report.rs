@@ -154,6 +154,11 @@ impl CopyReport {
         matches!(self.status, DisconnectedAndHealthy | DisconnectedAndResynchronizing)
     }
 
+    /// Whether it has received nothing from any leader, and reaches none.
+    pub fn is_blank(&self) -> bool {
+        self.is_disconnected() && self.last.term == 0
+    }
+
     /// Whether it takes part in its group as a copy should: it counts in majorities.
     pub fn is_sound(&self) -> bool {
         use CopyStatus as S;

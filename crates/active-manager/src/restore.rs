@@ -1,7 +1,7 @@
 //! Whether a database without a copy that is left may go on from a snapshot.
 //!
-//! A copy always holds more than a snapshot, so each one whose node answers must have failed: one that runs, even
-//! without a majority, is what [`crate::reform`] goes on from. Everything else is as there: whoever is given up
+//! A copy always holds more than a snapshot, so each one whose node answers must have failed or be blank: any other,
+//! even without a majority, is what [`crate::reform`] goes on from. Everything else is as there: whoever is given up
 //! must be silent with a closed gate, and the node of the snapshot must be able to serve.
 
 use alloc::format;
@@ -166,7 +166,7 @@ pub(crate) fn no_copy_left(
     database: &DatabaseRecord,
 ) -> Check {
     let stays = |copy: &&ReplicaRecord| {
-        reports.reaches(copy.node()) && !reform::has_failed(state, reports, database.id(), copy)
+        reports.reaches(copy.node()) && !reform::cannot_serve(state, reports, database.id(), copy)
     };
     let nodes = database.replicas.iter().filter(stays).map(ReplicaRecord::node);
     let nodes: Vec<NodeId> = nodes.collect();

@@ -75,9 +75,9 @@ pub fn failed_copies<'a>(
     copies.filter_map(|it| reports.copy(database.id(), it.node())).filter(|it| it.has_failed())
 }
 
-/// Whether every copy has failed, so that none can be seeded before a salvage or a restore.
+/// Whether every copy has failed or is blank, so that none can be seeded before a salvage or a restore.
 pub fn is_awaited(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> bool {
-    database.replicas.iter().all(|it| reform::has_failed(state, reports, database.id(), it))
+    database.replicas.iter().all(|it| reform::cannot_serve(state, reports, database.id(), it))
         && failed_copies(state, reports, database).next().is_some()
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn no_complete_copy(
     let is_known = |copy: &ReplicaRecord| {
         !reports.reaches(copy.node())
             || reform::is_left(copy, left)
-            || reform::has_failed(state, reports, database.id(), copy)
+            || reform::cannot_serve(state, reports, database.id(), copy)
     };
     let may_lack = !left.is_empty()
         && database.replicas.iter().all(is_known)

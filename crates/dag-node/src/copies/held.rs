@@ -34,6 +34,8 @@ pub struct Hold {
     pub generation: Generation,
     /// Where its log ends; none while it is being stopped.
     pub stands: Option<Survivor>,
+    /// It has been stopped, and its log is empty.
+    pub is_blank: bool,
 }
 
 impl Held {
@@ -47,6 +49,11 @@ impl Held {
     /// How a copy stands that is held for an operation.
     pub fn of(&self, database: DatabaseId, operation: u64) -> Option<Hold> {
         self.held().get(&database).filter(|hold| hold.operation == operation).cloned()
+    }
+
+    /// Whether a copy is held, and has turned out to be blank.
+    pub fn is_blank(&self, database: DatabaseId) -> bool {
+        self.held().get(&database).is_some_and(|hold| hold.is_blank)
     }
 
     /// Holds a copy from now on.
@@ -154,7 +161,8 @@ impl Node {
         if status.failed.is_some() {
             return Err(refused("copy-runs", format!("this node's copy of {database} is Failed")));
         }
-        self.held.hold(database, Hold { operation, generation, stands: None });
+        let hold = Hold { operation, generation, stands: None, is_blank: false };
+        self.held.hold(database, hold.clone());
         member.registry.stop(database).await;
         let (last, terms) = (log.bounds().last, log.terms());
         let committed = log.committed().max(status.committed);
@@ -162,9 +170,10 @@ impl Node {
         drop(log);
         self.seeds.close_source(database);
         self.close_copy(database).await;
-        let last = last.ok_or_else(|| {
-            refused("copy-runs", format!("this node's copy of {database} is empty"))
-        })?;
+        let Some(last) = last else {
+            self.held.hold(database, Hold { is_blank: true, ..hold });
+            return Err(refused("copy-runs", format!("this node's copy of {database} is empty")));
+        };
         let stands = Survivor {
             node: self.id(),
             replica: spec.replica,
@@ -178,7 +187,7 @@ impl Node {
         tracing::info!(db = %database, op = operation, %last, "the copy is stopped for a \
             database reform");
         let answer = answer(&stands);
-        self.held.hold(database, Hold { operation, generation, stands: Some(stands) });
+        self.held.hold(database, Hold { stands: Some(stands), ..hold });
         Ok(answer)
     }
 }

@@ -123,7 +123,7 @@ impl Leader {
     fn is_abandoned(&self, database: &active_manager::control::DatabaseRecord) -> bool {
         let reports = self.node.cluster_reports(STALE);
         let is_gone = |node| {
-            let mut failed = reports.copies.iter().filter(|it| it.status == CopyStatus::Failed);
+            let mut failed = reports.copies.iter().filter(|it| has_nothing(it));
             !reports.reaches(node)
                 || failed.any(|it| it.database == database.id() && it.node == node)
         };
@@ -147,15 +147,19 @@ impl Leader {
             && self.node.group(DatabaseId::DIRECTORY).is_ok_and(is_unlisted)
     }
 
-    /// Every copy has failed, and no mailbox is known to be there: its own log cannot be asked.
+    /// Every copy has failed or is blank, and no mailbox is known to be there: its own log cannot be asked.
     fn is_lost(&self, database: DatabaseId) -> Result<bool, Problem> {
         let reports = self.node.cluster_reports(STALE);
         let of_it = |copy: &&CopyReport| copy.database == database;
         let mut copies = reports.copies.iter().filter(of_it).peekable();
         let is_there = copies.peek().is_some();
-        let all_failed = copies.all(|copy| copy.status == CopyStatus::Failed);
+        let all_failed = copies.all(has_nothing);
         Ok(is_there && all_failed && mailboxes_in(&self.node, database)?.0.is_empty())
     }
+}
+
+fn has_nothing(copy: &CopyReport) -> bool {
+    copy.status == CopyStatus::Failed || copy.is_blank()
 }
 
 impl Node {

@@ -49,6 +49,10 @@ impl Leader {
         let from = SnapshotPlace { node: NodeId(planned.node), snapshot: snapshot.0 };
         let reports = self.node.ask_all(STALE).await;
         check_all(&self.plan_restore(lead, &reports, database, from).await?)?;
+        // A blank copy still runs, and must not join a returning node in the old generation.
+        if !self.hold_all(at, database, &reports).await.is_empty() {
+            return Err(StepError::failed("a copy has returned since the plan was created"));
+        }
         let Some(replica) = database.replica_on(from.node).map(|copy| copy.replica) else {
             return Err(StepError::failed(format!(
                 "node {} no longer has a copy of the database",

@@ -246,10 +246,14 @@ async fn merge_copy(
     progress: &mut Progress,
 ) -> Result<Option<Pass>, MergeError> {
     let folder = copy.within.join(FOLDER);
-    let fidelity = node.level_readable(copy, &folder).await.map_err(|failure| match failure {
-        ReadFailure::Passing(fault) => Problem::new(Reason::Overloaded, fault.to_string()).into(),
-        ReadFailure::Unreadable(why) => MergeError::Unreadable(why),
-    })?;
+    let fidelity = match node.level_readable(copy, &folder).await {
+        Ok(fidelity) => fidelity,
+        Err(ReadFailure::Blank) => return Ok(None),
+        Err(ReadFailure::Passing(fault)) => {
+            return Err(Problem::new(Reason::Overloaded, fault.to_string()).into());
+        }
+        Err(ReadFailure::Unreadable(why)) => return Err(MergeError::Unreadable(why)),
+    };
     if matches!(fidelity, Fidelity::EntriesLost | Fidelity::RowsLost) {
         progress.damaged.insert(copy.clone());
     }

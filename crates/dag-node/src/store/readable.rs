@@ -20,6 +20,8 @@ pub enum ReadFailure {
     Passing(SeedFault),
     /// No attempt will.
     Unreadable(String),
+    /// It has never received anything.
+    Blank,
 }
 
 impl Node {
@@ -31,7 +33,7 @@ impl Node {
         into: &Path,
     ) -> Result<Fidelity, ReadFailure> {
         let pace = |_| !self.stopping.is_cancelled();
-        match self.store.level_closed(copy, into).await.map(drop) {
+        let is_blank = match self.store.level_closed(copy, into).await.map(drop) {
             Ok(()) if verify_rows(self, into, &pace).is_ok() => return Ok(Fidelity::Whole),
             Err(fault) if passes(&fault) || self.admission.disk_is_low() => {
                 return Err(ReadFailure::Passing(fault));
@@ -40,8 +42,8 @@ impl Node {
             Err(fault @ SeedFault::Copy(OpenFault::Foreign { .. })) => {
                 return Err(ReadFailure::Unreadable(fault.to_string()));
             }
-            _ => {}
-        }
+            other => matches!(other, Err(SeedFault::Blank)),
+        };
         let passing = |detail| ReadFailure::Passing(SeedFault::Level { detail });
         self.store.disk.remove_dir_all(into).map_err(|fault| passing(fault.to_string()))?;
         match self.salvage_copy(copy, into, Purpose::Reading, &pace) {
@@ -53,6 +55,7 @@ impl Node {
             Err(fault) if self.admission.disk_is_low() || !pace(0) => {
                 Err(passing(fault.to_string()))
             }
+            Err(_) if is_blank => Err(ReadFailure::Blank),
             Err(fault) => Err(ReadFailure::Unreadable(fault.to_string())),
         }
     }

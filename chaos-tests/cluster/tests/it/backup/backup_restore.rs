@@ -1,6 +1,7 @@
 //! Whole mailboxes come back from a backup: `dag restore`, `db restore`, `mailbox restore` and `backup drill`.
 
 mod accounts;
+mod blank_copies;
 mod interrupted;
 mod load;
 mod no_server;

@@ -175,6 +175,9 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
     // The copy that it replaces may still be closing.
     let Some(group) = group.filter(|group| group.replica() == replica.id()) else {
         let is_held = node.held.databases(node.control().as_deref()).contains(&record.id());
+        if node.held.is_blank(record.id()) {
+            return with_status(copy, CopyStatus::DisconnectedAndHealthy, BLANK.into());
+        }
         let copy = api::DatabaseCopy { opening: !is_held, ..copy };
         return with_status(copy, CopyStatus::Initializing, why_not_started(node, record.id()));
     };
@@ -264,6 +267,8 @@ fn group_needs_mount(record: &DatabaseRecord) -> bool {
 /// not heard for so long is none.
 pub(crate) const FOLLOWED: Millis = Millis(5_000);
 
+const BLANK: &str = "it cannot reach an active copy, and has never received anything";
+
 /// A copy's state in Exchange's words, and why it is not mounted or healthy.
 pub(super) fn judge(status: &GroupStatus, leading_is_mounted: bool) -> (CopyStatus, &'static str) {
     let led = status.leader.is_some() && status.leader_silent < FOLLOWED;
@@ -288,6 +293,9 @@ pub(super) fn judge(status: &GroupStatus, leading_is_mounted: bool) -> (CopyStat
         Role::Stopped => (CopyStatus::Dismounted, "its replication group is not running"),
         Role::Follower | Role::Learner | Role::Candidate if !led && status.vote_quarantine => {
             (CopyStatus::Initializing, "it started a moment ago")
+        }
+        Role::Follower | Role::Learner | Role::Candidate if !led && status.last.is_none() => {
+            (CopyStatus::DisconnectedAndHealthy, BLANK)
         }
         Role::Follower | Role::Learner | Role::Candidate if !led => {
             (CopyStatus::DisconnectedAndHealthy, "it cannot reach an active copy")

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use active_manager::control::{ActivationPolicy, ControlState, DatabaseRecord};
 use active_manager::health::advice::{Adviser, site_failover_in};
 use active_manager::health::{self, Code};
-use active_manager::reform::has_failed;
+use active_manager::reform::cannot_serve;
 use active_manager::sources::{self, Loss};
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
@@ -358,7 +358,7 @@ impl Node {
             database.recoveries =
                 sources::ranked(state, reports, record).into_iter().map(shown).collect();
             let (id, copies) = (record.id(), record.replicas.iter());
-            let failed = copies.filter(|copy| has_failed(state, reports, id, copy));
+            let failed = copies.filter(|copy| cannot_serve(state, reports, id, copy));
             database.failed_copy_nodes = failed.map(|copy| copy.node).collect();
             database.superseded = state.is_fenced(id)
                 && state.databases.iter().all(|it| !it.holding)

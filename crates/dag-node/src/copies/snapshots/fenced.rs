@@ -86,6 +86,7 @@ async fn save(node: &Arc<Node>, copy: &CopyFolder, name: &str) -> Result<bool, S
     let into = copy.within.join(FOLDER);
     match node.level_readable(copy, &into).await {
         Ok(_) => {}
+        Err(ReadFailure::Blank) => return Ok(true),
         Err(ReadFailure::Passing(fault)) => return Err(fault),
         Err(ReadFailure::Unreadable(why)) => {
             tracing::warn!(db = %copy.database, why, "a fenced copy cannot be read");
