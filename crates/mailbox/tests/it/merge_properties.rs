@@ -234,6 +234,29 @@ fn a_withdrawal_counts_even_if_only_the_lost_site_had_granted_the_right() {
 }
 
 #[test]
+fn a_withdrawal_in_all_folders_reaches_a_top_level_folder_that_only_the_lost_site_has() {
+    let (mut dallas, mut serving) = parted();
+    act(&mut dallas, create_folder(ANNA, 0, "New"));
+    let all = query::list_folders(&dallas.view, id(ANNA), None, 9).unwrap().items;
+    let new = all.iter().find(|it| it.name == "New").unwrap().id;
+    for who in ["bob", "carl", "dan", "eve"] {
+        act(&mut dallas, grant(new, who, "lrw"));
+    }
+    act(&mut dallas, create_folder(ANNA, new, "Below"));
+    for folder in [INBOX, ARCHIVE] {
+        act(&mut serving, grant(folder, "bob", ""));
+        act(&mut serving, grant(folder, "carl", "lr"));
+    }
+    act(&mut serving, grant(INBOX, "dan", ""));
+    for _ in 0..2 {
+        merge(&dallas, &mut serving);
+        let rights = "carl=lr dan=lrw eve=lrw";
+        let new = [format!("/New {rights}"), format!("New/Below {rights}")];
+        assert_eq!(folders(&serving, ANNA)[2..], new);
+    }
+}
+
+#[test]
 fn a_withdrawal_reaches_the_subfolders_that_the_other_site_has_created() {
     for dallas_withdraws in [true, false] {
         let shared = ["bob", "carl", "eve"].map(|who| grant(ARCHIVE, who, "lrw").into());

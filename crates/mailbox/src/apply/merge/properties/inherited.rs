@@ -26,26 +26,66 @@ impl<V: MailboxView> Merge<'_, '_, V> {
     }
 
     /// Precedes the first properties of a folder that the old copy has created. This side may have withdrawn a right
-    /// above it, and that counts as its change of the new folder too.
+    /// above it, and that counts as its change of the new folder too. If all folders above it are new as well, a
+    /// withdrawal counts if it was made in every top-level folder, because it was then meant for the whole mailbox.
     pub(super) fn narrow_to_ancestor(&mut self, old: &MergeProperties) -> Result<(), V> {
         if old.common.modseq == 0 || !self.is_new(old.folder, old.common)? {
             return Ok(());
         }
-        for (ancestor, _) in folder::ancestors(self.transaction, self.mailbox, old.folder)? {
-            if self.is_new(ancestor, old.common)? {
-                continue;
-            }
-            let above = about(old, ancestor);
-            let Some(group) = self.group(&above)? else { break };
-            let has = self.values_of(old, old.folder)?;
-            for right in restrictions(&has, &group.values) {
-                if self.here(&above, &group, (Property::Right, right.name))?.is_changed {
-                    self.restrict(old.folder, &has, &right)?;
-                }
-            }
-            break;
+        let has = self.values_of(old, old.folder)?;
+        let ancestors = folder::ancestors(self.transaction, self.mailbox, old.folder)?;
+        let mut above = self.older(ancestors.into_iter().map(|it| it.0), old.common)?;
+        above.truncate(1);
+        if above.is_empty() && has.keys().any(|(kind, _)| *kind == Property::Right) {
+            let top = self.children(folder::ROOT)?;
+            above = self.older(top, old.common)?;
         }
+        let Some((first, others)) = above.split_first() else { return Ok(()) };
+        let mut withdrawn = self.withdrawn_here(&about(old, *first), &has)?;
+        for folder in others {
+            let there = self.withdrawn_here(&about(old, *folder), &has)?;
+            withdrawn.retain_mut(|right| {
+                right.bits &= there.iter().find(|it| it.name == right.name).map_or(0, |it| it.bits);
+                right.bits != 0
+            });
+        }
+        withdrawn.iter().try_for_each(|right| self.restrict(old.folder, &has, right))?;
         stamps::write(self.transaction, self.mailbox)
+    }
+
+    /// Those of the folders that both sides had.
+    fn older(
+        &mut self,
+        folders: impl IntoIterator<Item = u32>,
+        common: CommonPast,
+    ) -> Result<Vec<u32>, V> {
+        let mut older = Vec::new();
+        for folder in folders {
+            older.extend((!self.is_new(folder, common)?).then_some(folder));
+        }
+        Ok(older)
+    }
+
+    fn children(&mut self, parent: u32) -> Result<Vec<u32>, V> {
+        let from = keys::of_folder(table::FOLDER_NAME, self.mailbox, parent);
+        let most = limits::FOLDERS_PER_MAILBOX.max as usize;
+        let names = self.transaction.scan::<FolderName>(&from, &keys::end_of(&from), most)?;
+        Ok(names.into_iter().map(|(_, name)| name.folder).collect())
+    }
+
+    /// What `has` allows, and this side has withdrawn in the folder of `above`.
+    fn withdrawn_here(
+        &mut self,
+        above: &MergeProperties,
+        has: &Values,
+    ) -> Result<Vec<Restriction>, V> {
+        let mut withdrawn = Vec::new();
+        let Some(group) = self.group(above)? else { return Ok(withdrawn) };
+        for right in restrictions(has, &group.values) {
+            let is_changed = self.here(above, &group, (Property::Right, right.name))?.is_changed;
+            withdrawn.extend(is_changed.then_some(right));
+        }
+        Ok(withdrawn)
     }
 
     /// Follows the merge of a folder's properties, which were `before`. The old copy may have withdrawn a right, and this
@@ -60,11 +100,7 @@ impl<V: MailboxView> Merge<'_, '_, V> {
         let applies = old.common.modseq != 0 && !withdrawn.is_empty();
         let mut parents = Vec::from_iter(applies.then_some(old.folder));
         while let Some(parent) = parents.pop() {
-            let from = keys::of_folder(table::FOLDER_NAME, self.mailbox, parent);
-            let most = limits::FOLDERS_PER_MAILBOX.max as usize;
-            let children =
-                self.transaction.scan::<FolderName>(&from, &keys::end_of(&from), most)?;
-            for (_, FolderName { folder }) in children {
+            for folder in self.children(parent)? {
                 let is_from_old = self.has(&progress_key(self.mailbox, &about(old, folder)))?;
                 if !is_from_old && self.is_new(folder, old.common)? {
                     let has = self.values_of(old, folder)?;
