@@ -247,6 +247,7 @@ fn a_withdrawal_in_all_folders_reaches_a_top_level_folder_that_only_the_lost_sit
         act(&mut serving, grant(folder, "bob", ""));
         act(&mut serving, grant(folder, "carl", "lr"));
     }
+    act(&mut serving, grant(ARCHIVE, "bob", "lr"));
     act(&mut serving, grant(INBOX, "dan", ""));
     for _ in 0..2 {
         merge(&dallas, &mut serving);

@@ -6,7 +6,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Merge, Result, progress_key};
+use super::{Group, Merge, Result, progress_key};
 use crate::apply::{folder, stamps};
 use crate::command::{CommonPast, MergeProperties};
 use crate::keys::{self, IdHash, table};
@@ -27,7 +27,7 @@ impl<V: MailboxView> Merge<'_, '_, V> {
 
     /// Precedes the first properties of a folder that the old copy has created. This side may have withdrawn a right
     /// above it, and that counts as its change of the new folder too. If all folders above it are new as well, a
-    /// withdrawal counts if it was made in every top-level folder, because it was then meant for the whole mailbox.
+    /// right that was set in every top-level folder counts as set for the whole mailbox, with the narrowest of its values.
     pub(super) fn narrow_to_ancestor(&mut self, old: &MergeProperties) -> Result<(), V> {
         if old.common.modseq == 0 || !self.is_new(old.folder, old.common)? {
             return Ok(());
@@ -40,16 +40,19 @@ impl<V: MailboxView> Merge<'_, '_, V> {
             let top = self.children(folder::ROOT)?;
             above = self.older(top, old.common)?;
         }
-        let Some((first, others)) = above.split_first() else { return Ok(()) };
-        let mut withdrawn = self.withdrawn_here(&about(old, *first), &has)?;
-        for folder in others {
-            let there = self.withdrawn_here(&about(old, *folder), &has)?;
-            withdrawn.retain_mut(|right| {
-                right.bits &= there.iter().find(|it| it.name == right.name).map_or(0, |it| it.bits);
-                right.bits != 0
-            });
+        let mut groups = Vec::new();
+        for folder in above {
+            let above = about(old, folder);
+            groups.extend(self.group(&above)?.map(|group| (above, group)));
         }
-        withdrawn.iter().try_for_each(|right| self.restrict(old.folder, &has, right))?;
+        for (_, group) in &groups {
+            let has = self.values_of(old, old.folder)?;
+            for right in restrictions(&has, &group.values) {
+                if self.is_changed_in_all(&groups, right.name)? {
+                    self.restrict(old.folder, &has, &right)?;
+                }
+            }
+        }
         stamps::write(self.transaction, self.mailbox)
     }
 
@@ -73,19 +76,17 @@ impl<V: MailboxView> Merge<'_, '_, V> {
         Ok(names.into_iter().map(|(_, name)| name.folder).collect())
     }
 
-    /// What `has` allows, and this side has withdrawn in the folder of `above`.
-    fn withdrawn_here(
+    fn is_changed_in_all(
         &mut self,
-        above: &MergeProperties,
-        has: &Values,
-    ) -> Result<Vec<Restriction>, V> {
-        let mut withdrawn = Vec::new();
-        let Some(group) = self.group(above)? else { return Ok(withdrawn) };
-        for right in restrictions(has, &group.values) {
-            let is_changed = self.here(above, &group, (Property::Right, right.name))?.is_changed;
-            withdrawn.extend(is_changed.then_some(right));
+        groups: &[(MergeProperties, Group)],
+        name: IdHash,
+    ) -> Result<bool, V> {
+        for (old, group) in groups {
+            if !self.here(old, group, (Property::Right, name))?.is_changed {
+                return Ok(false);
+            }
         }
-        Ok(withdrawn)
+        Ok(true)
     }
 
     /// Follows the merge of a folder's properties, which were `before`. The old copy may have withdrawn a right, and this
