@@ -38,7 +38,7 @@ use crate::command::db::survive::{SetArgs, Survive};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::{self, Names};
-use crate::output::{Form, table};
+use crate::output::{Form, table, warn};
 
 /// What can be done with databases.
 #[derive(Debug, clap::Subcommand)]
@@ -241,6 +241,9 @@ async fn create(
         let hosts: Vec<u64> =
             planned.iter().flatten().flat_map(|it| it.copy_nodes.clone()).collect();
         plan.warnings.extend(unreachable_warning(&status, |node| hosts.contains(&node.node_id)));
+        let alone =
+            planned.iter().flatten().find_map(|it| one_disk_warning(&status, &it.copy_nodes));
+        plan.warnings.extend(alone);
         return show_plan(&plan.judged(planned.map(|_| false))?, form);
     }
     for name in names {
@@ -250,8 +253,28 @@ async fn create(
     }
     let lines = await_mounted(names, admin).await?;
     form.print(&lines, |lines| show(lines))?;
+    let status = admin.get_status().await?;
+    for name in names {
+        if let Some(warning) =
+            one_disk_warning(&status, &names::database(&status, name)?.copy_nodes)
+        {
+            warn(&format!("Warning: {name}: {warning}."));
+        }
+    }
     form.say("\nNext: dagctl mailbox create somebody@example.org");
     Ok(())
+}
+
+/// A witness can pass mail on only to a copy that has the database's key, so a new database runs without its vote
+/// until a second copy has joined.
+fn one_disk_warning(status: &GetStatusResponse, hosts: &[u64]) -> Option<String> {
+    let reachable = status.nodes.iter().filter(|it| it.reachable).flat_map(|it| &it.node);
+    let reachable: Vec<u64> = reachable.map(|it| it.node_id).collect();
+    let (up, away): (Vec<u64>, Vec<u64>) = hosts.iter().partition(|it| reachable.contains(it));
+    (status.nodes.iter().any(|it| it.witness) && up.len() == 1 && away.len() == 1).then(|| {
+        let away = Names::of(status).list(&away).join(", ");
+        format!("its mail is stored on one disk until {away} has returned and caught up")
+    })
 }
 
 /// The nodes that get a copy: those that are named, or as many as one number says, the least loaded of each

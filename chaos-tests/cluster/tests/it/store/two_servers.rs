@@ -195,6 +195,21 @@ async fn roll_back_the_active_server(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_is_created_on_one_server_says_so() -> anyhow::Result<()> {
+    const CREATE: &str = "db create DB1 --copies n1,n2";
+    const WARNING: &str = "stored on one disk until n2 has returned";
+    let mut cluster = Scratch::shape(SHAPE).formed().await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    cluster.kill_all(&["n2".into()])?;
+    ask::wait_for(&cluster, "n2 is missed", CALM, |it| has_warning(it, "NODE_UNREACHABLE"))?;
+    ensure!(ask::plan(&cluster, CREATE)?.to_string().contains(WARNING));
+    ask::exits_with(&cluster, CREATE, 0, WARNING)?;
+    ask::wait_for(&cluster, "an error", CALM, |it| has_warning(it, "WITNESS_NOT_VOTING"))?;
+    cluster.restart(&["n2".into()]).await?;
+    ask::wait_healthy(&cluster, CALM).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_server_from_before_a_database_does_not_form_it_again() -> anyhow::Result<()> {
     let mut cluster = Scratch::shape(SHAPE).formed().await?;
     ask::wait_healthy(&cluster, CALM)?;
