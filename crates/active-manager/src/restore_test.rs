@@ -41,10 +41,11 @@ fn a_database_goes_on_from_a_snapshot_only_where_every_copy_that_answers_has_fai
 #[test]
 fn a_copy_that_has_received_nothing_prevents_no_recovery() {
     let mut scene = scene(&[2]);
+    let database = scene.database("DB1");
     let copy = scene.copy("DB1", 3);
+    copy.replica = database.replica_on(NodeId(3)).unwrap().id();
     (copy.status, copy.last) = (CopyStatus::DisconnectedAndHealthy, Default::default());
     assert_eq!(fails(&scene, FROM), [] as [&str; 0]);
-    let database = scene.database("DB1");
     assert_eq!(reform::missing(&scene.control, &scene.reports, &database, &[]), [NodeId(1)]);
     scene.copy("DB1", 3).last = dag_types::LogId { term: 1, index: 1 };
     assert_eq!(fails(&scene, FROM), ["no-copy-left"]);
