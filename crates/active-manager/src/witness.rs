@@ -20,7 +20,7 @@ use crate::control::command::PlaceWitness;
 use crate::control::{
     ControlState, DatabaseRecord, ReplicaRecord, Survive, move_object, place_voters, voters,
 };
-use crate::reform::names;
+use crate::reform::{has_failed, names};
 use crate::report::Reports;
 
 /// The database as it shall be while it is active on a node. A log that the witness has yet to begin has id 0.
@@ -91,9 +91,10 @@ pub fn due(
         return Some((PlaceWitness { voters, ..order(database, keeper, false) }, why))
             .filter(|(order, _)| order.voters.contains(&active.0));
     }
-    let after = wanted(state, database, Some(active));
+    let mut after = wanted(state, database, Some(active));
     if !has_level_majority(state, reports, &after) {
-        return None;
+        let partner = interim_partner(state, reports, &after, active)?;
+        layout::vote_with_witness(&mut after, &[active, partner]);
     }
     let differs = after.voters().count() != database.voters().count()
         || after.voters().any(|it| !database.voters().any(|was| was == it));
@@ -113,7 +114,29 @@ pub fn due(
     }
 }
 
-fn level_voters<'a>(
+/// The copy that votes with the witness and with an active copy that would otherwise stay the only voter, because too
+/// many of the `wanted` voters are unreachable or have failed. A copy in another site is preferred.
+fn interim_partner(
+    state: &ControlState,
+    reports: &Reports,
+    wanted: &DatabaseRecord,
+    active: NodeId,
+) -> Option<NodeId> {
+    wanted.voting_witness()?;
+    reports.settled_voters(wanted.id()).filter(|voters| voters.len() == 1)?;
+    let may_catch_up = |copy: &&ReplicaRecord| {
+        copy.voter && reports.reaches(copy.node()) && !has_failed(state, reports, wanted.id(), copy)
+    };
+    if wanted.replicas.iter().filter(may_catch_up).count() > wanted.voters().count() / 2 {
+        return None;
+    }
+    let fit = level_copies(state, reports, wanted).filter(|copy| copy.unfit.is_empty());
+    fit.map(ReplicaRecord::node)
+        .filter(|node| *node != active && state.is_started(state.site_of(*node)))
+        .min_by_key(|node| state.site_of(*node) == state.site_of(active))
+}
+
+fn level_copies<'a>(
     state: &ControlState,
     reports: &Reports,
     database: &'a DatabaseRecord,
@@ -121,10 +144,16 @@ fn level_voters<'a>(
     database.replicas.iter().filter(|copy| {
         let known =
             reports.copy(database.id(), copy.node()).filter(|_| reports.reaches(copy.node()));
-        copy.voter
-            && known
-                .is_some_and(|it| it.is_sound() && it.copy_queue <= state.settings.copy_queue_max)
+        known.is_some_and(|it| it.is_sound() && it.copy_queue <= state.settings.copy_queue_max)
     })
+}
+
+fn level_voters<'a>(
+    state: &ControlState,
+    reports: &Reports,
+    database: &'a DatabaseRecord,
+) -> impl Iterator<Item = &'a ReplicaRecord> {
+    level_copies(state, reports, database).filter(|copy| copy.voter)
 }
 
 fn has_level_majority(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> bool {

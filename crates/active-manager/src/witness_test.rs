@@ -71,6 +71,38 @@ fn a_full_witness_loses_its_vote_only_while_a_server_is_away() {
 }
 
 #[test]
+fn no_copy_votes_alone_while_a_second_one_is_level() {
+    for (shape, lost, interim) in [
+        ("A1 A2 B3 B4 C5w", &[3, 4][..], [1, 2, 5]),
+        ("A1 A2 B3 B4 C5w", &[2, 3], [1, 4, 5]),
+        ("A1 A2 B3 C5w", &[3], [1, 2, 5]),
+    ] {
+        let mut scene = scene(shape);
+        set(&mut scene, Survive::Site);
+        scene.mount("DB1", 1);
+        let (all, record) = (step(&mut scene), scene.database("DB1"));
+        let report_voters = |scene: &mut Scene, nodes: &[u64]| {
+            let voters = record.members().filter(|it| nodes.contains(&it.node));
+            let group = &mut scene.copy("DB1", 1).group;
+            (group.voters, group.settled) = (voters.map(ReplicaRecord::id).collect(), true);
+        };
+        report_voters(&mut scene, &[1]);
+        for node in lost {
+            scene.copy("DB1", *node).status = dag_types::CopyStatus::Initializing;
+        }
+        assert_eq!(step(&mut scene), all, "the others are about to join");
+        lost.iter().for_each(|node| scene.lose(*node));
+        report_voters(&mut scene, &all);
+        assert_eq!(step(&mut scene), all, "the witness already stands in for them");
+        report_voters(&mut scene, &[1]);
+        assert_eq!(step(&mut scene), interim, "{shape}");
+        scene.hear_everything();
+        scene.mount("DB1", 1);
+        assert_eq!(step(&mut scene), all, "{shape}");
+    }
+}
+
+#[test]
 fn a_server_stays_while_only_the_witness_has_its_mail() {
     let mut scene = scene("A1 A2 C3w");
     scene.mount("DB1", 2);

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::trial::{Trial, now};
+use cluster::sites::BETA;
+use cluster::trial::{Trial, client, now};
 use cluster::work::Work;
-use cluster::{ask, setup};
+use cluster::{ANN, ask, mail, setup, wait};
 use serde_json::Value;
 use testkit::scratch::Scratch;
 
@@ -73,4 +74,29 @@ async fn it_needs_a_third_place() -> anyhow::Result<()> {
     ask::refused_by_check(&cluster, "db create DB1 --survive site", "third-place")?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::refused_by_check(&cluster, "db set DB1 --survive site", "third-place")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_is_created_without_the_other_site_has_three_voters() -> anyhow::Result<()>
+{
+    let mut cluster = setup::with_database(Scratch::shape("two-site-witness")).await?;
+    // No site is given up automatically while it has the only copies of a database.
+    ask::json(&cluster, "db create AWAY --copies b1,b2")?;
+    cluster.kill_all(&BETA.names())?;
+    ask::json(&cluster, "db create NEW --survive site --copies a1,a2,b1,b2 --timeout 60")?;
+    let has_voters = |count| {
+        move |status: &Value| {
+            ask::voters(status, "NEW") == count
+                && !status["warnings"].to_string().contains("NEW is running on")
+        }
+    };
+    ask::wait_for(&cluster, "alpha votes with the witness", CALM, has_voters(2))?;
+    wait::for_success(CALM, || cluster.dagctl(["mailbox", "create", ANN, "--db", "NEW"]))?;
+    let (sender, content) = (client(&cluster, CALM)?, |_| b"Subject: kept\r\n\r\n".to_vec());
+    mail::deliver_one(&sender, "kept", ANN, content(0)).await?;
+
+    cluster.kill("a1")?;
+    cluster.restart(&BETA.names()).await?;
+    mail::expect_inbox(&sender, ANN, 1, content).await?;
+    ask::wait_for(&cluster, "both sites vote", CALM, has_voters(4)).map(drop)
 }
