@@ -2,42 +2,78 @@
 
 use std::time::{Duration, Instant};
 
-use dag_api::admin::v1::{CreateDatabaseRequest, Database, Survive};
+use dag_api::admin::v1::{CreateDatabaseRequest, Database, GetStatusResponse, Survive};
 
 use crate::admin::{Admin, Client};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
-use crate::view::databases::{DatabaseLine, line};
 
 const CREATE: Duration = Duration::from_secs(10);
 
-/// Waits until databases that were just made are mounted: then mail can go in.
-pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<Vec<DatabaseLine>> {
+/// Waits until new databases are mounted and have the voters that they can get. Returns the status that shows it.
+pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<GetStatusResponse> {
     let end = Instant::now() + admin.patience();
     loop {
         let status = admin.get_status().await?;
-        let known = Names::of(&status);
         let is_wanted = |db: &&Database| names.iter().any(|name| name.as_ref() == db.name);
-        let found = status.databases.iter().filter(is_wanted);
-        let lines: Vec<_> = found.map(|database| line(database, &known)).collect();
-        // Until the witness votes, the first copy does so alone; with a node away that lasts.
-        let logs = status
-            .witness_logs
-            .iter()
-            .filter(|log| lines.iter().any(|line| line.database_id == log.database_id));
-        let votes = logs.clone().all(|log| log.voter)
-            || status.nodes.iter().any(|node| !node.reachable && node.last_heard_ms > 3_000)
-            || Instant::now() >= end;
-        if votes && lines.len() == names.len() && lines.iter().all(|line| line.active.is_some()) {
-            return Ok(lines);
+        let found: Vec<_> = status.databases.iter().filter(is_wanted).collect();
+        let unmounted = found.iter().find(|it| it.active_node == 0);
+        let is_late = Instant::now() >= end;
+        if found.len() == names.len()
+            && unmounted.is_none()
+            && (is_late || !found.iter().any(|it| awaits_voters(&status, it)))
+        {
+            return Ok(status);
         }
-        if Instant::now() >= end {
+        if is_late {
             let what = "The databases were created, but not all of them are mounted yet.";
-            return Err(Failure::new(Exit::Unknown, what).next("dagctl status --watch"));
+            let failure = Failure::new(Exit::Unknown, what).next("dagctl status --watch");
+            return Err(match unmounted.and_then(|it| creation_warning(&status, &it.copy_nodes)) {
+                Some(why) => failure.why(why),
+                None => failure,
+            });
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+}
+
+/// Until the witness votes, the first copy does so alone. That only ends while a second server is running.
+fn awaits_voters(status: &GetStatusResponse, database: &Database) -> bool {
+    let is_away = |node: u64| {
+        let mut silent = status.nodes.iter().filter(|it| !it.reachable && it.last_heard_ms > 3_000);
+        silent.any(|it| it.node.as_ref().is_some_and(|it| it.node_id == node))
+    };
+    let mut logs = status.witness_logs.iter().filter(|it| it.database_id == database.database_id);
+    database.copy_nodes.iter().filter(|node| !is_away(**node)).count() > 1
+        && logs.any(
+            |log| if is_away(log.node_id) { votes_alone(status, database) } else { !log.voter },
+        )
+}
+
+/// Whether the active copy of a database that should vote with the witness is the only voter of its Raft group.
+pub fn votes_alone(status: &GetStatusResponse, database: &Database) -> bool {
+    let mut copies = status.copies.iter().filter(|it| it.database_id == database.database_id);
+    let mut logs = status.witness_logs.iter().filter(|it| it.database_id == database.database_id);
+    logs.any(|log| !log.voter)
+        && copies.any(|it| it.node_id == database.active_node && it.group_voters.len() == 1)
+}
+
+/// What the unreachable ones among `hosts` mean for a new database. Only its first copy can form the Raft group, and
+/// a witness can pass mail on only to a copy that already has the database's key.
+pub fn creation_warning(status: &GetStatusResponse, hosts: &[u64]) -> Option<String> {
+    let reachable = status.nodes.iter().filter(|it| it.reachable).flat_map(|it| &it.node);
+    let reachable: Vec<u64> = reachable.map(|it| it.node_id).collect();
+    let away: Vec<u64> = hosts.iter().copied().filter(|it| !reachable.contains(it)).collect();
+    let name = Names::of(status).name(*away.first()?);
+    if away.first() == hosts.first() {
+        return Some(format!(
+            "a new database is not mounted until its first node, {name}, has returned; name a running node first \
+             in `--copies`"
+        ));
+    }
+    (hosts.len() == 2 && status.nodes.iter().any(|it| it.witness))
+        .then(|| format!("its mail is stored on one disk until {name} has returned and caught up"))
 }
 
 /// The request that creates a database.

@@ -22,6 +22,7 @@ use crate::command::{dag, db, local, status};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::deliver::{Mail, Report, deliver};
+use crate::names::{self, Names};
 use crate::output::{Form, bytes};
 use crate::progress::{BYTES, Progress};
 use crate::suggestion::quoted;
@@ -332,8 +333,8 @@ async fn create_mailboxes(client: &Client, admin: &Admin) -> Result {
 }
 
 async fn active_of(database: &str, admin: &Admin) -> Result<String> {
-    let mounted = await_mounted(&[database], admin).await?;
-    Ok(mounted.into_iter().find_map(|line| line.active).expect("it is mounted"))
+    let status = await_mounted(&[database], admin).await?;
+    Ok(Names::of(&status).name(names::database(&status, database)?.active_node))
 }
 
 /// `kept` is the directory of a cluster that is left running.

@@ -18,7 +18,7 @@ pub mod verify;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dag_admin::databases::{await_mounted, create_one, creation};
+use dag_admin::databases::{await_mounted, create_one, creation, creation_warning, votes_alone};
 use dag_admin::plan::{dry_run, is_unsupported, unreachable_warning};
 use dag_admin::view::databases::{DatabaseLine, line};
 use dag_api::admin::v1::proposed_change::Request;
@@ -241,9 +241,8 @@ async fn create(
         let hosts: Vec<u64> =
             planned.iter().flatten().flat_map(|it| it.copy_nodes.clone()).collect();
         plan.warnings.extend(unreachable_warning(&status, |node| hosts.contains(&node.node_id)));
-        let alone =
-            planned.iter().flatten().find_map(|it| one_disk_warning(&status, &it.copy_nodes));
-        plan.warnings.extend(alone);
+        let mut each = planned.iter().flatten();
+        plan.warnings.extend(each.find_map(|it| creation_warning(&status, &it.copy_nodes)));
         return show_plan(&plan.judged(planned.map(|_| false))?, form);
     }
     for name in names {
@@ -251,30 +250,18 @@ async fn create(
         let copies = places(copies, &admin.get_status().await?)?;
         create_one(name, &copies, survive.map(Into::into), admin).await?;
     }
-    let lines = await_mounted(names, admin).await?;
+    let status = await_mounted(names, admin).await?;
+    let created = status.databases.iter().filter(|it| names.contains(&it.name));
+    let known = Names::of(&status);
+    let lines: Vec<_> = created.clone().map(|database| line(database, &known)).collect();
     form.print(&lines, |lines| show(lines))?;
-    let status = admin.get_status().await?;
-    for name in names {
-        if let Some(warning) =
-            one_disk_warning(&status, &names::database(&status, name)?.copy_nodes)
-        {
-            warn(&format!("Warning: {name}: {warning}."));
-        }
+    for database in created.filter(|it| votes_alone(&status, it)) {
+        let warning = creation_warning(&status, &database.copy_nodes)
+            .unwrap_or_else(|| "its mail is stored on one disk until a second copy votes".into());
+        warn(&format!("Warning: {}: {warning}.", database.name));
     }
     form.say("\nNext: dagctl mailbox create somebody@example.org");
     Ok(())
-}
-
-/// A witness can pass mail on only to a copy that has the database's key, so a new database runs without its vote
-/// until a second copy has joined.
-fn one_disk_warning(status: &GetStatusResponse, hosts: &[u64]) -> Option<String> {
-    let reachable = status.nodes.iter().filter(|it| it.reachable).flat_map(|it| &it.node);
-    let reachable: Vec<u64> = reachable.map(|it| it.node_id).collect();
-    let (up, away): (Vec<u64>, Vec<u64>) = hosts.iter().partition(|it| reachable.contains(it));
-    (status.nodes.iter().any(|it| it.witness) && up.len() == 1 && away.len() == 1).then(|| {
-        let away = Names::of(status).list(&away).join(", ");
-        format!("its mail is stored on one disk until {away} has returned and caught up")
-    })
 }
 
 /// The nodes that get a copy: those that are named, or as many as one number says, the least loaded of each
