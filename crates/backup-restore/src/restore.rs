@@ -330,9 +330,15 @@ pub async fn live_id(client: &Client, wish: &Wish) -> Result<Option<dag_types::M
             false => failure,
         }
     })?;
-    let own = into.eq_ignore_ascii_case(address);
-    let source = if own { Some(place) } else { client.locate(address).await.ok() };
-    Ok(source.map(|place| place.mailbox))
+    if into.eq_ignore_ascii_case(address) {
+        return Ok(Some(place.mailbox));
+    }
+    // Without an id, the restore takes whichever mailbox had the address then, which may be another person's.
+    match client.locate(address).await {
+        Ok(source) => Ok(Some(source.mailbox)),
+        Err(error) if error.problem().is_some() && !error.is_retryable() => Ok(None),
+        Err(error) => Err(failure(format!("Cannot find mailbox {address}."), &error)),
+    }
 }
 
 fn cannot_restore(into: &str, error: &dag_client::Error) -> Failure {

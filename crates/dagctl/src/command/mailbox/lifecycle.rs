@@ -210,9 +210,9 @@ pub async fn relocate(args: MoveArgs, admin: &Admin, form: Form) -> Result {
         let request = Request::Move(MoveMailboxRequest { mailbox, database_id, only_look: false });
         let verb = if args.cancel { "stay in its database" } else { "be moved" };
         let mut plan = plan::judge(vec![(&args.mailbox, request)], verb, admin).await?;
-        if !args.cancel
-            && let Ok(source) = connect(admin).await?.locate(args.mailbox.as_str()).await
-        {
+        if !args.cancel && plan.is_accepted() {
+            let source = connect(admin).await?.locate(args.mailbox.as_str()).await;
+            let source = source.map_err(cannot(format!("find mailbox {}", args.mailbox)))?;
             let status = admin.get_status().await?;
             plan.warnings.extend(unmounted_warning(&status, &[source.database, target]));
         }
