@@ -14,8 +14,9 @@ use crate::cluster::reports::readable;
 use crate::formation::current_definition;
 use crate::leader::{CONTROL, Leader};
 
-/// How long a node may take to say who it is.
-pub(super) const HEARING: Duration = Duration::from_millis(1500);
+/// How long a node may take to say who it is. This includes a new TLS connection to a machine that may be distant or
+/// still starting its services, and must end within the six seconds of the caller's attempt.
+pub(super) const HEARING: Duration = Duration::from_secs(4);
 
 /// What was found about a node that wants to join.
 pub(super) struct Found {
