@@ -68,7 +68,7 @@ impl ControlState {
 }
 
 /// Whether every current copy is on an unreachable node or [cannot serve](reform::cannot_serve).
-pub(crate) fn has_no_current_copy(
+pub fn has_no_current_copy(
     state: &ControlState,
     reports: &Reports,
     database: &DatabaseRecord,

@@ -179,8 +179,13 @@ pub(crate) fn no_copy_left(
          suspended copies",
         database.name
     );
-    Check::new("no-copy-left", nodes.is_empty(), value, "every reachable copy has failed")
-        .advice(advice)
+    Check::new(
+        "no-copy-left",
+        nodes.is_empty(),
+        value,
+        "every reachable copy has failed or is blank",
+    )
+    .advice(advice)
 }
 
 /// The new copy stands where the snapshot lies, and shares its files.

@@ -182,7 +182,12 @@ fn no_copy_left(status: &GetStatusResponse, lost: &Database) -> CheckLine {
             "a copy has more mail than the backup; run `dagctl db reform {} --plan`",
             lost.name
         ),
-        ..CheckLine::new("no-copy-left", value, "every reachable copy has failed", left.is_empty())
+        ..CheckLine::new(
+            "no-copy-left",
+            value,
+            "every reachable copy has failed or is blank",
+            left.is_empty(),
+        )
     }
 }
 

@@ -4,7 +4,11 @@
 //! forgotten by the control group. A stop in between leaves a closed database, which a repetition removes.
 
 use active_manager::control::command::RemoveDatabase;
-use active_manager::control::{ControlState, CreateDatabase, Order, Outcome, Rejection, Response};
+use active_manager::control::{
+    ControlState, CreateDatabase, DatabaseRecord, Order, Outcome, Rejection, Response,
+};
+use active_manager::old_copy::has_no_current_copy;
+use active_manager::reform::cannot_serve;
 use active_manager::report::CopyReport;
 use active_manager::restore::{COPIES_READABLE, copies_readable};
 use dag_api::Problem;
@@ -70,7 +74,8 @@ impl Leader {
         deadline: Instant,
     ) -> Result<api::RemoveDatabaseResponse, Problem> {
         let lead = self.confirm(deadline).await?;
-        let database = named(&lead.state, &request.database_name)?.id();
+        let record = named(&lead.state, &request.database_name)?;
+        let database = record.id();
         let anywhere = self.anywhere();
         anywhere.check_versions().await?;
         if lead.state.is_fenced(database) || self.node.reports.active(database).is_none() {
@@ -85,13 +90,11 @@ impl Leader {
                 return Err(problem.check("restore-finished").database(database));
             }
             if !request.skip.iter().any(|check| check == COPIES_READABLE) {
-                let record = named(&lead.state, &request.database_name)?;
                 let reports = self.node.ask_all(STALE).await;
                 refuse(&[copies_readable(&lead.state, &reports, record)], &record.name)?;
             }
-        } else if !self.is_lost(database)?
-            && !self.is_abandoned(named(&lead.state, &request.database_name)?)
-        {
+        } else if !self.is_lost(&lead.state, record)? && !self.is_abandoned(&lead.state, record) {
+            self.check_not_stranded(&lead.state, record)?;
             let closed = anywhere.mailbox(database, CloseDatabase {}.into(), deadline).await?;
             if let (mailbox::Outcome::Rejected(rejection), _) = closed {
                 let list = format!("dagctl mailbox list --db {}", request.database_name);
@@ -120,13 +123,8 @@ impl Leader {
 
     /// No copy can run, and the directory has no entry for it, as after a restore of its mailboxes from a backup. It
     /// must be removed before its nodes return, or they would serve the old mailboxes again.
-    fn is_abandoned(&self, database: &active_manager::control::DatabaseRecord) -> bool {
+    fn is_abandoned(&self, state: &ControlState, database: &DatabaseRecord) -> bool {
         let reports = self.node.cluster_reports(STALE);
-        let is_gone = |node| {
-            let mut failed = reports.copies.iter().filter(|it| has_nothing(it));
-            !reports.reaches(node)
-                || failed.any(|it| it.database == database.id() && it.node == node)
-        };
         let is_unlisted = |directory: replication::Group| {
             let rows = directory.view();
             directory::query::count(&View(&*rows), database.id()).is_ok_and(|it| it == 0)
@@ -142,24 +140,34 @@ impl Leader {
             }
             _ => false,
         };
-        database.replicas.iter().all(|copy| is_gone(copy.node()))
+        has_no_current_copy(state, &reports, database)
             && directories().any(|it| it.node == self.node.id() && is_current(it))
             && self.node.group(DatabaseId::DIRECTORY).is_ok_and(is_unlisted)
     }
 
     /// Every copy has failed or is blank, and no mailbox is known to be there: its own log cannot be asked.
-    fn is_lost(&self, database: DatabaseId) -> Result<bool, Problem> {
-        let reports = self.node.cluster_reports(STALE);
-        let of_it = |copy: &&CopyReport| copy.database == database;
-        let mut copies = reports.copies.iter().filter(of_it).peekable();
-        let is_there = copies.peek().is_some();
-        let all_failed = copies.all(has_nothing);
-        Ok(is_there && all_failed && mailboxes_in(&self.node, database)?.0.is_empty())
+    fn is_lost(&self, state: &ControlState, database: &DatabaseRecord) -> Result<bool, Problem> {
+        let (reports, id) = (self.node.cluster_reports(STALE), database.id());
+        Ok(database.replicas.iter().all(|copy| cannot_serve(state, &reports, id, copy))
+            && mailboxes_in(&self.node, id)?.0.is_empty())
     }
-}
 
-fn has_nothing(copy: &CopyReport) -> bool {
-    copy.status == CopyStatus::Failed || copy.is_blank()
+    /// Rejects the removal of a database that has mailboxes and no copy that could say so itself.
+    fn check_not_stranded(
+        &self,
+        state: &ControlState,
+        database: &DatabaseRecord,
+    ) -> Result<(), Problem> {
+        if !has_no_current_copy(state, &self.node.cluster_reports(STALE), database)
+            || mailboxes_in(&self.node, database.id())?.0.is_empty()
+        {
+            return Ok(());
+        }
+        let text =
+            "it has mailboxes, and none of its copies can serve them; recover or restore it first";
+        let problem = Problem::new(dag_api::Reason::CheckFailed, text).check("mailboxes");
+        Err(problem.database(database.id()).next("dagctl status"))
+    }
 }
 
 impl Node {

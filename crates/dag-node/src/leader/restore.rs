@@ -10,7 +10,7 @@ use active_manager::reform;
 use active_manager::report::Reports;
 use active_manager::restore::{SnapshotPlace, missing, plan_restore};
 use bytes::Bytes;
-use dag_api::Problem;
+use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, NodeId};
 
 use super::Leader;
@@ -51,7 +51,9 @@ impl Leader {
         check_all(&self.plan_restore(lead, &reports, database, from).await?)?;
         // A blank copy still runs, and must not join a returning node in the old generation.
         if !self.hold_all(at, database, &reports).await.is_empty() {
-            return Err(StepError::failed("a copy has returned since the plan was created"));
+            let text = "a copy has returned since the plan was created, and has more mail than the snapshot";
+            let problem = Problem::new(Reason::CheckFailed, text).check("no-copy-left");
+            return Err(StepError::Failed(problem.next("dagctl status")));
         }
         let Some(replica) = database.replica_on(from.node).map(|copy| copy.replica) else {
             return Err(StepError::failed(format!(
