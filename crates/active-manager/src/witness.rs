@@ -20,8 +20,11 @@ use crate::control::command::PlaceWitness;
 use crate::control::{
     ControlState, DatabaseRecord, ReplicaRecord, Survive, move_object, place_voters, voters,
 };
-use crate::reform::{has_failed, names};
+use crate::reform::names;
 use crate::report::Reports;
+
+/// How long the reachable copies of a new database have to join it before it gets interim voters.
+const JOINING_MS: u64 = 5_000;
 
 /// The database as it shall be while it is active on a node. A log that the witness has yet to begin has id 0.
 pub fn wanted(
@@ -115,7 +118,7 @@ pub fn due(
 }
 
 /// The copy that votes with the witness and with an active copy that would otherwise stay the only voter, because too
-/// many of the `wanted` voters are unreachable or have failed. A copy in another site is preferred.
+/// many of the `wanted` voters are not level. A copy in another site is preferred.
 fn interim_partner(
     state: &ControlState,
     reports: &Reports,
@@ -124,10 +127,9 @@ fn interim_partner(
 ) -> Option<NodeId> {
     wanted.voting_witness()?;
     reports.settled_voters(wanted.id()).filter(|voters| voters.len() == 1)?;
-    let may_catch_up = |copy: &&ReplicaRecord| {
-        copy.voter && reports.reaches(copy.node()) && !has_failed(state, reports, wanted.id(), copy)
-    };
-    if wanted.replicas.iter().filter(may_catch_up).count() > wanted.voters().count() / 2 {
+    let reachable = voters(wanted).into_iter().filter(|node| reports.reaches(*node)).count();
+    let is_new = reports.at_ms.abs_diff(wanted.created_at_ms) < JOINING_MS;
+    if is_new && reachable > wanted.voters().count() / 2 {
         return None;
     }
     let fit = level_copies(state, reports, wanted).filter(|copy| copy.unfit.is_empty());

@@ -91,6 +91,10 @@ fn no_copy_votes_alone_while_a_second_one_is_level() {
             scene.copy("DB1", *node).status = dag_types::CopyStatus::Initializing;
         }
         assert_eq!(step(&mut scene), all, "the others are about to join");
+        let later = Reports { at_ms: record.created_at_ms + JOINING_MS, ..scene.reports.clone() };
+        let order =
+            due(&scene.control, &later, &record).expect("they do not reach the active copy");
+        assert_eq!(order.0.voters.len(), 3);
         lost.iter().for_each(|node| scene.lose(*node));
         report_voters(&mut scene, &all);
         assert_eq!(step(&mut scene), all, "the witness already stands in for them");

@@ -46,9 +46,10 @@ fn awaits_voters(status: &GetStatusResponse, database: &Database) -> bool {
     };
     let mut logs = status.witness_logs.iter().filter(|it| it.database_id == database.database_id);
     database.copy_nodes.iter().filter(|node| !is_away(**node)).count() > 1
-        && logs.any(
-            |log| if is_away(log.node_id) { votes_alone(status, database) } else { !log.voter },
-        )
+        && logs.any(|log| {
+            let will_vote = !is_away(log.node_id) && database.voters.contains(&log.node_id);
+            if will_vote { !log.voter } else { votes_alone(status, database) }
+        })
 }
 
 /// Whether the active copy of a database that should vote with the witness is the only voter of its Raft group.
@@ -68,8 +69,8 @@ pub fn creation_warning(status: &GetStatusResponse, hosts: &[u64]) -> Option<Str
     let name = Names::of(status).name(*away.first()?);
     if away.first() == hosts.first() {
         return Some(format!(
-            "a new database is not mounted until its first node, {name}, has returned; name a running node first \
-             in `--copies`"
+            "a new database is not mounted until its first node, {name}, has returned; let `--copies` begin with \
+             a running node of the primary site"
         ));
     }
     (hosts.len() == 2 && status.nodes.iter().any(|it| it.witness))
