@@ -93,7 +93,9 @@ impl Leader {
                 let reports = self.node.ask_all(STALE).await;
                 refuse(&[copies_readable(&lead.state, &reports, record)], &record.name)?;
             }
-        } else if !self.is_lost(&lead.state, record)? && !self.is_abandoned(&lead.state, record) {
+        } else if !self.is_lost(&lead.state, record, deadline).await?
+            && !self.is_abandoned(&lead.state, record)
+        {
             self.check_not_stranded(&lead.state, record)?;
             let closed = anywhere.mailbox(database, CloseDatabase {}.into(), deadline).await?;
             if let (mailbox::Outcome::Rejected(rejection), _) = closed {
@@ -146,10 +148,18 @@ impl Leader {
     }
 
     /// Every copy has failed or is blank, and no mailbox is known to be there: its own log cannot be asked.
-    fn is_lost(&self, state: &ControlState, database: &DatabaseRecord) -> Result<bool, Problem> {
+    async fn is_lost(
+        &self,
+        state: &ControlState,
+        database: &DatabaseRecord,
+        deadline: Instant,
+    ) -> Result<bool, Problem> {
         let (reports, id) = (self.node.cluster_reports(STALE), database.id());
-        Ok(database.replicas.iter().all(|copy| cannot_serve(state, &reports, id, copy))
-            && mailboxes_in(&self.node, id)?.0.is_empty())
+        if !database.replicas.iter().all(|copy| cannot_serve(state, &reports, id, copy)) {
+            return Ok(false);
+        }
+        self.anywhere().level_directory(deadline).await?;
+        Ok(mailboxes_in(&self.node, id)?.0.is_empty())
     }
 
     /// Rejects the removal of a database that has mailboxes and no copy that could say so itself.
