@@ -93,7 +93,7 @@ pub async fn change(
     while response.next_timeouts.is_some() {
         if Instant::now() >= end {
             let failure = Failure::new(
-                Exit::Failed,
+                Exit::Unknown,
                 "The change of the timeout profile has not completed yet.",
             );
             let awaited =

@@ -49,7 +49,8 @@ async fn a_site_is_added_and_removed_and_the_first_gateway_follows() -> Result<(
     fleet.plans(add, "DB1@n3")?;
     ensure!(fleet.json("n1", "dag timeouts")?["profile"] == "default");
     fleet.power_off("w");
-    fleet.refuses("n1", "dag timeouts wan --timeout 15", "w has not adopted it")?;
+    let (code, output) = fleet.start("n1", "dag timeouts wan --timeout 15", "")?.end()?;
+    ensure!(code == 5 && output.contains("w has not adopted it"), "{code}: {output}");
     fleet.serves("n1", &authority)?;
     fleet.invite("n1", "w --renew", "w")?;
     let mut interrupted = fleet.start("n1", add, "")?;
