@@ -38,16 +38,18 @@ pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<G
     }
 }
 
+/// Whether a node has been silent for longer than the nodes of a new DAG take to hear of each other.
+pub fn is_away(status: &GetStatusResponse, node: u64) -> bool {
+    let mut silent = status.nodes.iter().filter(|it| !it.reachable && it.last_heard_ms > 3_000);
+    silent.any(|it| it.node.as_ref().is_some_and(|it| it.node_id == node))
+}
+
 /// Until the witness votes, the first copy does so alone. That only ends while a second server is running.
 fn awaits_voters(status: &GetStatusResponse, database: &Database) -> bool {
-    let is_away = |node: u64| {
-        let mut silent = status.nodes.iter().filter(|it| !it.reachable && it.last_heard_ms > 3_000);
-        silent.any(|it| it.node.as_ref().is_some_and(|it| it.node_id == node))
-    };
     let mut logs = status.witness_logs.iter().filter(|it| it.database_id == database.database_id);
-    database.copy_nodes.iter().filter(|node| !is_away(**node)).count() > 1
+    database.copy_nodes.iter().filter(|node| !is_away(status, **node)).count() > 1
         && logs.any(|log| {
-            let will_vote = !is_away(log.node_id) && database.voters.contains(&log.node_id);
+            let will_vote = !is_away(status, log.node_id) && database.voters.contains(&log.node_id);
             if will_vote { !log.voter } else { votes_alone(status, database) }
         })
 }

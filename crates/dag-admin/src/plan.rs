@@ -159,7 +159,8 @@ pub fn is_unsupported(failure: &Failure) -> bool {
     failure.check.as_deref() == Some(DRY_RUN_UNSUPPORTED)
 }
 
-fn is_unanswered(failure: &Failure) -> bool {
+/// Whether no node has judged a dry run.
+pub fn is_unanswered(failure: &Failure) -> bool {
     failure.gave_up || matches!(failure.exit, Exit::Unknown | Exit::Unreachable)
 }
 

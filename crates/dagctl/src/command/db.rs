@@ -18,8 +18,10 @@ pub mod verify;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dag_admin::databases::{await_mounted, create_one, creation, creation_warning, votes_alone};
-use dag_admin::plan::{dry_run, is_unsupported, unreachable_warning};
+use dag_admin::databases::{
+    await_mounted, create_one, creation, creation_warning, is_away, votes_alone,
+};
+use dag_admin::plan::{dry_run, is_unanswered, is_unsupported, unreachable_warning};
 use dag_admin::view::databases::{DatabaseLine, line};
 use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{Database, GetStatusResponse, RemoveDatabaseRequest};
@@ -215,7 +217,7 @@ async fn create(
 ) -> Result {
     if plan {
         let status = admin.get_status().await?;
-        let nodes = places(copies, &status)?;
+        let nodes = placement(&names[0], copies, &status, admin).await?;
         let requests =
             names.iter().map(|name| creation(name, &nodes, survive.map(Into::into), admin));
         let planned = dry_run(requests.map(Request::CreateDatabase).collect(), admin).await;
@@ -247,7 +249,7 @@ async fn create(
     }
     for name in names {
         // Each copy that is made counts for where the next one goes.
-        let copies = places(copies, &admin.get_status().await?)?;
+        let copies = placement(name, copies, &admin.get_status().await?, admin).await?;
         create_one(name, &copies, survive.map(Into::into), admin).await?;
     }
     let status = await_mounted(names, admin).await?;
@@ -262,6 +264,33 @@ async fn create(
     }
     form.say("\nNext: dagctl mailbox create somebody@example.org");
     Ok(())
+}
+
+/// Like [`places`], but unreachable nodes come last unless the nodes were named: only the first copy can form a new
+/// database. The list is empty if the control leader chooses.
+async fn placement(
+    name: &str,
+    copies: &[String],
+    status: &GetStatusResponse,
+    admin: &Admin,
+) -> Result<Vec<u64>> {
+    let mut servers = status.nodes.iter().filter(|it| !it.witness).flat_map(|it| &it.node);
+    let mut nodes = places(copies, status)?;
+    if nodes.is_empty() && servers.any(|it| is_away(status, it.node_id)) {
+        let request = Request::CreateDatabase(creation(name, &[], None, admin));
+        match dry_run(vec![request], admin).await {
+            Ok(planned) => nodes.extend(planned.into_iter().flat_map(|it| it.copy_nodes)),
+            Err(failure) if is_unanswered(&failure) => {
+                return Err(Failure { what: format!("Cannot place database {name}."), ..failure });
+            }
+            // The creation reports a rejection itself, and works on nodes that have no dry runs.
+            Err(_) => {}
+        }
+    }
+    if copies.len() <= 1 {
+        nodes.sort_by_key(|node| is_away(status, *node));
+    }
+    Ok(nodes)
 }
 
 /// The nodes that get a copy: those that are named, or as many as one number says, the least loaded of each

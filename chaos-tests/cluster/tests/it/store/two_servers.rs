@@ -206,6 +206,9 @@ async fn a_database_that_is_created_on_one_server_says_so() -> anyhow::Result<()
     let reversed = ask::plan(&cluster, "db create DB1 --copies n2,n1")?.to_string();
     ensure!(reversed.contains("not mounted until its first node, n2,"), "{reversed}");
     ask::exits_with(&cluster, CREATE, 0, WARNING)?;
+    // By load, n2 would now come first.
+    ask::exits_with(&cluster, "db create DB2", 0, WARNING)?;
+    ask::exits_with(&cluster, "db create DB3 --copies 2", 0, WARNING)?;
     ask::wait_for(&cluster, "an error", CALM, |it| has_warning(it, "WITNESS_NOT_VOTING"))?;
     cluster.restart(&["n2".into()]).await?;
     ask::wait_healthy(&cluster, CALM).map(drop)
