@@ -381,3 +381,19 @@ async fn below_the_floor_of_free_space_the_unprotected_snapshot_goes_with_an_eve
     ensure!(code == 4 && words.contains("snapshot_floor"), "{code}: {words}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_warns_if_the_address_had_another_owner() -> anyhow::Result<()> {
+    const WARNING: &str = "belonged to another mailbox";
+    let patience = Duration::from_secs(60);
+    let cluster = setup::with_mailbox(Scratch::shape("two-servers"), ADDRESS).await?;
+    let client = trial::client(&cluster, patience)?;
+    cluster::mail::deliver_one(&client, "old", ADDRESS, "Subject: old\r\n\r\n").await?;
+    let snapshot = ask::json(&cluster, "snapshot create DB1")?;
+    let id = snapshot["snapshot_id"].as_str().context("an id")?;
+    let plan = format!("mail restore {ADDRESS} --from-snapshot {id} --to Restored --plan");
+    ensure!(!ask::refused(&cluster, &plan)?.contains(WARNING));
+    cluster::mail::purge(&cluster, ADDRESS)?;
+    wait::for_success(patience, || cluster.dagctl(["mailbox", "create", ADDRESS]))?;
+    ask::exits_with(&cluster, &plan, 10, WARNING)
+}

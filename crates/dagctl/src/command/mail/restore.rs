@@ -90,6 +90,7 @@ async fn from_snapshot(id: &str, args: &RestoreArgs, admin: &Admin, form: Form) 
     let live = restore::live_id(&client, &args.wish()).await?;
     let wanted = live.map_or(args.address.clone(), |id| id.to_string());
     let (mailbox_id, folders) = restore::then(&reader, &wanted, &args.address).await?;
+    warn_of_former_owner(&args.address, live, &mailbox_id);
     let source = Source::Snapshot { reader: &reader, mailbox_id: &mailbox_id };
     let origin = json!({ "snapshot_id": reader.snapshot.snapshot_id });
     restore(source, &folders, origin, args, &client, form).await
@@ -113,17 +114,19 @@ async fn from_backup(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
     let saved = saved.map_err(cannot_use(format!("read mailbox {whose} from the backup")))?;
     let time = exact(point.time());
     form.say(format!("Using restore point {}, of {time}.", point.number));
-    if live.is_some_and(|live| live != saved.id()) {
-        warn(&format!(
-            "Warning: at that time, {whose} belonged to another mailbox, {}.",
-            saved.id()
-        ));
-    }
+    warn_of_former_owner(&args.address, live, &saved.id().to_string());
     let origin = json!({ "point": point.number, "point_time": time });
     let (source, folders) = (Source::Backup(&saved), saved.folders()?);
     let done = restore(source, &folders, origin, args, &client, form).await;
     warnings(&repository).iter().for_each(|warning| warn(&format!("Warning: {warning}")));
     done
+}
+
+/// Warns if the mailbox that is read is not the one that has the address now.
+fn warn_of_former_owner(address: &str, live: Option<dag_types::MailboxId>, source: &str) {
+    if live.is_some_and(|live| live.to_string() != source) {
+        warn(&format!("Warning: at that time, {address} belonged to another mailbox, {source}."));
+    }
 }
 
 /// Plans or restores one mailbox. `origin` has the fields of the result that identify the source.
