@@ -196,13 +196,14 @@ pub fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
     }
 }
 
-/// A copy stays whole when it loses contact with the others: that is when the site has to take over.
+/// A copy stays whole when it loses contact with the others: that is when the site has to take over. One that has
+/// never received anything is not whole.
 pub(crate) fn is_whole(copy: &DatabaseCopy) -> bool {
     use CopyStatus as S;
-    matches!(
-        copy.status(),
-        S::Mounted | S::Mounting | S::Healthy | S::SeedingSource | S::DisconnectedAndHealthy
-    )
+    match copy.status() {
+        S::DisconnectedAndHealthy => copy.last_log_index > 0,
+        status => matches!(status, S::Mounted | S::Mounting | S::Healthy | S::SeedingSource),
+    }
 }
 
 /// The nodes of a site that hold databases.

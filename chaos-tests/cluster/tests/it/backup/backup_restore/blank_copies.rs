@@ -37,6 +37,9 @@ async fn they_prevent_neither_a_reform_nor_a_restore_nor_a_removal() -> anyhow::
         let runs = |node| ask::copy(status, "SAVED", node)["status"] == "DisconnectedAndHealthy";
         BETA.nodes.into_iter().all(runs)
     })?;
+    ask::wait_for(&cluster, "they do not count", CALM, |status| {
+        status.to_string().contains("it has no usable copy of SAVED")
+    })?;
 
     // The exit code reports that beta has no copy of two databases.
     let (_, apply) = BETA.plan(&cluster, "--lost alpha")?;
