@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use active_manager::sources::Source;
 use dag_api::admin::v1::{
-    ActivateSiteRequest, ActivateSiteResponse, GetStatusResponse, LossVerdict,
+    ActivateSiteRequest, ActivateSiteResponse, Database, GetStatusResponse, LossVerdict,
     PlanSiteActivationRequest, SiteDatabase, SiteFate,
 };
 use serde::Serialize;
@@ -50,6 +50,8 @@ pub struct Activated {
     pub forked: Vec<String>,
     /// The sources that lose less than an old copy, for people.
     pub better_sources: Vec<String>,
+    /// The databases whose only copy in the site would be their only voter.
+    pub single_voter: Vec<String>,
 }
 
 /// What becomes of one database.
@@ -129,14 +131,22 @@ impl Activated {
             former: (answer.former_node != 0).then(|| names.name(answer.former_node)),
             forked: answer.forked_nodes.iter().map(|node| names.name(*node)).collect(),
             better_sources: Vec::new(),
+            single_voter: Vec::new(),
         }
     }
 
-    /// Compares the old copies that would serve with the other sources.
+    /// Compares the old copies that would serve with the other sources, and finds the copies that would vote alone.
     pub fn compared(mut self, status: &GetStatusResponse) -> Self {
         let old = self.databases.iter().filter(|line| line.from_old_copy);
         let better = old.flat_map(|line| better(status, &line.database, Source::Copy, None));
         self.better_sources = better.collect();
+        let arrives = |name: &str| {
+            self.databases
+                .iter()
+                .any(|it| it.database == name && matches!(it.fate, "moves" | "goes on"))
+        };
+        let alone = status.databases.iter().filter(|it| would_vote_alone(status, it, &self.site));
+        self.single_voter = alone.map(|it| it.name.clone()).filter(|it| arrives(it)).collect();
         self
     }
 
@@ -196,12 +206,21 @@ impl Activated {
              a disabled account can then log in again."
                 .into()
         });
+        let alone = (!self.single_voter.is_empty()).then(|| {
+            format!(
+                "{} has only one copy of {}. New mail is then acknowledged from one disk, and there is no \
+                 automatic failover.",
+                self.site,
+                self.single_voter.join(", ")
+            )
+        });
         let recovery = "Missing mail is recovered automatically when a node that has it returns.";
         old.into_iter()
             .chain(self.better_sources.iter().cloned())
             .chain(merged)
             .chain(unsalvaged)
             .chain(waiting)
+            .chain(alone)
             .chain(self.may_lack_mail().then(|| recovery.into()))
             .chain(self.may_lack_mail().then(|| crate::plan::RIGHTS_RETURN.into()))
             .chain(accounts)
@@ -249,6 +268,16 @@ impl Activated {
             None => format!("{lost} is unreachable, and {site} continues without it: {databases}"),
         }
     }
+}
+
+/// With two sites and no voting witness, the active site has the majority of the voters, so a single copy is the only one.
+fn would_vote_alone(status: &GetStatusResponse, database: &Database, site: &str) -> bool {
+    let nodes = status.nodes.iter().flat_map(|it| &it.node);
+    let hosts = nodes.filter(|it| database.copy_nodes.contains(&it.node_id));
+    let (here, others): (Vec<_>, Vec<_>) = hosts.partition(|it| it.site == site);
+    here.len() == 1
+        && others.iter().all(|it| it.site == others[0].site)
+        && database.voters.iter().all(|it| database.copy_nodes.contains(it))
 }
 
 /// The plan, once every node either responds or has been silent for long enough, or when `patience` is over.

@@ -104,7 +104,7 @@ impl Preview {
                 if !lost.is_empty() {
                     plan = activation::plan((site, &lost), Duration::ZERO, admin, drop).await?;
                 }
-                Self::activation(site, lost, plan, &names)
+                Self::activation(site, lost, plan, status)
             }
         })
     }
@@ -261,9 +261,9 @@ impl Preview {
         site: &str,
         lost: Vec<String>,
         plan: ActivateSiteResponse,
-        names: &Names,
+        status: &GetStatusResponse,
     ) -> Self {
-        let found = Activated::of(site.to_owned(), &plan, names);
+        let found = Activated::of(site.to_owned(), &plan, &Names::of(status)).compared(status);
         let (command, token) = (found.command(&lost), Some(plan.token).filter(|it| !it.is_empty()));
         let declared =
             if found.lost.is_empty() { "none".to_owned() } else { found.lost.join(", ") };
@@ -407,7 +407,7 @@ mod tests {
             };
         let databases = databases.iter().enumerate().map(database).collect();
         let plan = ActivateSiteResponse { databases, token: "s1-0".into(), ..Default::default() };
-        Preview::activation("beta", vec!["alpha".into()], plan, &Names::default())
+        Preview::activation("beta", vec!["alpha".into()], plan, &GetStatusResponse::default())
     }
 
     #[test]

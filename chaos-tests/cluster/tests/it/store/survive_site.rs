@@ -100,3 +100,11 @@ async fn a_database_that_is_created_without_the_other_site_has_three_voters() ->
     mail::expect_inbox(&sender, ANN, 1, content).await?;
     ask::wait_for(&cluster, "both sites vote", CALM, has_voters(4)).map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_it_an_activation_warns_of_a_single_voter() -> anyhow::Result<()> {
+    let cluster = setup::with_one_copy_in_beta().await?;
+    ask::json(&cluster, "db create DB2 --copies a1,a2,b1 --survive site")?;
+    ask::wait_healthy(&cluster, CALM)?;
+    ask::expect_plan(&cluster, "site activate beta", &["beta has only one copy of DB1. New mail"])
+}
