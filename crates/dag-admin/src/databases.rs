@@ -54,12 +54,12 @@ fn awaits_voters(status: &GetStatusResponse, database: &Database) -> bool {
         })
 }
 
-/// Whether the active copy of a database that should vote with the witness is the only voter of its Raft group.
+/// Whether a new database that should vote with the witness is not yet known to have a second voter.
 pub fn votes_alone(status: &GetStatusResponse, database: &Database) -> bool {
     let mut copies = status.copies.iter().filter(|it| it.database_id == database.database_id);
     let mut logs = status.witness_logs.iter().filter(|it| it.database_id == database.database_id);
     logs.any(|log| !log.voter)
-        && copies.any(|it| it.node_id == database.active_node && it.group_voters.len() == 1)
+        && !copies.any(|it| it.node_id == database.active_node && it.group_voters.len() > 1)
 }
 
 /// What the unreachable ones among `hosts` mean for a new database. Only its first copy can form the Raft group, and
@@ -109,4 +109,24 @@ pub async fn create_one(
     answer.database.ok_or_else(|| {
         Failure::new(Exit::Failed, what).why("the node's response contains no database")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use dag_api::admin::v1::{DatabaseCopy, WitnessLog};
+
+    use super::*;
+
+    #[test]
+    fn a_copy_votes_alone_until_it_reports_other_voters() {
+        for (group_voters, is_alone) in [(vec![], true), (vec![7], true), (vec![7, 8, 9], false)] {
+            let status = GetStatusResponse {
+                copies: vec![DatabaseCopy { node_id: 1, group_voters, ..Default::default() }],
+                witness_logs: vec![WitnessLog::default()],
+                ..Default::default()
+            };
+            let database = Database { active_node: 1, ..Default::default() };
+            assert_eq!(votes_alone(&status, &database), is_alone);
+        }
+    }
 }

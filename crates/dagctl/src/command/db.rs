@@ -313,6 +313,7 @@ fn places(copies: &[String], status: &GetStatusResponse) -> Result<Vec<u64>> {
     for nodes in sites.values_mut() {
         nodes.sort_by_cached_key(|&(copies, node)| (preferring(node), copies, node));
         nodes[1..].sort_unstable();
+        nodes.sort_by_key(|&(_, node)| is_away(status, node));
     }
     let rounds = sites.values().map(Vec::len).max().unwrap_or(0);
     let in_turn = (0..rounds).flat_map(|round| sites.values().filter_map(move |it| it.get(round)));
@@ -389,5 +390,8 @@ mod tests {
         assert_eq!(places(&["b2"]).expect("a node"), [4]);
         assert_eq!(places(&[]).expect("the placement rule"), Vec::<u64>::new());
         assert!(places(&["5"]).is_err() && places(&["0"]).is_err() && places(&["x"]).is_err());
+        let mut without_a2 = status.clone();
+        without_a2.nodes[1].last_heard_ms = 7_000;
+        assert_eq!(super::places(&["2".into()], &without_a2).expect("two copies"), [1, 3]);
     }
 }
