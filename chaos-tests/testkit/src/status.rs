@@ -48,6 +48,7 @@ pub fn healthy(answered_by: u64, databases: u64) -> GetStatusResponse {
             node_id,
             voter: node_id < 4 || database_id == 0,
             status: if node_id == 1 { CopyStatus::Mounted } else { CopyStatus::Healthy }.into(),
+            last_log_index: 100,
             whole_until: Some(WholeUntil { time_ms: WHOLE_MS, ago_ms: 300, entry: None }),
             ..Default::default()
         })
