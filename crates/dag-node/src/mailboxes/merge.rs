@@ -34,6 +34,8 @@ use mailbox::salvage::Fidelity;
 use storage::state::StateRead;
 use storage::state::gaps::GapView;
 
+pub(super) use self::strays::merge_stray;
+
 use self::entries::OldDirectory;
 use self::mail::OldCopy;
 use self::progress::{MergeError, Progress, damaged_entry, report};

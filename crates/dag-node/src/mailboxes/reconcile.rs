@@ -16,7 +16,7 @@
 //!
 //! What is under way differs for a moment as well, so removals and the reversal of a deletion are done only where they are seen twice. And
 //! nothing is deleted where the directory itself went on from an older state: it may not know who lives here.
-//! A mailbox that it lists elsewhere is then merged by [`super::merge`].
+//! A mailbox that it lists elsewhere is deleted only after a restore, and is otherwise merged by [`super::merge`].
 //!
 //! A mailbox that is moving is left to its move, and the comparison is repeated when that has ended.
 //!
@@ -142,7 +142,7 @@ fn has_settled(node: &Node, mailbox: MailboxId) -> bool {
 }
 
 /// Whether the directory is surely younger than the database.
-fn deletes(control: &ControlState, record: &DatabaseRecord) -> bool {
+pub(super) fn deletes(control: &ControlState, record: &DatabaseRecord) -> bool {
     let is_whole = control.directory_generation() == Generation::FIRST;
     is_whole && record.replicas.iter().any(|copy| !copy.from_snapshot.is_empty())
 }

@@ -8,7 +8,7 @@
 //! | seal | source | nothing changes the mailbox; calls are told to locate it again |
 //! | adopt | target | the last changes, and the mailbox is whole |
 //! | relocate | directory | it lives there |
-//! | leave | source | when a copy in each site has it: the rows here go. A target that has lost it gets it again first |
+//! | leave | source | when a copy in each site has it: the rows here go. A target that has lost it gets it again first, and a source that has lost its seal is merged into it |
 //!
 //! A mailbox whose database is lost comes from a snapshot instead, carried on by the node that has it: nothing
 //! is sealed or left then, and the mailbox's counters jump over what was lost.
@@ -16,7 +16,9 @@
 //! Undone by opening the mailbox here again and clearing the target: so begins each attempt, and so ends a
 //! cancelled move. Nothing is kept in this process: whoever is active next goes on.
 
-use std::collections::BTreeMap;
+mod departure;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,11 +26,11 @@ use std::time::Duration;
 use active_manager::damage::BodyVerdict;
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, Generation, MailboxId, NodeId};
+use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
 use directory::{Claim, EndMove, MoveRecord, Order, Relocate, moves};
 use mailbox::command::{
-    AdoptMailbox, AdoptRows, BODIES_ARE_REPLACED, ChangeAddresses, CreateMailbox, LeaveMailbox,
-    PROPERTIES_MERGE, PurgeMailbox, SealMailbox, StageChunk, id_bytes,
+    AdoptMailbox, AdoptRows, BODIES_ARE_REPLACED, ChangeAddresses, CreateMailbox, PROPERTIES_MERGE,
+    PurgeMailbox, SealMailbox, StageChunk, id_bytes,
 };
 use mailbox::limits::SWEEP_ROWS;
 use mailbox::query::{self, ChangedRows, Shipment};
@@ -40,6 +42,7 @@ use storage::state::StateRead;
 use storage::state::gaps::GapView;
 use tokio::time::Instant;
 
+use self::departure::{COPY_IN_EACH_SITE, Circumstances};
 use crate::mailboxes::anywhere::Anywhere;
 use crate::node::Node;
 use crate::request::status;
@@ -61,18 +64,25 @@ type Rows = Arc<dyn StateRead>;
 /// Carries on what moves away from databases that are mounted here, until the node is stopped.
 pub async fn run(node: Arc<Node>) {
     let anywhere = Anywhere::new(node.clone());
+    let mut waiting = BTreeSet::new();
     while !node.stopping.is_cancelled() {
         if !node.pause(LOOK).await {
             return;
         }
+        let waited = std::mem::take(&mut waiting);
         for moving in pending(&node) {
             let Some(source) = source(&node, &moving).await else { continue };
             let relocation = Relocation::new(&node, &anywhere, source, &moving);
-            // Moves take turns, so one that has said that it waits for a site must not use its turn for that.
-            if moving.is_relocated && !moving.trouble.is_empty() && relocation.lacks_a_site() {
+            // Moves take turns, so one that waits for a site skips its turn until its databases change.
+            let wait = (relocation.mailbox, relocation.circumstances);
+            if moving.is_relocated && waited.contains(&wait) && relocation.lacks_a_site() {
+                waiting.insert(wait);
                 continue;
             }
             if let Err(problem) = relocation.carry_on().await {
+                if problem.facts.check.as_deref() == Some(COPY_IN_EACH_SITE) {
+                    waiting.insert(wait);
+                }
                 tracing::warn!(db = %relocation.from, %problem, "a mailbox move has not \
                     completed yet");
                 relocation.tell_trouble(&problem).await;
@@ -124,6 +134,7 @@ struct Relocation<'a> {
     mailbox: MailboxId,
     from: DatabaseId,
     to: DatabaseId,
+    circumstances: Circumstances,
     /// Of this attempt. It is random, except that it tells the directory's generation.
     id: u64,
     /// Commands that brought rows so far.
@@ -141,13 +152,14 @@ impl<'a> Relocation<'a> {
         let id = generation.move_number(node.random() as u64);
         let mailbox = MailboxId::from_slice(&moving.mailbox).unwrap_or(MailboxId::NIL);
         let (from, to) = (DatabaseId(moving.from), DatabaseId(moving.to));
-        Self { node, anywhere, source, mailbox, from, to, id, steps: AtomicU64::new(0) }
+        let (circumstances, steps) = (Circumstances::of(node, from, to), AtomicU64::new(0));
+        Self { node, anywhere, source, mailbox, from, to, circumstances, id, steps }
     }
 
     async fn carry_on(&self) -> Result<(), Problem> {
         let moving = self.claim(0, Progress::default()).await?;
         if moving.is_relocated {
-            return self.leave().await;
+            return self.leave(moving.attempt).await;
         }
         // A directory that has continued from an older state may have forgotten an earlier move.
         let generation = Some(Generation::of_move(moving.attempt)).filter(|it| {
@@ -184,7 +196,7 @@ impl<'a> Relocation<'a> {
         let relocate = Relocate { mailbox: id_bytes(self.mailbox), move_id: self.id, at_ms };
         self.anywhere.directory(Order::Relocate(relocate), by()).await?;
         tracing::info!(db = %self.from, "a mailbox moved to another database");
-        self.leave().await
+        self.leave(moving.attempt).await
     }
 
     /// Says that this attempt goes on, and how far it is. Refused where another one took over.
@@ -268,7 +280,17 @@ impl<'a> Relocation<'a> {
                 break;
             }
         }
-        let seal = SealMailbox { attempt, ..SealMailbox::new(self.mailbox, self.to.0) };
+        self.seal(group, attempt, self.to).await?;
+        // Mail waits from the seal on, so the last changes go without a report before them.
+        progress.reported = Some(Instant::now());
+        let last = group.view();
+        self.send(sent.as_ref(), &last, &mut progress).await?;
+        self.adopt(&last, 0).await
+    }
+
+    /// Returns when this node's copy has every change of the mailbox.
+    async fn seal(&self, group: &Group, attempt: u64, to: DatabaseId) -> Result<(), Problem> {
+        let seal = SealMailbox { attempt, ..SealMailbox::new(self.mailbox, to.0) };
         let (_, sealed) = self.change_at(self.from, seal).await?;
         // Another copy may have become active meanwhile, and this one be behind it.
         let until = by();
@@ -279,11 +301,7 @@ impl<'a> Relocation<'a> {
             }
             tokio::time::sleep(LOOK / 100).await;
         }
-        // Mail waits from the seal on, so the last changes go without a report before them.
-        progress.reported = Some(Instant::now());
-        let last = group.view();
-        self.send(sent.as_ref(), &last, &mut progress).await?;
-        self.adopt(&last, 0).await
+        Ok(())
     }
 
     /// A mailbox that is younger than the snapshot comes back empty.
@@ -464,89 +482,6 @@ impl<'a> Relocation<'a> {
             Some(result) => result.map_err(|fault| status::fault(&fault, self.from)),
             None => Err(Problem::new(Reason::Internal, "a read ended without an answer")),
         }
-    }
-
-    /// Lets the rows here go, once the loss of a site cannot take the others.
-    async fn leave(&self) -> Result<(), Problem> {
-        let Source::Copy(group) = &self.source else { return self.end().await };
-        // Changes nothing, and is the youngest entry: whoever has applied it has the whole mailbox.
-        let mark = || ChangeAddresses::new(self.mailbox, Vec::new(), Vec::new()).into();
-        let (outcome, mut index) = self.anywhere.mailbox(self.to, mark(), by()).await?;
-        if matches!(outcome, Outcome::Rejected(_)) && self.has_the_only_rows(group).await? {
-            self.copy_again(&group.view()).await?;
-            (_, index) = self.anywhere.mailbox(self.to, mark(), by()).await?;
-        }
-        let until = by();
-        while !self.is_in_each_site(index) {
-            if Instant::now() >= until || self.lacks_a_site() {
-                let text = format!(
-                    "the mailbox lives in {} now; its rows stay in {} as well until a copy in each \
-                     site has them",
-                    self.to, self.from
-                );
-                return Err(Problem::new(Reason::CheckFailed, text).check("copy-in-each-site"));
-            }
-            tokio::time::sleep(LOOK / 5).await;
-        }
-        self.change(self.from, LeaveMailbox::new(self.mailbox)).await?;
-        self.purge(self.from, 0).await?;
-        self.end().await
-    }
-
-    /// Whether the target has gone back to before the move, while the mailbox lives and its rows are still here.
-    async fn has_the_only_rows(&self, group: &Group) -> Result<bool, Problem> {
-        self.anywhere.level_directory(by()).await?;
-        let directory = self.node.group(DatabaseId::DIRECTORY)?.view();
-        let listed = directory::query::by_id(&View(&*directory), self.mailbox);
-        let listed = listed.map_err(|fault| status::directory_fault(&fault))?;
-        let is_here = query::has_all_rows(&View(&*group.view()), self.mailbox);
-        Ok(is_here.map_err(|fault| status::fault(&fault, self.from))?
-            && listed.is_some_and(|it| it.is_live() && it.database() == self.to)
-            && self.anywhere.history(self.to, self.mailbox).await?.presence() == Presence::Absent)
-    }
-
-    /// Unlike [`Self::clear`], this cannot remove a live mailbox, which may have received mail by now.
-    async fn copy_again(&self, rows: &Rows) -> Result<(), Problem> {
-        tracing::warn!(db = %self.to, "a mailbox that was moved here is lost, and is copied again");
-        self.purge(self.to, 0).await?;
-        self.send(None, rows, &mut Progress::begin(self.messages(rows)?)).await?;
-        self.adopt(rows, self.id as u32 | 1).await
-    }
-
-    /// Whether no node with a copy of the target responds in one of its sites.
-    fn lacks_a_site(&self) -> bool {
-        let responds = |node| self.node.reports.of(node).is_some_and(|it| it.is_fresh());
-        matches!(self.source, Source::Copy(_))
-            && !self.holds_in_each_site(|node| node == self.node.id() || responds(node))
-    }
-
-    fn is_in_each_site(&self, index: u64) -> bool {
-        self.holds_in_each_site(|node| {
-            let applied = if node == self.node.id() {
-                let own = self.node.group(self.to).ok().and_then(|group| group.status().applied);
-                own.map_or(0, |at| at.index)
-            } else {
-                let report = self.node.reports.of(node);
-                let copies = report.iter().flat_map(|report| &report.copies);
-                let mut of_it = copies.filter(|copy| copy.database_id == self.to.0);
-                of_it.next().map_or(0, |copy| copy.applied_index)
-            };
-            applied >= index
-        })
-    }
-
-    /// Whether each site of the target has a copy whose node meets the condition.
-    fn holds_in_each_site(&self, condition: impl Fn(NodeId) -> bool) -> bool {
-        let Some(control) = self.node.control() else { return false };
-        let Some(record) = control.database(self.to) else { return false };
-        let mut sites: BTreeMap<&str, bool> = BTreeMap::new();
-        for replica in &record.replicas {
-            let Some(node) = control.nodes.iter().find(|node| node.id() == replica.node()) else {
-                continue;
-            };
-            *sites.entry(&node.site).or_default() |= condition(node.id());
-        }
-        !sites.is_empty() && sites.values().all(|has| *has)
     }
 
     async fn end(&self) -> Result<(), Problem> {

@@ -5,6 +5,7 @@ mod forgotten_copies;
 mod forgotten_moves;
 mod identity;
 mod old_copies;
+mod remembered_moves;
 
 use std::fs::File;
 use std::time::Duration;

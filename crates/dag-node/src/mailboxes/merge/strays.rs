@@ -1,4 +1,7 @@
-//! Finishes what a move has left behind when the directory forgot it. See [`directory::strays`].
+//! Finishes what a move has left behind when the directory or its source forgot it. See [`directory::strays`].
+//!
+//! A source that has gone back to before a finished move has a stray too, which accepts mail from front ends that do
+//! not know of the move.
 //!
 //! The active copy of each database seals a stray, merges it like a mailbox of an old copy, and lets its rows go if
 //! no message is missing. Every step can be repeated, so whoever is active next continues.
@@ -7,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_manager::control::ControlState;
+use active_manager::control::{ControlState, DatabaseRecord};
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
 use directory::strays::{self, MoveMarks, Placement};
@@ -26,6 +29,7 @@ use super::progress::MergeError;
 use super::{AGAIN, LOOK, all_copies};
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::follow::by;
+use crate::mailboxes::reconcile;
 use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::View;
@@ -58,10 +62,16 @@ struct Searches(BTreeMap<DatabaseId, Search>);
 impl Searches {
     async fn repeat_due(&mut self, node: &Arc<Node>, state: &ControlState) {
         let generation = state.directory_generation();
-        if generation == Generation::FIRST || state.dag.version() < DagVersion::PROPERTIES {
+        if state.dag.version() < DagVersion::PROPERTIES {
             return;
         }
-        for record in state.databases.iter().filter(|it| it.is_mailbox_database() && !it.holding) {
+        let may_have_strays = |it: &&DatabaseRecord| {
+            it.is_mailbox_database()
+                && !it.holding
+                && it.generation().max(generation) > Generation::FIRST
+                && !reconcile::deletes(state, it)
+        };
+        for record in state.databases.iter().filter(may_have_strays) {
             let (db, generations) = (record.id(), (record.generation(), generation));
             let last = self.0.remove(&db).filter(|it| it.generations == generations);
             let Some(group) = node.group(db).ok().filter(|it| it.serving().is_ok()) else {
@@ -97,6 +107,23 @@ fn blocks_a_move(node: &Node, database: DatabaseId) -> bool {
     let Ok(directory) = node.group(DatabaseId::DIRECTORY) else { return false };
     let all = moves::all(&View(&*directory.view())).unwrap_or_default();
     all.iter().any(|it| it.to == database.0 && !it.is_relocated && !it.trouble.is_empty())
+}
+
+/// Merges the sealed rows that an active copy has of a mailbox into the database that the directory lists for it.
+pub(in crate::mailboxes) async fn merge_stray(
+    node: &Node,
+    anywhere: &Anywhere,
+    group: Group,
+    id: MailboxId,
+) -> Result<(), Problem> {
+    let state = node.control().ok_or_else(|| status::not_active(group.spec().database, None))?;
+    match (Database { node, state: &state, anywhere, group }).merge_all(id).await {
+        Ok(()) => Ok(()),
+        Err(MergeError::Passing(problem)) => Err(problem),
+        Err(MergeError::Unreadable(why)) => {
+            Err(Problem::new(Reason::CheckFailed, why).check("no-stray-mail"))
+        }
+    }
 }
 
 /// A database that is active on this node.
@@ -201,12 +228,18 @@ impl Database<'_> {
         if self.group.status().applied.is_none_or(|at| at.index < sealed) {
             return Err(status::not_active(self.id(), None).into());
         }
+        self.merge_all(id).await?;
+        self.change(LeaveMailbox::new(id)).await?;
+        Ok(())
+    }
+
+    /// Fails if a message is missing afterwards.
+    async fn merge_all(&self, id: MailboxId) -> Result<(), MergeError> {
         let count = self.merge(id).await?;
         if count.missing > 0 {
             let why = format!("{} of its messages could not be stored", count.missing);
             return Err(MergeError::Unreadable(why));
         }
-        self.change(LeaveMailbox::new(id)).await?;
         tracing::info!(db = %self.id(), messages = count.messages, "merged a stray mailbox");
         Ok(())
     }

@@ -13,7 +13,7 @@ use testkit::scratch::{Scratch, ScratchCluster};
 use crate::store::mailboxes::remove_when_empty;
 use crate::store::sent::insist;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 /// Each mailbox with its source and its target. Only alpha has the databases `A1` to `A3`.
 const MOVES: [(&str, &str, &str); 5] = [
     ("to-alpha@example.org", "DB1", "A2"),
@@ -31,7 +31,7 @@ pub(super) async fn deliver(mail: &Client, address: &str, length: usize) -> anyh
     Ok(deliver_one(mail, &id, address, text).await?.result.uid)
 }
 
-fn message(length: usize) -> String {
+pub(super) fn message(length: usize) -> String {
     format!("Subject: {}\r\n\r\n", "x".repeat(length))
 }
 
@@ -54,7 +54,11 @@ pub(super) async fn expect_messages(
     }
 }
 
-fn wait_until_listed(cluster: &ScratchCluster, address: &str, db: &str) -> anyhow::Result<()> {
+pub(super) fn wait_until_listed(
+    cluster: &ScratchCluster,
+    address: &str,
+    db: &str,
+) -> anyhow::Result<()> {
     wait::until(PATIENCE, || {
         let list = ask::json(cluster, &format!("mailbox list --db {db}"))?;
         wait::expect(list.to_string().contains(address), || format!("{address} is not in {db}"))
