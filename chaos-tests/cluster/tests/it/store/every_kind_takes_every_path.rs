@@ -29,6 +29,7 @@ use self::kinds::{Kind, PARTED, PRESENT, SAVED};
 use self::run::Run;
 use self::stores::{Rows, words};
 use crate::store::filters;
+use crate::store::scanner::scan;
 use crate::store::sent::{CALM, insist, restart_with};
 use crate::store::snapshots::ended;
 use crate::store::upgrade::{LAST_RELEASE, released};
@@ -410,9 +411,12 @@ async fn purge_and_reuse(run: &mut Run, mut cases: Vec<Case>) -> anyhow::Result<
             insist(&run.cluster, "site release --apply")?;
         }
         insist(&run.cluster, "db erase --apply --timeout 120")?;
-        let left = words(run.cluster.folder())?;
-        for case in cases.iter().filter(|case| !left.is_disjoint(&words_of(case))) {
-            run.failures.push(format!("erasure, {}: a word is left", case.address));
+        let left = scan(run.cluster.folder())?;
+        for case in cases {
+            let words = words_of(case);
+            for finding in left.iter().filter(|it| words.contains(&it.word)) {
+                run.failures.push(format!("erasure, {}: {finding:?} is left", case.address));
+            }
         }
     }
 

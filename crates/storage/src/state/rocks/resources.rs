@@ -176,7 +176,11 @@ const ARENA_BLOCK: usize = 64 * KIB;
 fn unnamed_options() -> Result<Options, StateError> {
     // A flush at close would write what the log was not synced for, and a failed flush is not
     // tried again: after a failed fsync nobody knows what is on the disk.
-    let settings = "avoid_flush_during_shutdown=true;max_bgerror_resume_count=0";
+    //
+    // A manifest has the first and last key of every table that it has ever listed, and keys can contain names and
+    // addresses. The binding cannot ask for a new manifest after an erasure, so each change of the tables starts one.
+    let settings = "avoid_flush_during_shutdown=true;max_bgerror_resume_count=0;\
+                    max_manifest_file_size=1;max_manifest_space_amp_pct=0";
     Options::default().get_options_from_string(settings).map_err(|error| fault("set up", error))
 }
 
@@ -202,7 +206,6 @@ fn set_small_when_idle(options: &mut Options, open_files: i32) {
     options.set_max_file_opening_threads(1);
     options.set_table_cache_num_shard_bits(1);
     options.set_manifest_preallocation_size(16 * KIB);
-    options.set_max_manifest_file_size(4 * MIB);
     options.set_skip_stats_update_on_db_open(true);
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);

@@ -13,6 +13,7 @@ use rocksdb::{BottommostLevelCompaction, CompactOptions};
 use super::{Family, RocksState, StateError, fault};
 
 const BLOB_FILES: &str = "rocksdb.num-blob-files";
+const TABLE_BYTES: &str = "rocksdb.live-sst-files-size";
 const BLOB_BYTES: &str = "rocksdb.live-blob-file-size";
 const BLOB_GARBAGE: &str = "rocksdb.live-blob-file-garbage-size";
 
@@ -90,6 +91,13 @@ impl RocksState {
         let before = self.tables()?;
         fit(before.values().sum())?;
         Family::ALL.into_iter().for_each(|family| self.compact(family));
+        // The manifest lists the former tables of the records until the next change. Other keys contain no text.
+        if self.count_of(Family::Bodies, TABLE_BYTES)?
+            + self.count_of(Family::Expiring, TABLE_BYTES)?
+            == 0
+        {
+            self.compact(Family::Records);
+        }
         // The binding does not report that a compaction failed or was cancelled.
         if self.tables()?.keys().any(|table| before.contains_key(table)) {
             return Err(StateError::engine("erase deleted mail from", "a table was not rewritten"));
@@ -135,7 +143,11 @@ impl RocksState {
     }
 
     fn count(&self, property: &str) -> Result<u64, StateError> {
-        let column = self.engine.column(Family::Bodies);
+        self.count_of(Family::Bodies, property)
+    }
+
+    fn count_of(&self, family: Family, property: &str) -> Result<u64, StateError> {
+        let column = self.engine.column(family);
         let count = self.engine.db.property_int_value_cf(column, property);
         let count = count.map_err(|error| fault("tidy", error))?;
         Ok(count.expect("RocksDB knows its own properties"))

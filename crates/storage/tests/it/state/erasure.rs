@@ -31,3 +31,21 @@ fn deleted_rows_of_every_family_leave_the_files_and_the_others_stay() {
     assert!(state.erase_rows(u64::MAX).unwrap());
     assert_eq!((found(), all_rows(&*state)), (0, before));
 }
+
+#[test]
+fn a_deleted_key_that_was_the_last_of_its_table_leaves_the_manifest() {
+    for other_family in [None, Some([0xc0, 1])] {
+        let subject = Subject::rocks();
+        let (state, secret) = (subject.create(), b"\x15kq7Zp2wX");
+        let others = other_family.into_iter().chain([[0x10, 1]]).map(|key| put(key, "a row"));
+        state.write(others.chain([put(secret, "")]).collect()).unwrap();
+        state.flush().unwrap();
+        state.write(vec![delete(secret)]).unwrap();
+        state.flush().unwrap();
+        assert!(state.erase_rows(u64::MAX).unwrap());
+        for path in files(&subject.folder(), "") {
+            let content = std::fs::read(&path).unwrap();
+            assert!(!content.windows(secret.len()).any(|it| it == secret), "{}", path.display());
+        }
+    }
+}
