@@ -6,7 +6,7 @@
 //!
 //! | the directory | the database | what is done |
 //! | --- | --- | --- |
-//! | lives here | not there | made, empty |
+//! | lives here | not there, or only in part | made, empty |
 //! | lives here | lacks an address | it gets it |
 //! | lives here | has another address | it loses it |
 //! | lives here | deleted | brought back |
@@ -18,7 +18,8 @@
 //! nothing is deleted where the directory itself went on from an older state: it may not know who lives here.
 //! A mailbox that it lists elsewhere is deleted only after a restore, and is otherwise merged by [`super::merge`].
 //!
-//! A mailbox that is moving is left to its move, and the comparison is repeated when that has ended.
+//! A mailbox that is moving is left to its move, and the comparison is repeated when that has ended. A move that
+//! [is stranded](is_stranded) cannot bring a missing mailbox, so that one is created.
 //!
 //! Holds cannot wait for this comparison, and are put back by [`super::holds`].
 
@@ -31,12 +32,14 @@ use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
 use directory::merge::OldEntry;
 use directory::{MailboxRecord, moves, stamps};
-use mailbox::command::{ChangeAddresses, DeleteMailbox, UndeleteMailbox};
+use mailbox::backup::state_of;
+use mailbox::command::{ChangeAddresses, DeleteMailbox, PurgeMailbox, UndeleteMailbox};
 use mailbox::{Operation, Outcome, query};
 use replication::Group;
 use tokio::time::Instant;
 
 use crate::mailboxes::anywhere::Anywhere;
+use crate::mailboxes::relocation::is_stranded;
 use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::{ReadFault, View};
@@ -52,6 +55,7 @@ const PAGE: usize = 1_000;
 /// Something that a database lacks, or has too much.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Difference {
+    Incomplete,
     Missing { addresses: Vec<String> },
     Addresses { add: Vec<String> },
     FormerAddresses { remove: Vec<String> },
@@ -75,7 +79,11 @@ struct Here {
     addresses: Vec<String>,
     created_ms: u64,
     deleted: bool,
+    is_complete: bool,
 }
+
+/// The missing mailboxes that were left to a move, and whether that was stranded.
+type PassedOver = Vec<(MailboxId, bool)>;
 
 /// How far the comparison of a generation is.
 enum Course {
@@ -88,7 +96,7 @@ enum Course {
 pub async fn run(node: Arc<Node>) {
     let anywhere = Anywhere::new(node.clone());
     let mut known: BTreeMap<(DatabaseId, Generation, Generation), Course> = BTreeMap::new();
-    let mut passed_over: BTreeMap<DatabaseId, Vec<MailboxId>> = BTreeMap::new();
+    let mut passed_over: BTreeMap<DatabaseId, PassedOver> = BTreeMap::new();
     while !node.stopping.is_cancelled() {
         if !node.pause(LOOK).await {
             return;
@@ -106,7 +114,10 @@ pub async fn run(node: Arc<Node>) {
                 continue;
             };
             let moving = passed_over.entry(record.id()).or_default();
-            if moving.iter().any(|mailbox| has_settled(&node, *mailbox)) {
+            if moving
+                .iter()
+                .any(|(mailbox, was_stranded)| has_changed(&node, *mailbox, *was_stranded))
+            {
                 known.remove(&which);
             }
             let before = match known.get(&which) {
@@ -136,9 +147,11 @@ fn serving(node: &Node, database: DatabaseId) -> Option<Group> {
     node.group(database).ok().filter(|group| group.serving().is_ok())
 }
 
-fn has_settled(node: &Node, mailbox: MailboxId) -> bool {
-    let directory = node.group(DatabaseId::DIRECTORY).map(|group| group.view());
-    directory.is_ok_and(|it| matches!(moves::of(&View(&*it), &mailbox.0), Ok(None)))
+/// Whether a mailbox's move has ended, or has become stranded.
+fn has_changed(node: &Node, mailbox: MailboxId, was_stranded: bool) -> bool {
+    let Ok(directory) = node.group(DatabaseId::DIRECTORY) else { return false };
+    moves::of(&View(&*directory.view()), &mailbox.0)
+        .is_ok_and(|moving| moving.is_none_or(|it| !was_stranded && is_stranded(node, &it)))
 }
 
 /// Whether the directory is surely younger than the database.
@@ -153,7 +166,7 @@ async fn compare(
     node: &Arc<Node>,
     group: &Group,
     (before, deletes): (Option<&Differences>, bool),
-    passed_over: &mut Vec<MailboxId>,
+    passed_over: &mut PassedOver,
 ) -> Result<Differences, Problem> {
     let database = group.spec().database;
     let view = group.view();
@@ -164,17 +177,23 @@ async fn compare(
         state.directory_generation() > Generation::FIRST
             && state.dag.version() >= DagVersion::SITES_CHANGE
     });
+    let owner = node.clone();
     let found = node.blocking(move || {
         let view = View(&*view);
         let here = all_here(&view).map_err(|fault| status::fault(&fault, database))?;
         let unreadable = |fault| status::directory_fault(&fault);
         let records = directory::query::all(&View(&*directory)).map_err(unreadable)?;
         let moving = moves::all(&View(&*directory)).map_err(unreadable)?;
-        let moving = moving.iter().filter_map(|moving| MailboxId::from_slice(&moving.mailbox));
-        let moving: BTreeSet<MailboxId> = moving.collect();
+        let stranded: BTreeMap<MailboxId, bool> = moving
+            .iter()
+            .filter_map(|it| Some((MailboxId::from_slice(&it.mailbox)?, is_stranded(&owner, it))))
+            .filter(|(id, is_stranded)| !is_stranded || here.contains_key(id))
+            .collect();
+        let moving: BTreeSet<MailboxId> = stranded.keys().copied().collect();
         let listed = records.iter().filter(|it| it.database() == database).map(MailboxRecord::id);
         let absent = |id: &MailboxId| here.get(id).is_none_or(|it| it.deleted);
-        let passed_over: Vec<_> = listed.filter(|id| moving.contains(id) && absent(id)).collect();
+        let passed_over: PassedOver =
+            listed.filter(absent).filter_map(|id| Some((id, *stranded.get(&id)?))).collect();
         let mut found = differences(database, &here, &records, &moving);
         for (id, difference) in unlisted(&here, &records) {
             match stamps::of(&View(&*directory), &id.0).map_err(unreadable)?.was_purged() {
@@ -208,12 +227,14 @@ fn all_here(view: &View<'_>) -> Result<BTreeMap<MailboxId, Here>, ReadFault> {
         for mailbox in page.items {
             let whole = query::get_mailbox(view, mailbox.id)?;
             let addresses = whole.map(|whole| whole.addresses).unwrap_or_default();
+            let record = query::mailbox_record(view, mailbox.id)?;
             here.insert(
                 mailbox.id,
                 Here {
                     addresses,
                     created_ms: mailbox.created.0,
                     deleted: mailbox.deleted.is_some(),
+                    is_complete: record.is_some_and(|it| state_of(&it).is_complete()),
                 },
             );
         }
@@ -244,6 +265,10 @@ fn differences(
         let addresses: Vec<String> = record.texts().map(str::to_ascii_lowercase).collect();
         let difference = match here.get(&id) {
             None => Difference::Missing { addresses },
+            Some(Here { is_complete: false, .. }) => {
+                found.insert((id, Difference::Incomplete));
+                Difference::Missing { addresses }
+            }
             Some(Here { deleted: true, .. }) => Difference::Deleted,
             Some(mailbox) => {
                 let mut remove = mailbox.addresses.clone();
@@ -286,6 +311,14 @@ async fn mend(
     difference: &Difference,
 ) -> Result<(), Problem> {
     let operation: Operation = match difference {
+        // The purge is rejected if the mailbox has become live since.
+        Difference::Incomplete => loop {
+            let purge = PurgeMailbox::new(mailbox).into();
+            let (outcome, _) = anywhere.mailbox(database, purge, Instant::now() + STEP).await?;
+            if !matches!(outcome, Outcome::MailboxPurged(purged) if purged.more) {
+                return Ok(());
+            }
+        },
         Difference::Missing { addresses } => {
             anywhere.recreation(mailbox, addresses.clone(), false).into()
         }
@@ -342,20 +375,24 @@ mod tests {
     fn here(ids: &[u8]) -> BTreeMap<MailboxId, Here> {
         let here = |id: &u8| {
             let addresses = vec![format!("u{id}@example.org")];
-            (MailboxId([*id; 16]), Here { addresses, created_ms: 0, deleted: false })
+            (
+                MailboxId([*id; 16]),
+                Here { addresses, created_ms: 0, deleted: false, is_complete: true },
+            )
         };
         ids.iter().map(here).collect()
     }
 
     #[test]
     fn a_restored_database_gets_what_was_made_since_and_loses_what_went() {
-        let mut then = here(&[1, 2, 3, 4, 5, 7]);
+        let mut then = here(&[1, 2, 3, 4, 5, 7, 9]);
+        then.get_mut(&MailboxId([9; 16])).unwrap().is_complete = false;
         then.get_mut(&MailboxId([2; 16])).unwrap().deleted = true;
         then.get_mut(&MailboxId([3; 16])).unwrap().addresses.push("gone@example.org".into());
         let mut now = vec![record(1, 16), record(2, 16), record(3, 16), record(4, 17)];
         now[2].other_addresses.push("Three@example.org".into());
         now.push(MailboxRecord { deleted_until_ms: 9, ..record(5, 16) });
-        now.push(record(6, 16));
+        now.extend([record(6, 16), record(9, 16)]);
         now.push(MailboxRecord { confirmed: false, ..record(8, 16) });
         let found = differences(DB1, &then, &now, &BTreeSet::from([MailboxId([7; 16])]));
         let expected = [
@@ -365,6 +402,8 @@ mod tests {
             (4, Difference::Stranger),
             (5, Difference::Stranger),
             (6, Difference::Missing { addresses: vec!["u6@example.org".into()] }),
+            (9, Difference::Incomplete),
+            (9, Difference::Missing { addresses: vec!["u9@example.org".into()] }),
         ];
         let expected = expected.map(|(id, difference)| (MailboxId([id; 16]), difference));
         assert_eq!(found, BTreeSet::from(expected));

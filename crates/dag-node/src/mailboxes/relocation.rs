@@ -42,7 +42,8 @@ use storage::state::StateRead;
 use storage::state::gaps::GapView;
 use tokio::time::Instant;
 
-use self::departure::{COPY_IN_EACH_SITE, Circumstances};
+pub(super) use self::departure::is_stranded;
+use self::departure::{COPY_IN_EACH_SITE, Circumstances, end_if_orphaned};
 use crate::mailboxes::anywhere::Anywhere;
 use crate::node::Node;
 use crate::request::status;
@@ -71,7 +72,10 @@ pub async fn run(node: Arc<Node>) {
         }
         let waited = std::mem::take(&mut waiting);
         for moving in pending(&node) {
-            let Some(source) = source(&node, &moving).await else { continue };
+            let Some(source) = source(&node, &moving).await else {
+                end_if_orphaned(&node, &anywhere, &moving).await;
+                continue;
+            };
             let relocation = Relocation::new(&node, &anywhere, source, &moving);
             // Moves take turns, so one that waits for a site skips its turn until its databases change.
             let wait = (relocation.mailbox, relocation.circumstances);

@@ -4,15 +4,18 @@
 use std::collections::BTreeMap;
 
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, Generation, NodeId};
+use dag_types::{DagVersion, DatabaseId, Generation, NodeId};
+use directory::{EndMove, MoveRecord, Order};
 use mailbox::backup::{State, state_of};
 use mailbox::command::{ChangeAddresses, LeaveMailbox, UndeleteMailbox};
+use mailbox::records::MailboxRecord;
 use mailbox::response::Presence;
 use mailbox::{Outcome, query};
 use replication::Group;
 use tokio::time::Instant;
 
 use super::{LOOK, Progress, Relocation, Rows, Source, by};
+use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::merge::merge_stray;
 use crate::node::Node;
 use crate::request::status;
@@ -31,12 +34,42 @@ pub(super) struct Circumstances {
 impl Circumstances {
     pub(super) fn of(node: &Node, from: DatabaseId, to: DatabaseId) -> Self {
         let generation = |id| Some(node.control()?.database(id)?.generation());
-        let is_mounted_here = node.group(to).is_ok_and(|it| it.serving().is_ok());
         Self {
             generations: [from, to].map(generation),
-            is_target_mounted: is_mounted_here || node.reports.active(to).is_some(),
+            is_target_mounted: is_active_here(node, to) || node.reports.active(to).is_some(),
         }
     }
+}
+
+/// Whether only this step is left of a move, and its source is out of reach. A target that has lost the mailbox then
+/// creates an empty one. Earlier DAG versions would not merge the source into that.
+pub fn is_stranded(node: &Node, moving: &MoveRecord) -> bool {
+    let (Some(control), from) = (node.control(), DatabaseId(moving.from)) else { return false };
+    let mut copies = control.database(from).into_iter().flat_map(|it| &it.replicas);
+    moving.is_relocated
+        && moving.snapshot.is_empty()
+        && control.dag.version() >= DagVersion::PROPERTIES
+        && (control.is_fenced(from) || !copies.any(|it| responds(node, it.node())))
+}
+
+/// Ends a move into a database that is active here if its source has been removed, because no other node would.
+pub(super) async fn end_if_orphaned(node: &Node, anywhere: &Anywhere, moving: &MoveRecord) {
+    if moving.is_relocated
+        && node.control().is_some_and(|it| it.was_removed(DatabaseId(moving.from)))
+        && is_active_here(node, DatabaseId(moving.to))
+    {
+        let order = EndMove { mailbox: moving.mailbox.clone(), move_id: moving.move_id };
+        // A failure is repeated at the next look.
+        drop(anywhere.directory(Order::EndMove(order), Instant::now() + LOOK).await);
+    }
+}
+
+fn is_active_here(node: &Node, database: DatabaseId) -> bool {
+    node.group(database).is_ok_and(|it| it.serving().is_ok())
+}
+
+fn responds(node: &Node, other: NodeId) -> bool {
+    other == node.id() || node.reports.of(other).is_some_and(|it| it.is_fresh())
 }
 
 impl Relocation<'_> {
@@ -64,7 +97,9 @@ impl Relocation<'_> {
         if matches!(outcome, Outcome::Rejected(_)) && self.has_the_only_rows(group).await? {
             self.copy_again(&group.view()).await?;
             (_, index) = self.anywhere.mailbox(self.to, mark(), by()).await?;
-        } else if is_stray && !self.is_absent_from_target().await? {
+        } else if let Some(record) = &record
+            && self.needs_merge(record, is_stray).await?
+        {
             merge_stray(self.node, self.anywhere, group.clone(), self.mailbox).await?;
             (_, index) = self.anywhere.mailbox(self.to, mark(), by()).await?;
         }
@@ -74,6 +109,11 @@ impl Relocation<'_> {
                 return Err(self.waits_for_a_site());
             }
             tokio::time::sleep(LOOK / 5).await;
+        }
+        // The index means nothing in another generation.
+        let now = Circumstances::of(self.node, self.from, self.to);
+        if now.generations != self.circumstances.generations {
+            return Err(self.waits_for_a_site());
         }
         if record.is_some() {
             self.change(self.from, LeaveMailbox::new(self.mailbox)).await?;
@@ -90,8 +130,21 @@ impl Relocation<'_> {
         Problem::new(Reason::CheckFailed, text).check(COPY_IN_EACH_SITE)
     }
 
-    async fn is_absent_from_target(&self) -> Result<bool, Problem> {
-        Ok(self.anywhere.history(self.to, self.mailbox).await?.presence() == Presence::Absent)
+    /// Whether the source may have mail that the target's mailbox lacks, because one of them has started again.
+    async fn needs_merge(&self, record: &MailboxRecord, is_stray: bool) -> Result<bool, Problem> {
+        if !is_stray && self.node.dag_version() < DagVersion::PROPERTIES {
+            return Ok(false);
+        }
+        let there = self.anywhere.history(self.to, self.mailbox).await?;
+        let is_replaced =
+            there.presence() != Presence::Absent && there.created_ms != record.created_ms;
+        // The target's old copies come first, because they know what has changed since the move.
+        if is_replaced && self.node.control().is_none_or(|it| it.awaits_merge()) {
+            let text = "the mailbox was created again; its source is merged after the old copies";
+            let problem = Problem::new(Reason::CheckFailed, text).check("no-stray-mail");
+            return Err(problem.next("dagctl site status"));
+        }
+        Ok(is_replaced || (is_stray && there.presence() != Presence::Absent))
     }
 
     /// Whether the target has gone back to before the move, while the mailbox lives and its rows are still here.
@@ -103,7 +156,7 @@ impl Relocation<'_> {
         let is_here = query::has_all_rows(&View(&*group.view()), self.mailbox);
         Ok(is_here.map_err(|fault| status::fault(&fault, self.from))?
             && listed.is_some_and(|it| it.is_live() && it.database() == self.to)
-            && self.is_absent_from_target().await?)
+            && self.anywhere.history(self.to, self.mailbox).await?.presence() == Presence::Absent)
     }
 
     /// Unlike [`Self::clear`], this cannot remove a live mailbox, which may have received mail by now.
@@ -116,9 +169,8 @@ impl Relocation<'_> {
 
     /// Whether no node with a copy of the target responds in one of its sites.
     pub(super) fn lacks_a_site(&self) -> bool {
-        let responds = |node| self.node.reports.of(node).is_some_and(|it| it.is_fresh());
         matches!(self.source, Source::Copy(_))
-            && !self.holds_in_each_site(|node| node == self.node.id() || responds(node))
+            && !self.holds_in_each_site(|node| responds(self.node, node))
     }
 
     fn is_in_each_site(&self, index: u64) -> bool {

@@ -25,6 +25,12 @@ const MOVES: [(&str, &str, &str); 4] = [
     ("finished@example.org", "SOURCE", "ALPHA"),
 ];
 
+/// These move to `TARGET` from databases that only alpha has. `REMOVED` is removed while alpha is down.
+const STRANDED: [(&str, &str, &str); 2] = [
+    ("source-down@example.org", "DOWN", "TARGET"),
+    ("source-removed@example.org", "REMOVED", "TARGET"),
+];
+
 /// The third message of a mailbox, as a front end sends it that never learns of the move.
 async fn outdated_delivery(mail: &Client, address: &str) -> anyhow::Result<DeliverMessageRequest> {
     let place = mail.locate(address).await?;
@@ -63,12 +69,12 @@ async fn a_move_outlasts_the_loss_of_its_source_or_target() -> anyhow::Result<()
         "dag create",
         "db create SITE --survive site",
         "db create SOURCE TARGET --survive node",
-        "db create ALPHA --survive node --copies a1,a2",
+        "db create ALPHA DOWN REMOVED --survive node --copies a1,a2",
     ] {
         cluster.dagctl(command.split(' '))?;
     }
     let (mail, mut outdated) = (client(&cluster, PATIENCE)?, Vec::new());
-    for (address, source, _) in MOVES {
+    for (address, source, _) in MOVES.into_iter().chain(STRANDED) {
         insist(&cluster, &format!("mailbox create {address} --db {source}"))?;
         deliver(&mail, address, 1).await?;
         outdated.push(outdated_delivery(&mail, address).await?);
@@ -79,7 +85,7 @@ async fn a_move_outlasts_the_loss_of_its_source_or_target() -> anyhow::Result<()
 
     cuts::cut_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
     cuts::cut_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
-    for (address, _, target) in MOVES {
+    for (address, _, target) in MOVES.into_iter().chain(STRANDED) {
         let command = format!("mailbox move {address} --to {target} --no-wait");
         insist(&cluster, &ALPHA.command(&cluster, &command)?)?;
         wait_until_listed(&cluster, address, target)?;
@@ -91,14 +97,17 @@ async fn a_move_outlasts_the_loss_of_its_source_or_target() -> anyhow::Result<()
     for node in BETA.nodes {
         endpoints.push(format!("http://{}", cluster.node(node)?.clients));
     }
-    let senders: Vec<_> =
-        outdated.drain(1..).map(|it| tokio::spawn(send(it, endpoints.clone()))).collect();
-    // The exit code reports that beta has no copy of one database.
-    let (_, apply) = BETA.plan(&cluster, "")?;
+    let senders: Vec<_> = outdated
+        .drain(1..MOVES.len())
+        .map(|it| tokio::spawn(send(it, endpoints.clone())))
+        .collect();
+    // The exit code reports that beta has no copy of three databases.
+    let (_, apply) = BETA.plan(&cluster, "--lost alpha")?;
     ensure!(cluster.try_dagctl(apply.split_whitespace())?.status.code() == Some(4));
-    for (address, ..) in &MOVES[..3] {
+    for (address, ..) in MOVES[..3].iter().chain(&STRANDED) {
         deliver(&mail, address, 4).await?;
     }
+    remove_when_empty(&cluster, "REMOVED").await?;
     // A source may have been sealed before the delivery arrived.
     let mut expected = vec![vec![1, 2, 4]];
     for sender in senders {
@@ -106,7 +115,7 @@ async fn a_move_outlasts_the_loss_of_its_source_or_target() -> anyhow::Result<()
         let is_stored = sender.await.ok().transpose()?.is_some();
         expected.push(if is_stored { vec![1, 2, 3, 4] } else { vec![1, 2, 4] });
     }
-    eprintln!("expected: {expected:?}");
+    expected.extend(STRANDED.map(|_| vec![1, 2, 4]));
 
     cuts::heal_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
     cuts::heal_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
@@ -118,7 +127,8 @@ async fn a_move_outlasts_the_loss_of_its_source_or_target() -> anyhow::Result<()
         wait::expect(have_ended, || list.to_string())
     })?;
     remove_when_empty(&cluster, "SOURCE").await?;
-    for ((address, ..), lengths) in MOVES.into_iter().zip(expected) {
+    remove_when_empty(&cluster, "DOWN").await?;
+    for ((address, ..), lengths) in MOVES.into_iter().chain(STRANDED).zip(expected) {
         expect_messages(&mail, address, &lengths).await?;
     }
     Ok(())
