@@ -320,7 +320,8 @@ async fn mend(
             }
         },
         Difference::Missing { addresses } => {
-            anywhere.recreation(mailbox, addresses.clone(), false).into()
+            let is_held = anywhere.node().has_recorded_hold(mailbox)?;
+            anywhere.recreation(mailbox, addresses.clone(), is_held).into()
         }
         Difference::Addresses { add } => {
             ChangeAddresses::new(mailbox, add.clone(), Vec::new()).into()

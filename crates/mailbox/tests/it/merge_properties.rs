@@ -433,6 +433,22 @@ fn a_mailbox_that_was_created_again_gets_all_properties_back() {
 }
 
 #[test]
+fn a_withdrawal_in_a_mailbox_that_was_created_again_reaches_the_folders_that_return() {
+    let (mut old, _) = parted();
+    for who in ["bob", "eve"] {
+        act(&mut old, grant(ARCHIVE, who, "lr"));
+    }
+    let mut apart = World { now_ms: 9_000, ..World::default() };
+    apart.run(CreateMailbox::new(id(ANNA), vec![]));
+    act(&mut apart, grant(INBOX, "bob", ""));
+    for _ in 0..2 {
+        merge(&old, &mut apart);
+        let all = folders(&apart, ANNA).concat();
+        assert!(all.contains("eve=lr") && !all.contains("bob"), "{all}");
+    }
+}
+
+#[test]
 fn stamps_of_removed_values_are_bounded_and_go_with_their_folder() {
     let (mut world, _) = parted();
     for number in 0..2_100 {

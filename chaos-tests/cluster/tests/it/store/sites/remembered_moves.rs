@@ -79,6 +79,7 @@ async fn a_move_outlasts_the_loss_of_its_source_or_target() -> anyhow::Result<()
         deliver(&mail, address, 1).await?;
         outdated.push(outdated_delivery(&mail, address).await?);
     }
+    insist(&cluster, &format!("mailbox set-quota {} --hold true", STRANDED[0].0))?;
     for database in ["SITE", "SOURCE", "TARGET"] {
         ask::expect_equal(&cluster, database, 4)?;
     }
@@ -107,6 +108,8 @@ async fn a_move_outlasts_the_loss_of_its_source_or_target() -> anyhow::Result<()
     for (address, ..) in MOVES[..3].iter().chain(&STRANDED) {
         deliver(&mail, address, 4).await?;
     }
+    let shown = cluster.dagctl(["mailbox", "show", STRANDED[0].0])?;
+    ensure!(shown.contains("on hold"), "{shown}");
     remove_when_empty(&cluster, "REMOVED").await?;
     // A source may have been sealed before the delivery arrived.
     let mut expected = vec![vec![1, 2, 4]];

@@ -28,8 +28,9 @@ impl<V: MailboxView> Merge<'_, '_, V> {
     /// Precedes the first properties of a folder that the old copy has created. This side may have withdrawn a right
     /// above it, and that counts as its change of the new folder too. If all folders above it are new as well, a
     /// right that was set in every top-level folder counts as set for the whole mailbox, with the narrowest of its values.
+    /// In a mailbox that was created again, only the INBOX is known to be this side's own, so it stands for them all.
     pub(super) fn narrow_to_ancestor(&mut self, old: &MergeProperties) -> Result<(), V> {
-        if old.common.modseq == 0 || !self.is_new(old.folder, old.common)? {
+        if !self.is_new(old.folder, old.common)? {
             return Ok(());
         }
         let has = self.values_of(old, old.folder)?;
@@ -38,7 +39,10 @@ impl<V: MailboxView> Merge<'_, '_, V> {
         above.truncate(1);
         if above.is_empty() && has.keys().any(|(kind, _)| *kind == Property::Right) {
             let top = self.children(folder::ROOT)?;
-            above = self.older(top, old.common)?;
+            above = match old.common.modseq {
+                0 => Vec::from([folder::INBOX]),
+                _ => self.older(top, old.common)?,
+            };
         }
         let mut groups = Vec::new();
         for folder in above {
