@@ -435,16 +435,22 @@ fn a_mailbox_that_was_created_again_gets_all_properties_back() {
 #[test]
 fn a_withdrawal_in_a_mailbox_that_was_created_again_reaches_the_folders_that_return() {
     let (mut old, _) = parted();
-    for who in ["bob", "eve"] {
+    for who in ["bob", "cat", "eve"] {
         act(&mut old, grant(ARCHIVE, who, "lr"));
     }
     let mut apart = World { now_ms: 9_000, ..World::default() };
-    apart.run(CreateMailbox::new(id(ANNA), vec![]));
-    act(&mut apart, grant(INBOX, "bob", ""));
+    act(&mut apart, CreateMailbox { jump: 7, ..CreateMailbox::new(id(ANNA), vec![]) });
+    act(&mut apart, create_folder(ANNA, 0, "Drafts"));
+    for folder in query::list_folders(&apart.view, id(ANNA), None, 9).unwrap().items {
+        act(&mut apart, grant(folder.id, "bob", ""));
+        act(&mut apart, grant(folder.id, "cat", ""));
+    }
+    act(&mut apart, grant(INBOX, "cat", "lr"));
     for _ in 0..2 {
         merge(&old, &mut apart);
         let all = folders(&apart, ANNA).concat();
-        assert!(all.contains("eve=lr") && !all.contains("bob"), "{all}");
+        let count = |right| all.matches(right).count();
+        assert_eq!(["bob", "cat=lr", "eve=lr"].map(count), [0, 1, 1], "{all}");
     }
 }
 

@@ -28,7 +28,8 @@ impl<V: MailboxView> Merge<'_, '_, V> {
     /// Precedes the first properties of a folder that the old copy has created. This side may have withdrawn a right
     /// above it, and that counts as its change of the new folder too. If all folders above it are new as well, a
     /// right that was set in every top-level folder counts as set for the whole mailbox, with the narrowest of its values.
-    /// In a mailbox that was created again, only the INBOX is known to be this side's own, so it stands for them all.
+    /// In a mailbox that was created again, only the INBOX is known to be this side's own. A right that was set there
+    /// counts as set for the whole mailbox, with the narrowest value that this side has given it in a top-level folder.
     pub(super) fn narrow_to_ancestor(&mut self, old: &MergeProperties) -> Result<(), V> {
         if !self.is_new(old.folder, old.common)? {
             return Ok(());
@@ -40,7 +41,7 @@ impl<V: MailboxView> Merge<'_, '_, V> {
         if above.is_empty() && has.keys().any(|(kind, _)| *kind == Property::Right) {
             let top = self.children(folder::ROOT)?;
             above = match old.common.modseq {
-                0 => Vec::from([folder::INBOX]),
+                0 => top,
                 _ => self.older(top, old.common)?,
             };
         }
@@ -49,10 +50,15 @@ impl<V: MailboxView> Merge<'_, '_, V> {
             let above = about(old, folder);
             groups.extend(self.group(&above)?.map(|group| (above, group)));
         }
-        for (_, group) in &groups {
+        let inbox = groups.iter().filter(|(above, _)| above.folder == folder::INBOX);
+        for entry @ (_, group) in &groups {
             let has = self.values_of(old, old.folder)?;
             for right in restrictions(&has, &group.values) {
-                if self.is_changed_in_all(&groups, right.name)? {
+                let applies = match old.common.modseq {
+                    0 => self.is_changed_in_all(inbox.clone().chain([entry]), right.name)?,
+                    _ => self.is_changed_in_all(&groups, right.name)?,
+                };
+                if applies {
                     self.restrict(old.folder, &has, &right)?;
                 }
             }
@@ -80,9 +86,9 @@ impl<V: MailboxView> Merge<'_, '_, V> {
         Ok(names.into_iter().map(|(_, name)| name.folder).collect())
     }
 
-    fn is_changed_in_all(
+    fn is_changed_in_all<'a>(
         &mut self,
-        groups: &[(MergeProperties, Group)],
+        groups: impl IntoIterator<Item = &'a (MergeProperties, Group)>,
         name: IdHash,
     ) -> Result<bool, V> {
         for (old, group) in groups {
