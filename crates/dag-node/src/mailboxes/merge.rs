@@ -34,7 +34,7 @@ use mailbox::salvage::Fidelity;
 use storage::state::StateRead;
 use storage::state::gaps::GapView;
 
-pub(super) use self::strays::merge_stray;
+pub(super) use self::strays::{deletes_strays, merge_stray};
 
 use self::entries::OldDirectory;
 use self::mail::OldCopy;

@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_manager::control::{ControlState, DatabaseRecord};
+use active_manager::control::DatabaseRecord;
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
 use directory::merge::OldEntry;
@@ -39,6 +39,7 @@ use replication::Group;
 use tokio::time::Instant;
 
 use crate::mailboxes::anywhere::Anywhere;
+use crate::mailboxes::merge::deletes_strays;
 use crate::mailboxes::relocation::is_stranded;
 use crate::node::Node;
 use crate::request::status;
@@ -126,7 +127,7 @@ pub async fn run(node: Arc<Node>) {
                 Some(Course::Doubtful(seen, _)) => Some(seen),
                 None => None,
             };
-            let deletes = deletes(&control, record);
+            let deletes = deletes_strays(&control, record);
             match compare(&anywhere, &node, &group, (before, deletes), moving).await {
                 Ok(doubtful) if before.is_some() || doubtful.is_empty() => {
                     known.insert(which, Course::Done);
@@ -152,12 +153,6 @@ fn has_changed(node: &Node, mailbox: MailboxId, was_stranded: bool) -> bool {
     let Ok(directory) = node.group(DatabaseId::DIRECTORY) else { return false };
     moves::of(&View(&*directory.view()), &mailbox.0)
         .is_ok_and(|moving| moving.is_none_or(|it| !was_stranded && is_stranded(node, &it)))
-}
-
-/// Whether the directory is surely younger than the database.
-pub(super) fn deletes(control: &ControlState, record: &DatabaseRecord) -> bool {
-    let is_whole = control.directory_generation() == Generation::FIRST;
-    is_whole && record.replicas.iter().any(|copy| !copy.from_snapshot.is_empty())
 }
 
 /// Mends what differs; gives what has to be seen once more. `passed_over` gets the missing mailboxes that were left to a move.

@@ -29,7 +29,6 @@ use super::progress::MergeError;
 use super::{AGAIN, LOOK, all_copies};
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::follow::by;
-use crate::mailboxes::reconcile;
 use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::View;
@@ -69,7 +68,7 @@ impl Searches {
             it.is_mailbox_database()
                 && !it.holding
                 && it.generation().max(generation) > Generation::FIRST
-                && !reconcile::deletes(state, it)
+                && !deletes_strays(state, it)
         };
         for record in state.databases.iter().filter(may_have_strays) {
             let (db, generations) = (record.id(), (record.generation(), generation));
@@ -101,6 +100,15 @@ impl Searches {
             self.0.insert(db, Search { generations, ended: Instant::now(), pause });
         }
     }
+}
+
+/// Whether the directory is surely younger than the database, whose strays are then deleted instead.
+pub(in crate::mailboxes) fn deletes_strays(
+    control: &ControlState,
+    record: &DatabaseRecord,
+) -> bool {
+    let is_whole = control.directory_generation() == Generation::FIRST;
+    is_whole && record.replicas.iter().any(|copy| !copy.from_snapshot.is_empty())
 }
 
 fn blocks_a_move(node: &Node, database: DatabaseId) -> bool {
