@@ -561,7 +561,7 @@ pub struct MergedRecord {
 }
 
 /// The last change of a [property](crate::properties).
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct PropertyRecord {
     /// When it was made, on any site.
     #[prost(message, required, tag = "1")]
@@ -575,6 +575,20 @@ pub struct PropertyRecord {
     /// In the coverage of a group: the mod-sequence of its last change that has no stamp.
     #[prost(uint64, tag = "4")]
     pub unstamped_modseq: u64,
+    /// Of a right that was widened after a loss: what it was before.
+    #[prost(message, optional, tag = "5")]
+    pub narrower: Option<FormerRight>,
+}
+
+/// The narrowest value that a right has had since a loss. It still applies to the folders that only the lost site has.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct FormerRight {
+    /// The entry. It names its identifier only if that begins with a hyphen.
+    #[prost(message, required, tag = "1")]
+    pub entry: RightsEntry,
+    /// The mod-sequence of the last change that it includes.
+    #[prost(uint64, tag = "2")]
+    pub modseq: u64,
 }
 
 /// The latest change of a message, or that it vanished. A message has one such row: its next

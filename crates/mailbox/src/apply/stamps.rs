@@ -10,7 +10,9 @@ use dag_types::{MailboxId, Stamp};
 use crate::command::{Operation, PROPERTIES_MERGE, ScriptChange};
 use crate::keys::{self, IdHash, Table};
 use crate::properties::{self, OF_MAILBOX, Property, UNNAMED, Value, Values};
-use crate::records::{FolderProfile, MailboxRecord, Marker, PropertyRecord, RightsTable};
+use crate::records::{
+    FolderProfile, FormerRight, MailboxRecord, Marker, PropertyRecord, RightsEntry, RightsTable,
+};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
 use crate::{limits, lost_numbers};
@@ -18,7 +20,7 @@ use crate::{limits, lost_numbers};
 type Result<T, V> = core::result::Result<T, Stop<<V as MailboxView>::Error>>;
 
 /// The rows that a group keeps of one kind, with those of removed values. It is twice the largest number of values.
-const KEPT: usize = 2 * limits::SUBSCRIBED_NAMES.max as usize;
+pub(super) const KEPT: usize = 2 * limits::SUBSCRIBED_NAMES.max as usize;
 
 pub(super) fn write<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
@@ -123,12 +125,38 @@ impl<V: MailboxView> Group<'_, '_, V> {
         let mut unstamped_modseq = properties::unstamped_modseq(coverage.as_ref(), modseqs[0]);
         let removed = before.keys().filter(|name| !after.contains_key(name));
         let set = after.keys().filter(|name| before.get(name) != after.get(name));
-        for (kind, name) in removed.chain(set) {
+        for property @ (kind, name) in removed.chain(set) {
+            if *kind == Property::Right {
+                self.remember_narrower(name, [&before, &after].map(|it| it.get(property)))?;
+            }
             unstamped_modseq = unstamped_modseq.max(self.stamp(*kind, name)?);
         }
         let coverage =
             PropertyRecord { modseq: modseqs[1], unstamped_modseq, ..Default::default() };
         self.transaction.put(&key, &coverage);
+        Ok(())
+    }
+
+    /// Precedes the stamp of a right. If the change widens it after a loss, a withdrawal would leave no evidence.
+    fn remember_narrower(&mut self, name: &IdHash, values: [Option<&Value>; 2]) -> Result<(), V> {
+        let denied = values.into_iter().flatten().find(|it| it.text.starts_with('-'));
+        let [before, after] = values.map(|it| it.map_or(0, |it| it.number as u32));
+        let narrowest = |one, other| if denied.is_some() { one | other } else { one & other };
+        if narrowest(before, after) == after {
+            return Ok(());
+        }
+        let key = keys::property(self.id, self.folder, Property::Right, name);
+        let Some(mut record) = self.transaction.get::<PropertyRecord>(&key)? else { return Ok(()) };
+        let Some((lost, _)) = lost_numbers::of_mailbox(self.transaction, self.id)?.pop() else {
+            return Ok(());
+        };
+        let earlier = record.narrower.filter(|it| it.modseq > keys::last_u64(&lost));
+        let entry = RightsEntry {
+            identifier: denied.map(|it| it.text.clone()).unwrap_or_default(),
+            rights: earlier.map_or(before, |it| narrowest(it.entry.rights, before)),
+        };
+        record.narrower = Some(FormerRight { entry, modseq: record.modseq });
+        self.transaction.put(&key, &record);
         Ok(())
     }
 
@@ -138,8 +166,9 @@ impl<V: MailboxView> Group<'_, '_, V> {
         let previous = self.transaction.get::<PropertyRecord>(&key)?;
         let forgotten = if previous.is_none() { self.make_room(&key)? } else { 0 };
         let now = Stamp { era: self.transaction.era, ms: self.transaction.proposed_ms };
-        let stamp = now.after(previous.unwrap_or_default().stamp);
-        let record = PropertyRecord { stamp, modseq: self.modseq, ..PropertyRecord::default() };
+        let PropertyRecord { stamp, narrower, .. } = previous.unwrap_or_default();
+        let (stamp, modseq) = (now.after(stamp), self.modseq);
+        let record = PropertyRecord { stamp, modseq, narrower, ..PropertyRecord::default() };
         self.transaction.put(&key, &record);
         Ok(forgotten)
     }

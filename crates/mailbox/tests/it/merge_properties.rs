@@ -432,25 +432,90 @@ fn a_mailbox_that_was_created_again_gets_all_properties_back() {
     assert_eq!(apart.mailbox(ANNA).settings, old.mailbox(ANNA).settings);
 }
 
+fn created_again() -> World {
+    let mut apart = World { now_ms: 9_000, ..World::default() };
+    act(&mut apart, CreateMailbox { jump: 7, ..CreateMailbox::new(id(ANNA), vec![]) });
+    apart
+}
+
 #[test]
 fn a_withdrawal_in_a_mailbox_that_was_created_again_reaches_the_folders_that_return() {
     let (mut old, _) = parted();
-    for who in ["bob", "cat", "eve"] {
-        act(&mut old, grant(ARCHIVE, who, "lr"));
+    for who in ["bob", "cat", "dan", "eve"] {
+        act(&mut old, grant(INBOX, who, "lrw"));
+        act(&mut old, grant(ARCHIVE, who, "lrw"));
     }
-    let mut apart = World { now_ms: 9_000, ..World::default() };
-    act(&mut apart, CreateMailbox { jump: 7, ..CreateMailbox::new(id(ANNA), vec![]) });
-    act(&mut apart, create_folder(ANNA, 0, "Drafts"));
-    for folder in query::list_folders(&apart.view, id(ANNA), None, 9).unwrap().items {
-        act(&mut apart, grant(folder.id, "bob", ""));
-        act(&mut apart, grant(folder.id, "cat", ""));
+    act(&mut old, create_folder(ANNA, 0, "Work"));
+    act(&mut old, grant(3, "dan", "lrw"));
+    act(&mut old, grant(3, "eve", "lrw"));
+    act(&mut old, create_folder(ANNA, 3, "Deep"));
+    let mut apart = created_again();
+    for who in ["bob", "cat", "dan"] {
+        act(&mut apart, grant(INBOX, who, ""));
     }
+    act(&mut apart, create_folder(ANNA, 0, "Work"));
+    let all = query::list_folders(&apart.view, id(ANNA), None, 9).unwrap().items;
+    let work = all.iter().find(|it| it.name == "Work").unwrap().id;
     act(&mut apart, grant(INBOX, "cat", "lr"));
+    act(&mut apart, grant(work, "dan", "lr"));
+    act(&mut apart, grant(work, "eve", ""));
     for _ in 0..2 {
         merge(&old, &mut apart);
-        let all = folders(&apart, ANNA).concat();
-        let count = |right| all.matches(right).count();
-        assert_eq!(["bob", "cat=lr", "eve=lr"].map(count), [0, 1, 1], "{all}");
+        let expected = ["/Archive eve=lrw", "/INBOX cat=lr eve=lrw", "/Work dan=lr", "Work/Deep"];
+        assert_eq!(folders(&apart, ANNA), expected);
+    }
+}
+
+/// Sets a right in the folders with `top` among their ancestors, or only in that folder.
+fn share(world: &mut World, top: Option<&str>, descends: bool, (who, letters): (&str, &str)) {
+    let all = query::list_folders(&world.view, id(ANNA), None, 100).unwrap().items;
+    for folder in &all {
+        let parent = |it: &&query::Folder| all.iter().find(|up| descends && up.id == it.parent);
+        let mut ancestors = std::iter::successors(Some(folder), parent);
+        if ancestors.any(|it| top.is_none_or(|top| it.name == top)) {
+            act(world, grant(folder.id, who, letters));
+        }
+    }
+}
+
+#[test]
+fn no_folder_returns_wider_than_if_the_commands_of_the_outage_had_seen_it() {
+    for seed in 0..150_u64 {
+        let mut dice = seed;
+        let mut pick = |of: usize| {
+            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (dice >> 33) as usize % of
+        };
+        let list = |it: &World| query::list_folders(&it.view, id(ANNA), None, 100).unwrap().items;
+        let (mut old, serving) = parted_after(Vec::new());
+        let mut serving = if seed % 2 == 0 { serving } else { created_again() };
+        for step in 0..4 {
+            let parent = list(&old).get(pick(step + 4)).map_or(0, |it| it.id);
+            act(&mut old, create_folder(ANNA, parent, &format!("lost{step}")));
+        }
+        share(&mut old, None, true, ("bob", "lrw"));
+        let mut informed = old.clone();
+        for step in 0..6 {
+            if pick(5) == 0 {
+                for world in [&mut serving, &mut informed] {
+                    act(world, create_folder(ANNA, 0, &format!("new{step}")));
+                }
+            }
+            let all = list(&serving);
+            let top = all.get(pick(all.len() + 1)).map(|it| it.name.as_str());
+            let right = (["bob", "-bob"][pick(2)], ["", "l", "lr", "lrw"][pick(4)]);
+            let descends = pick(2) == 0;
+            for world in [&mut serving, &mut informed] {
+                share(world, top, descends, right);
+            }
+        }
+        merge(&old, &mut serving);
+        for folder in list(&serving) {
+            let known = list(&informed).into_iter().find(|it| it.name == folder.name).unwrap();
+            let has = rights_of(&serving, ANNA, folder.id);
+            let most = rights_of(&informed, ANNA, known.id);
+            assert!(rights::is_within(&has, &most), "seed {seed}, {}: {has:?}", folder.name);
+        }
     }
 }
 

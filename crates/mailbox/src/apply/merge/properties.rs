@@ -43,7 +43,7 @@ pub(in crate::apply) fn merge<V: MailboxView>(
     let key = progress_key(merge.mailbox, old);
     let known = merge.transaction.get::<MergedRecord>(&key)?;
     if known.is_none() && old.folder != OF_MAILBOX && !old.is_deleted {
-        merge.narrow_to_ancestor(old)?;
+        merge.narrow_to_ancestors(old)?;
     }
     let Some(group) = merge.group(old)? else { return Ok(answer) };
     let through = known.map_or(0, |known| known.through);

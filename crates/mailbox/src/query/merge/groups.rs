@@ -43,7 +43,7 @@ pub(super) fn of_mailbox<V: MailboxView>(
     }
     let unstamped = names.keys().filter(|name| !name_stamps.contains_key(name));
     let at_any_time = PropertyRecord { modseq: blank.common.modseq + 1, ..Default::default() };
-    let mut stamps: Stamps = unstamped.map(|name| (*name, at_any_time)).collect();
+    let mut stamps: Stamps = unstamped.map(|name| (*name, at_any_time.clone())).collect();
     stamps.extend(name_stamps);
     let part = |name: &OldValue| 1 + u32::from(name.name_hash[0] >> (8 - NAME_PART_BITS));
     for names in changed(names, stamps, 0, &blank).chunk_by(|one, other| part(one) == part(other)) {
@@ -126,7 +126,7 @@ fn changed(
         values.retain(|(kind, _), _| *kind != Property::Subscription);
     }
     let old = values.into_iter().map(|(name, value)| {
-        let record = stamps.get(&name).copied().unwrap_or_default();
+        let record = stamps.get(&name).cloned().unwrap_or_default();
         OldValue::new(name, value, record.stamp, record.modseq.max(unstamped))
     });
     old.filter(|value| value.modseq > blank.common.modseq).collect()

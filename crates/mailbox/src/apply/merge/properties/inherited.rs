@@ -12,7 +12,7 @@ use crate::command::{CommonPast, MergeProperties};
 use crate::keys::{self, IdHash, table};
 use crate::limits;
 use crate::properties::{Property, Value, Values};
-use crate::records::{FolderName, FolderRecord};
+use crate::records::{FolderName, FolderRecord, PropertyRecord};
 use crate::view::MailboxView;
 
 impl<V: MailboxView> Merge<'_, '_, V> {
@@ -25,45 +25,64 @@ impl<V: MailboxView> Merge<'_, '_, V> {
         Ok(self.group(&about(old, folder))?.map(|it| it.values).unwrap_or_default())
     }
 
-    /// Precedes the first properties of a folder that the old copy has created. This side may have withdrawn a right
+    /// Precedes the first properties of a folder that only the old copy had. This side may have withdrawn a right
     /// above it, and that counts as its change of the new folder too. If all folders above it are new as well, a
-    /// right that was set in every top-level folder counts as set for the whole mailbox, with the narrowest of its values.
-    /// In a mailbox that was created again, only the INBOX is known to be this side's own. A right that was set there
-    /// counts as set for the whole mailbox, with the narrowest value that this side has given it in a top-level folder.
-    pub(super) fn narrow_to_ancestor(&mut self, old: &MergeProperties) -> Result<(), V> {
-        if !self.is_new(old.folder, old.common)? {
+    /// right that was set in every top-level folder counts as set for the whole mailbox. In a mailbox that was created
+    /// again, only the INBOX is known to be this side's own, so it stands for them all.
+    pub(super) fn narrow_to_ancestors(&mut self, old: &MergeProperties) -> Result<(), V> {
+        if old.is_joined || old.folder == folder::INBOX || !self.is_new(old.folder, old.common)? {
             return Ok(());
         }
+        let mut is_below_new = true;
+        for (above, _) in &folder::ancestors(self.transaction, self.mailbox, old.folder)?[1..] {
+            if is_below_new {
+                self.narrow_to(old, &[*above])?;
+                is_below_new = self.is_new(*above, old.common)?;
+            }
+        }
         let has = self.values_of(old, old.folder)?;
-        let ancestors = folder::ancestors(self.transaction, self.mailbox, old.folder)?;
-        let mut above = self.older(ancestors.into_iter().map(|it| it.0), old.common)?;
-        above.truncate(1);
-        if above.is_empty() && has.keys().any(|(kind, _)| *kind == Property::Right) {
+        if is_below_new && has.keys().any(|(kind, _)| *kind == Property::Right) {
             let top = self.children(folder::ROOT)?;
-            above = match old.common.modseq {
-                0 => top,
+            let top = match old.common.modseq {
+                0 => Vec::from([folder::INBOX]),
                 _ => self.older(top, old.common)?,
             };
+            self.narrow_to(old, &top)?;
         }
+        stamps::write(self.transaction, self.mailbox)
+    }
+
+    /// Limits each right that this side has set in all of these folders to the narrowest value that it has had there.
+    fn narrow_to(&mut self, old: &MergeProperties, folders: &[u32]) -> Result<(), V> {
         let mut groups = Vec::new();
-        for folder in above {
-            let above = about(old, folder);
+        for folder in folders {
+            let above = about(old, *folder);
             groups.extend(self.group(&above)?.map(|group| (above, group)));
         }
-        let inbox = groups.iter().filter(|(above, _)| above.folder == folder::INBOX);
-        for entry @ (_, group) in &groups {
-            let has = self.values_of(old, old.folder)?;
-            for right in restrictions(&has, &group.values) {
-                let applies = match old.common.modseq {
-                    0 => self.is_changed_in_all(inbox.clone().chain([entry]), right.name)?,
-                    _ => self.is_changed_in_all(&groups, right.name)?,
-                };
-                if applies {
-                    self.restrict(old.folder, &has, &right)?;
+        for (above, group) in &groups {
+            for narrow in [&group.values, &self.former_values(above.folder, group)?] {
+                let has = self.values_of(old, old.folder)?;
+                for right in restrictions(&has, narrow) {
+                    if self.is_changed_in_all(&groups, right.name)? {
+                        self.restrict(old.folder, &has, &right)?;
+                    }
                 }
             }
         }
-        stamps::write(self.transaction, self.mailbox)
+        Ok(())
+    }
+
+    /// The folder's properties, without the widenings of rights that this side had narrowed before.
+    fn former_values(&mut self, folder: u32, group: &Group) -> Result<Values, V> {
+        let all = keys::of_folder(table::PROPERTY, self.mailbox, folder);
+        let most = stamps::KEPT + Property::ALL.len();
+        let records = self.transaction.scan::<PropertyRecord>(&all, &keys::end_of(&all), most)?;
+        let former = records.into_iter().filter_map(|(key, record)| {
+            let entry = record.narrower.filter(|it| it.modseq > group.untouched_through)?.entry;
+            let (number, text) = (entry.rights.into(), entry.identifier);
+            Some((keys::parse_property(&key)?, Value { number, text, ..Value::default() }))
+        });
+        Ok(group.values.clone().into_iter().chain(former).collect())
     }
 
     /// Those of the folders that both sides had.
@@ -86,9 +105,9 @@ impl<V: MailboxView> Merge<'_, '_, V> {
         Ok(names.into_iter().map(|(_, name)| name.folder).collect())
     }
 
-    fn is_changed_in_all<'a>(
+    fn is_changed_in_all(
         &mut self,
-        groups: impl IntoIterator<Item = &'a (MergeProperties, Group)>,
+        groups: &[(MergeProperties, Group)],
         name: IdHash,
     ) -> Result<bool, V> {
         for (old, group) in groups {
