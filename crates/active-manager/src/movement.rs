@@ -332,6 +332,7 @@ pub fn is_settled(
 fn push_selected(checks: &mut Vec<Check>, selection: &BestCopy, limit: &str) {
     let value = match selection.chosen {
         Some(node) => format!("node {node}"),
+        None if selection.verdicts.is_empty() => "no copy".into(),
         None => {
             let each = selection.verdicts.iter();
             let each: Vec<String> =

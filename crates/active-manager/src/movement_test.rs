@@ -208,6 +208,8 @@ fn without_a_target_the_best_copy_is_chosen_and_every_verdict_is_shown() {
     let refusal = refusal(&decision.checks, "DB1").unwrap();
     assert_eq!(refusal.check, "best-copy");
     assert!(refusal.value.contains("node 2: not eligible: node 2 is not reachable"), "{refusal}");
+    let checks = decide(&scene, Target::Site("B".into()), &[]).checks;
+    assert!(checks.iter().any(|it| it.value == "no copy"), "{checks:?}");
 }
 
 #[test]

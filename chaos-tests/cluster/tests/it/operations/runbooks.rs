@@ -374,7 +374,8 @@ async fn disk_replaced() -> anyhow::Result<()> {
     };
     let within = Duration::from_secs(60);
     let status = ask::wait_for(&trial.cluster, "Failed", within, is("DB1", "Failed"))?;
-    ensure!(status.to_string().contains("there is no copy in"), "{status:#}");
+    let says = |text| status.to_string().contains(text);
+    ensure!(says("there is no copy in") && says("runbooks/disk-replaced.md"), "{status:#}");
     // The one below the root comes back by itself; the other one waits for a word.
     ask::wait_for(&trial.cluster, "DB2 is built anew", within, is("DB2", "Healthy"))?;
     crate::store::seeding::await_failure(&trial.cluster, "OWNER file is missing")?;

@@ -161,6 +161,10 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
             _ if node.failed.of(DatabaseId::CONTROL).is_some() => {
                 "it is rebuilt after this node's copy of the control group"
             }
+            _ if !replica.path.is_empty() => {
+                "if its disk is not mounted or is new, follow docs/runbooks/disk-replaced.md; \
+                 otherwise it is rebuilt as soon as another copy is active"
+            }
             _ => "it is rebuilt as soon as another copy is active",
         };
         let message = format!("{reason}; {way}");

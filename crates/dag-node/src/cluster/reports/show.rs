@@ -515,6 +515,7 @@ impl Node {
         reports.control.leader = self.current_active(DatabaseId::CONTROL);
         let mut found = health::findings(state, &reports);
         found.retain(|found| !is_told_better(found, gates, told));
+        found.iter_mut().for_each(|found| add_obstacle(found, copies));
         let mut adviser = Adviser::new(state, &reports, &found);
         if self.not_counted().is_some() {
             adviser.distrust_outage();
@@ -540,6 +541,19 @@ fn failure(copy: &api::DatabaseCopy, name: impl Fn(NodeId) -> String) -> Option<
     let (node, database) = (copy.node_id, copy.database_id);
     let text = format!("{} on {}: {}", copy.database_name, name(NodeId(node)), copy.message);
     Some(warning(Code::CopyFailed.name(), api::Severity::Error, &text, node, database))
+}
+
+/// Adds the reason why the seed of a new copy is not progressing.
+fn add_obstacle(found: &mut health::Finding, copies: &[api::DatabaseCopy]) {
+    let is_meant = |copy: &&api::DatabaseCopy| {
+        found.code == Code::CopyInitializing
+            && found.node == Some(NodeId(copy.node_id))
+            && found.database == Some(DatabaseId(copy.database_id))
+    };
+    let seed = copies.iter().find(is_meant).and_then(|copy| copy.seed.as_ref());
+    if let Some(seed) = seed.filter(|seed| !seed.message.is_empty()) {
+        found.message = format!("{} ({})", found.message, seed.message);
+    }
 }
 
 /// Failed copies and closed gates are told in their own words, and what a node has not said of its
