@@ -9,6 +9,7 @@ use dag_types::{
 };
 
 use crate::control::{ActivationPolicy, ControlState};
+use crate::site::SITES;
 
 /// How far the copy on a node may strive for leadership, while the node's gate is open. `leads`: it
 /// leads already, and keeps what it has; `led`: other mailbox databases that are led on the node.
@@ -23,10 +24,25 @@ pub fn candidacy(
 ) -> Candidacy {
     let Some(state) = control else { return Candidacy::Freely };
     let allowed = allowed(state, node, database);
-    if allowed > Candidacy::ForOthers && !leads && is_full(control, node, led) {
-        return Candidacy::ForOthers;
-    }
-    allowed
+    let is_limited =
+        !leads && is_full(control, node, led) && !may_exceed_limit(state, node, database);
+    if is_limited { allowed.min(Candidacy::ForOthers) } else { allowed }
+}
+
+/// A site activation starts each database on its most complete copy, and builds the others only once that serves.
+/// It therefore cannot spread the databases, and the limits count for the site as a whole.
+fn may_exceed_limit(state: &ControlState, node: NodeId, database: DatabaseId) -> bool {
+    state.database(database).is_some_and(|record| record.reforming != 0)
+        && state.running().any(|operation| operation.object == SITES)
+        && shortage(state, state.site_of(node)).is_none()
+}
+
+/// The sum of a site's limits and the number of databases, if the limits do not cover them.
+pub(crate) fn shortage(state: &ControlState, site: &str) -> Option<(u64, u64)> {
+    let limits = state.data_nodes(site).map(|node| state.node_policy(node).maximum_active);
+    let room: u64 = limits.map(|it| (it > 0).then_some(u64::from(it))).sum::<Option<u64>>()?;
+    let databases = state.databases.iter().filter(|it| it.accepts_mailboxes()).count() as u64;
+    (room < databases).then_some((room, databases))
 }
 
 fn allowed(state: &ControlState, node: NodeId, database: DatabaseId) -> Candidacy {

@@ -78,8 +78,8 @@ pub(crate) fn restrictions_on(
     found
 }
 
-/// The commands that lift what an operator has imposed on the copies that a recovery needs. They cannot run earlier
-/// than the recovery, because they need the control group.
+/// The commands that lift what an operator has imposed on the copies that a recovery or an activation needs. They need
+/// the control group, so they cannot run before a recovery that reforms it.
 pub fn restrictions(state: &ControlState, reports: &Reports, plan: &Activation) -> Vec<String> {
     let mut commands = Vec::new();
     for planned in &plan.databases {
@@ -97,6 +97,12 @@ pub fn restrictions(state: &ControlState, reports: &Reports, plan: &Activation) 
     commands.sort();
     commands.dedup();
     commands
+}
+
+/// The steps of a plan that wait for those commands.
+pub fn waiting_steps(state: &ControlState, reports: &Reports, plan: &Activation) -> Vec<String> {
+    let commands = restrictions(state, reports, plan).into_iter();
+    commands.map(|it| format!("wait until you run `{it}` in another terminal")).collect()
 }
 
 /// The nodes that may get a vote in the control group when a node joins or leaves.

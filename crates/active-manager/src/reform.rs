@@ -25,7 +25,7 @@ use prost::Message as _;
 use crate::check::Check;
 use crate::control::{ActivationPolicy, ControlState, DatabaseRecord, ReplicaRecord};
 use crate::report::{CopyReport, GateReport, Reports, WitnessReport};
-use crate::{salvage, seed};
+use crate::{recovery, salvage, seed};
 
 /// How long the missing nodes are silent, beyond the takeover wait, before a database is formed anew
 /// without anybody asking, where that loses nothing.
@@ -157,7 +157,7 @@ pub fn plan_reform(
     wait: Option<Millis>,
 ) -> Reform {
     let missing = missing(state, reports, database, left);
-    let best = best(left).cloned();
+    let best = best_preferring(left, |node| may_serve(state, database, node).passed).cloned();
     let (verdict, mut reason) = verdict(state, database, left, best.as_ref());
     let estimate = best.as_ref().and_then(|best| estimate(reports, database, best));
     let estimate = estimate.filter(|_| verdict == Verdict::Unknown);
@@ -274,9 +274,16 @@ pub(crate) fn whole_until(left: &[Survivor], best: &Survivor) -> Option<Millis> 
 
 /// The greatest by term, then by index, of those that lack nothing that is known to be committed.
 pub(crate) fn best(left: &[Survivor]) -> Option<&Survivor> {
+    best_preferring(left, |_| true)
+}
+
+/// The preference decides only between copies whose logs are equal, so it never costs an entry.
+fn best_preferring(left: &[Survivor], is_preferred: impl Fn(NodeId) -> bool) -> Option<&Survivor> {
     let committed = left.iter().filter_map(|left| left.committed).max_by_key(|id| id.index);
     let whole = |left: &Survivor| committed.is_none_or(|committed| left.holds(committed));
-    left.iter().max_by_key(|left| (whole(left), left.last, core::cmp::Reverse(left.node)))
+    left.iter().max_by_key(|left| {
+        (whole(left), left.last, is_preferred(left.node), core::cmp::Reverse(left.node))
+    })
 }
 
 /// A span in tenths of a second, rounded up so that a wait that is not over never reads as zero.
@@ -365,6 +372,8 @@ pub(crate) fn may_serve(state: &ControlState, database: &DatabaseRecord, node: N
     let copy = state.copy_policy(database.id(), node);
     let obstacle = if copy.suspended || copy.activation_suspended {
         Some("the copy is suspended")
+    } else if state.node_policy(node).maintenance.is_some() {
+        Some("its node is drained")
     } else if state.node_policy(node).policy == blocked {
         Some("its node is blocked")
     } else if state.database_policy(database.id()).policy == blocked {
@@ -373,8 +382,14 @@ pub(crate) fn may_serve(state: &ControlState, database: &DatabaseRecord, node: N
         None
     };
     let value = obstacle.unwrap_or("it may").into();
+    let restrictions = recovery::restrictions_on(state, database.id(), node);
+    let commands: Vec<String> = restrictions.into_iter().map(|it| it.command).collect();
+    let advice = match commands.is_empty() {
+        true => "allow the activation of the database".into(),
+        false => format!("run `{}`", commands.join("` and `")),
+    };
     Check::new("survivor-may-serve", obstacle.is_none(), value, "not blocked, not suspended")
-        .advice("run `dagctl node allow` or `dagctl copy resume`")
+        .advice(advice)
 }
 
 pub(crate) fn gates_closed(state: &ControlState, reports: &Reports, missing: &[NodeId]) -> Check {

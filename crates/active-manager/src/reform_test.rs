@@ -2,6 +2,7 @@ use alloc::vec;
 
 use super::*;
 use crate::check::refusal;
+use crate::control::command::{NodeOrder, Order};
 use crate::scene::Scene;
 
 /// The copies of a database on these nodes, whose logs end at these entries.
@@ -48,6 +49,18 @@ fn the_copy_whose_log_ends_last_by_term_and_then_by_index_is_taken() {
     assert_eq!(best(&[(2, 5, 90), (3, 5, 91)]), 3);
     assert_eq!(best(&[(2, 6, 80), (3, 5, 91)]), 2);
     assert_eq!(best(&[(2, 5, 90), (3, 5, 90)]), 2, "of equal ones always the same");
+}
+
+#[test]
+fn a_drained_copy_is_taken_only_if_it_has_more_and_the_advice_ends_the_drain() {
+    let mut scene = lost("A1 A2 A3 A4 A5", &[1, 4, 5]);
+    scene.done(Order::DrainNode(NodeOrder { node: 2 }));
+    let equal = plan(&scene, &left(&scene, &[(2, 5, 90), (3, 5, 90)]), Some(Millis(0)));
+    assert_eq!((equal.best.as_ref().unwrap().node.0, fails(&equal)), (3, vec![]));
+    let ahead = plan(&scene, &left(&scene, &[(2, 5, 91), (3, 5, 90)]), Some(Millis(0)));
+    assert_eq!(fails(&ahead), ["survivor-may-serve"]);
+    let command = format!("`dagctl node undrain {}`", scene.control.name_of(NodeId(2)));
+    assert!(refusal(&ahead.checks, "DB1").unwrap().to_string().contains(&command));
 }
 
 /// n2 led in term 5, and nobody followed; the leader of term 7 committed what is older, at n3.

@@ -17,7 +17,6 @@ use active_manager::control::rehearsal::{is_rehearsed_activation, running_operat
 use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState, Order};
 use active_manager::course::{Next, Row};
 use active_manager::movement::is_settled;
-use active_manager::old_copy;
 use active_manager::reform::{self, Verdict, in_started_sites, survivors};
 use active_manager::rehearsal::journey::is_moved;
 use active_manager::report::Reports;
@@ -26,6 +25,7 @@ use active_manager::site::{
     plan_activation, serving,
 };
 use active_manager::takeover::is_confirmed;
+use active_manager::{old_copy, recovery};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::{ActivationId, CopyStatus, DagVersion, DatabaseId, Millis, NodeId};
@@ -319,6 +319,7 @@ impl Leader {
         let wait = self.takeover_wait(&lead, &lost).filter(|_| !lost.is_empty());
         let wait_ms = wait.map_or(0, |wait| wait.0);
         let mut response = api::ActivateSiteResponse { wait_ms, ..plan.show(&found) };
+        response.steps.splice(..0, recovery::waiting_steps(&lead.state, &reports, &found));
         if let Some(rehearsal) = running_operation(&lead.state).filter(|_| !found.is_so) {
             let number = rehearsal.operation;
             response.steps.insert(0, format!("end the rehearsal (operation {number}) where it is"));
@@ -465,8 +466,14 @@ impl Leader {
             }
             if begin.elapsed() >= wait + GO_ON {
                 let list: Vec<&str> = idle.iter().map(|database| database.name.as_str()).collect();
-                let text =
+                let mut text =
                     format!("{served} databases are serving; these are not: {}", list.join(", "));
+                let site = &lead.state.dag.primary_site;
+                let left = plan_activation(&lead.state, (&reports, Millis(0)), site, &[]);
+                let commands = recovery::restrictions(&lead.state, &reports, &left).join("` and `");
+                if !commands.is_empty() {
+                    text.push_str(&format!("; run `{commands}`, and activate the site again"));
+                }
                 return Err(StepError::failed(text));
             }
             tokio::time::sleep(LOOK).await;

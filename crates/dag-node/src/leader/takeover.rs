@@ -138,10 +138,7 @@ impl Leader {
         first.extend(lost.iter().map(|node| {
             format!("declare {} lost until it returns or is replaced", state.name_of(*node))
         }));
-        let restrictions = recovery::restrictions(state, reports, &found).into_iter();
-        first.extend(
-            restrictions.map(|it| format!("wait until you run `{it}` in another terminal")),
-        );
+        first.extend(recovery::waiting_steps(state, reports, &found));
         response.steps.splice(..0, first);
         response.former_node = former.node.0;
         response.forked_nodes =

@@ -126,6 +126,50 @@ async fn databases_with_one_copy_in_the_second_site_fail_back() -> anyhow::Resul
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_takes_over_on_its_node_that_is_not_drained() -> anyhow::Result<()> {
+    for shape in SHAPES {
+        let mut cluster = cluster(Scratch::shape(shape)).await?;
+        cluster.dagctl(["node", "drain", "b1"])?;
+        cluster.kill_all(&ALPHA.names())?;
+        let plan = BETA.activate(&cluster, "--lost alpha")?;
+        ensure!(!plan.to_string().contains("undrain"), "{plan:#}");
+        BETA.deliver(&cluster, &["second"]).await?;
+        BETA.expect_inbox(&cluster, &["first", "second"]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limit_of_active_databases_keeps_none_from_being_recovered() -> anyhow::Result<()> {
+    let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
+    cluster.dagctl(["db", "create", "DB3", "DB4"])?;
+    expect_whole(&cluster)?;
+    for node in BETA.nodes {
+        cluster.dagctl(["node", "limit", node, "--maximum-active", "2"])?;
+    }
+    cluster.kill_all(&ALPHA.names())?;
+    BETA.activate(&cluster, "")?;
+    BETA.expect_inbox(&cluster, &["first"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_activation_that_needs_a_drained_node_names_the_remedy() -> anyhow::Result<()> {
+    const UNDRAIN: &str = "`dagctl node undrain b1`";
+    let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
+    cluster.dagctl(["node", "drain", "b1"])?;
+    cluster.dagctl(["node", "drain", "b2"])?;
+    cluster.kill_all(&ALPHA.names())?;
+    let (plan, apply) = BETA.plan(&cluster, "")?;
+    ensure!(plan.to_string().contains(UNDRAIN), "{plan:#}");
+    let output = cluster.try_dagctl(apply.replace("--timeout 90", "--timeout 200").split(' '))?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    ensure!(!output.status.success() && said.contains(UNDRAIN), "{output:?}");
+    ask::json(&cluster, &BETA.command(&cluster, "node undrain b1")?)?;
+    BETA.activate(&cluster, "")?;
+    BETA.expect_inbox(&cluster, &["first"]).await.map(drop)
+}
+
 /// Neither of the new machines can be admitted by the other, and nobody needs that.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_that_burnt_is_built_anew_on_empty_machines() -> anyhow::Result<()> {

@@ -63,10 +63,7 @@ fn amount(key: &str, total: u128) -> String {
 }
 
 fn limited(state: &ControlState, site: &str) -> Option<Observation> {
-    let limits = state.data_nodes(site).map(|node| state.node_policy(node).maximum_active);
-    let room: u64 = limits.map(|it| (it > 0).then_some(u64::from(it))).sum::<Option<u64>>()?;
-    let databases = state.databases.iter().filter(|it| it.accepts_mailboxes()).count() as u64;
-    (room < databases).then(|| {
+    crate::eligibility::shortage(state, site).map(|(room, databases)| {
         let found = format!("its nodes may activate only {room} of {databases} databases");
         let advice = "raise the limits with `dagctl node limit NODE --maximum-active N`";
         Observation::new(Code::SiteTooSmall, &format!("site {site}"), "limits", found, advice)
