@@ -162,9 +162,8 @@ async fn an_activation_that_needs_a_drained_node_names_the_remedy() -> anyhow::R
     cluster.kill_all(&ALPHA.names())?;
     let (plan, apply) = BETA.plan(&cluster, "")?;
     ensure!(plan.to_string().contains(UNDRAIN), "{plan:#}");
-    let output = cluster.try_dagctl(apply.replace("--timeout 90", "--timeout 200").split(' '))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(!output.status.success() && said.contains(UNDRAIN), "{output:?}");
+    let refused = ask::refused(&cluster, &apply.replace("--timeout 90", "--timeout 200"))?;
+    ensure!(refused.contains(UNDRAIN), "{refused}");
     ask::json(&cluster, &BETA.command(&cluster, "node undrain b1")?)?;
     BETA.activate(&cluster, "")?;
     BETA.expect_inbox(&cluster, &["first"]).await.map(drop)
