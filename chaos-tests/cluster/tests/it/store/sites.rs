@@ -155,7 +155,7 @@ async fn a_limit_of_active_databases_keeps_none_from_being_recovered() -> anyhow
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_activation_that_needs_a_drained_node_names_the_remedy() -> anyhow::Result<()> {
-    const UNDRAIN: &str = "`dagctl node undrain b1`";
+    const UNDRAIN: &str = "run `dagctl node undrain b1";
     let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
     cluster.dagctl(["node", "drain", "b1"])?;
     cluster.dagctl(["node", "drain", "b2"])?;
