@@ -2,7 +2,7 @@ use alloc::vec;
 
 use super::*;
 use crate::check::refusal;
-use crate::control::command::{NodeOrder, Order};
+use crate::control::command::{CreateDatabase, NodeOrder, Order};
 use crate::scene::Scene;
 
 /// The copies of a database on these nodes, whose logs end at these entries.
@@ -53,8 +53,15 @@ fn the_copy_whose_log_ends_last_by_term_and_then_by_index_is_taken() {
 
 #[test]
 fn a_drained_copy_is_taken_only_if_it_has_more_and_the_advice_ends_the_drain() {
-    let mut scene = lost("A1 A2 A3 A4 A5", &[1, 4, 5]);
+    let mut scene = Scene::new("A1 A2 A3 A4 A5", &[]);
+    let (request_id, name, nodes) = ("1".into(), "DB1".into(), vec![1, 2, 3, 4, 5]);
+    let five_copies = CreateDatabase { request_id, name, nodes, ..Default::default() };
+    scene.run(Order::CreateDatabase(five_copies));
+    scene.hear_everything();
     scene.done(Order::DrainNode(NodeOrder { node: 2 }));
+    for node in [1, 4, 5] {
+        scene.lose(node);
+    }
     let equal = plan(&scene, &left(&scene, &[(2, 5, 90), (3, 5, 90)]), Some(Millis(0)));
     assert_eq!((equal.best.as_ref().unwrap().node.0, fails(&equal)), (3, vec![]));
     let ahead = plan(&scene, &left(&scene, &[(2, 5, 91), (3, 5, 90)]), Some(Millis(0)));
