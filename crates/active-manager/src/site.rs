@@ -29,7 +29,7 @@ use crate::rehearsal;
 use crate::report::{GateReport, NodeReport, Reports};
 use crate::salvage::failed_copies;
 use crate::seed;
-use crate::witness::layout;
+use crate::witness::{has_level_majority, layout};
 
 /// What operations about sites are about: one of them at a time.
 pub const SITES: &str = "the sites";
@@ -266,6 +266,12 @@ pub fn control_voters(state: &ControlState, silent: &[NodeId]) -> Vec<NodeId> {
     let may_stay =
         away.iter().all(|node| voting.contains(node)) && 2 * away.len() < with_silent.len();
     if may_stay && without_silent.len() == 1 { with_silent } else { without_silent }
+}
+
+/// Whether a majority of the voters that a database gets when it is settled is running. Otherwise the change could not
+/// commit, and nothing else could commit after it.
+pub fn can_settle(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> bool {
+    has_level_majority(state, reports, &crate::control::settled(state, database))
 }
 
 fn site_started(state: &ControlState, site: &str) -> Check {

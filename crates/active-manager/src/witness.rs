@@ -158,7 +158,11 @@ fn level_voters<'a>(
     level_copies(state, reports, database).filter(|copy| copy.voter)
 }
 
-fn has_level_majority(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> bool {
+pub(crate) fn has_level_majority(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+) -> bool {
     level_voters(state, reports, database).count() > database.voters().count() / 2
 }
 

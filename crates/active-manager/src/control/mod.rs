@@ -54,6 +54,7 @@ pub use apply::operation::operation_of;
 pub use apply::reform::{LEFT_BEHIND, last_opening, openings_of};
 pub use apply::seed::{copy_object, move_object};
 pub(crate) use apply::seed::{place_voters, without};
+pub(crate) use apply::site::settled;
 pub use apply::site::{needs_settling, voters};
 pub use apply::takeover::{FormControl, form_control};
 pub use apply::{apply, digest};

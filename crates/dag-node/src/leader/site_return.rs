@@ -14,7 +14,7 @@ use active_manager::control::{
 use active_manager::course::{Next, Row};
 use active_manager::reform;
 use active_manager::removal::MEMBERS;
-use active_manager::site::{SITES, control_voters, may_gain_vote, whole_again};
+use active_manager::site::{SITES, can_settle, control_voters, may_gain_vote, whole_again};
 use dag_api::Problem;
 use dag_types::{DatabaseId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -169,7 +169,7 @@ fn is_misplaced(look: &Look<'_>, database: &DatabaseRecord) -> bool {
     if state.running().any(|known| about.contains(&known.object)) {
         return false;
     }
-    needs_settling(state, database)
+    needs_settling(state, database) && can_settle(state, look.reports, database)
 }
 
 impl Leader {

@@ -219,7 +219,8 @@ pub(super) fn settle_voters<V: StateView>(
     Ok(Verdict::changed())
 }
 
-fn settled(state: &ControlState, database: &DatabaseRecord) -> DatabaseRecord {
+/// The database after [`SettleVoters`].
+pub(crate) fn settled(state: &ControlState, database: &DatabaseRecord) -> DatabaseRecord {
     let mut after = database.clone();
     place_voters(state, &mut after);
     after

@@ -2,13 +2,14 @@ use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 
-use dag_types::{DatabaseId, Kinship, NodeId};
+use dag_types::{CopyStatus, DatabaseId, Kinship, NodeId};
 
 use super::{needs_settling, voters};
 use crate::control::command::{ActivateSite, RaiseVersion, SettleVoters, StartSite};
 use crate::control::{Order, Outcome};
 use crate::placement::control_voters;
 use crate::scene::{Scene, TERM};
+use crate::site::can_settle;
 
 fn scene() -> Scene {
     let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
@@ -74,6 +75,19 @@ fn a_database_votes_without_the_site_that_was_given_up() {
     let voting = numbers(voters(&scene.database("DB1")));
     assert_eq!((voting.len(), voting.contains(&3) && voting.contains(&4)), (3, true));
     assert_eq!(scene.control.database(DatabaseId(16)).unwrap().active_site, "B");
+}
+
+#[test]
+fn the_votes_stay_until_a_majority_of_the_new_voters_runs() {
+    let mut scene = scene();
+    scene.done(activate("B", &["A"], 9));
+    let is_due = |scene: &Scene| can_settle(&scene.control, &scene.reports, &scene.database("DB1"));
+    assert!(is_due(&scene));
+    scene.copy("DB1", 4).status = CopyStatus::Suspended;
+    assert!(!is_due(&scene));
+    scene.copy("DB1", 4).status = CopyStatus::Healthy;
+    scene.lose(4);
+    assert!(!is_due(&scene));
 }
 
 #[test]
