@@ -9,6 +9,7 @@ use dag_types::{DatabaseId, NodeId};
 
 use crate::control::{ActivationPolicy, ControlState, voters};
 use crate::placement::{self, Dag};
+use crate::reform::{survivors, to_resume};
 use crate::report::{GateReport, Reports};
 use crate::site::{Activation, Fate};
 use crate::takeover::{has_half, lost_argument, to_be_named};
@@ -83,13 +84,14 @@ pub(crate) fn restrictions_on(
 pub fn restrictions(state: &ControlState, reports: &Reports, plan: &Activation) -> Vec<String> {
     let mut commands = Vec::new();
     for planned in &plan.databases {
-        let copies = state.database(planned.database).into_iter().flat_map(|it| &it.replicas);
+        let Some(database) = state.database(planned.database) else { continue };
+        let to_resume = to_resume(state, reports, database, &survivors(reports, database));
         let is_needed = |node: &NodeId| match planned.fate {
-            Fate::GoesOn(from, ..) => from == *node,
+            Fate::GoesOn(from, ..) => from == *node || to_resume.contains(node),
             Fate::Waits => reports.reaches(*node),
             _ => false,
         };
-        for node in copies.map(|copy| copy.node()).filter(is_needed) {
+        for node in database.replicas.iter().map(|copy| copy.node()).filter(is_needed) {
             let found = restrictions_on(state, planned.database, node);
             commands.extend(found.into_iter().map(|restriction| restriction.command));
         }

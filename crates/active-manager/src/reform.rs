@@ -103,17 +103,54 @@ impl Reform {
 }
 
 /// The nodes with a copy of which nothing is heard that counts: neither that it runs, nor that it
-/// [`cannot_serve`]. Their gates must be closed.
+/// [`cannot_serve`], nor that it is [`suspended`]. Their gates must be closed.
 pub fn missing(
     state: &ControlState,
     reports: &Reports,
     database: &DatabaseRecord,
     left: &[Survivor],
 ) -> Vec<NodeId> {
+    let suspended = suspended(state, reports, database);
     let given_up = |copy: &&ReplicaRecord| {
-        !is_left(copy, left) && !cannot_serve(state, reports, database.id(), copy)
+        !is_left(copy, left)
+            && !cannot_serve(state, reports, database.id(), copy)
+            && !suspended.contains(copy)
     };
     database.replicas.iter().filter(given_up).map(ReplicaRecord::node).collect()
+}
+
+/// The current copies that their reachable nodes have closed at an operator's request.
+pub fn suspended<'a>(
+    state: &ControlState,
+    reports: &Reports,
+    database: &'a DatabaseRecord,
+) -> Vec<&'a ReplicaRecord> {
+    let is_suspended = |copy: &&ReplicaRecord| {
+        let status = reports.copy(database.id(), copy.node()).map(|it| it.status);
+        state.copy_policy(database.id(), copy.node()).suspended
+            && status == Some(CopyStatus::Suspended)
+            && reports.reaches(copy.node())
+            && !cannot_serve(state, reports, database.id(), copy)
+    };
+    database.replicas.iter().filter(is_suspended).collect()
+}
+
+/// The nodes whose suspended copies have to be resumed first, because that reduces the loss: the copy has a longer
+/// log than any survivor, or its vote would prove that nothing is missing.
+pub(crate) fn to_resume(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    left: &[Survivor],
+) -> Vec<NodeId> {
+    let suspended = suspended(state, reports, database);
+    let (live, all) = votes_left(reports, database, left);
+    let needs_votes = 2 * (live + suspended.iter().filter(|copy| copy.voter).count()) >= all;
+    let is_needed = |copy: &&ReplicaRecord| {
+        let last_index = state.copy_policy(database.id(), copy.node()).last_index;
+        (copy.voter && needs_votes) || best(left).is_none_or(|best| best.last.index < last_index)
+    };
+    suspended.into_iter().filter(is_needed).map(ReplicaRecord::node).collect()
 }
 
 pub(crate) fn is_left(copy: &ReplicaRecord, left: &[Survivor]) -> bool {
@@ -181,6 +218,7 @@ pub fn plan_reform(
     checks.push(not_mounted(state, reports, database));
     checks.push(majority_lost(reports, database, left));
     checks.push(survivor(state, best.as_ref()));
+    checks.extend(none_to_resume(state, database, &to_resume(state, reports, database, left)));
     checks.extend(best.as_ref().map(|best| may_serve(state, database, best.node)));
     checks.push(gates_closed(state, reports, &missing));
     checks.push(takeover_wait(state, &missing, wait));
@@ -364,6 +402,17 @@ fn survivor(state: &ControlState, best: Option<&Survivor>) -> Check {
         "start a node that has a healthy copy; if none is left, `dagctl status` names the source \
          that loses least",
     )
+}
+
+fn none_to_resume(
+    state: &ControlState,
+    database: &DatabaseRecord,
+    nodes: &[NodeId],
+) -> Option<Check> {
+    let node = state.name_of(*nodes.first()?);
+    let value = format!("the copy on {node} is suspended, and may have mail that the others lack");
+    let check = Check::new("suspended-copy", false, value, "a resumed copy");
+    Some(check.advice(format!("run `dagctl copy resume {}@{node}`", database.name)))
 }
 
 /// The one copy that a database goes on from must be able to lead.

@@ -2,7 +2,7 @@ use alloc::vec;
 
 use super::*;
 use crate::check::refusal;
-use crate::control::command::{CreateDatabase, NodeOrder, Order};
+use crate::control::command::{CopySuspension, CreateDatabase, NodeOrder, Order};
 use crate::scene::Scene;
 
 /// The copies of a database on these nodes, whose logs end at these entries.
@@ -68,6 +68,23 @@ fn a_drained_copy_is_taken_only_if_it_has_more_and_the_advice_ends_the_drain() {
     assert_eq!(fails(&ahead), ["survivor-may-serve"]);
     let command = format!("`dagctl node undrain {}`", scene.control.name_of(NodeId(2)));
     assert!(refusal(&ahead.checks, "DB1").unwrap().to_string().contains(&command));
+}
+
+#[test]
+fn a_suspended_copy_has_to_be_resumed_only_if_that_reduces_the_loss() {
+    // The voters are 1, 2 and 3. The survivor's log ends at 90.
+    let failing = |lost_nodes: &[u64], survivor, node, last_index| {
+        let mut scene = lost("A1 A2 B3 B4", lost_nodes);
+        let database = scene.database("DB1").database;
+        let order = CopySuspension { database, node, activation_only: false, last_index };
+        scene.done(Order::SuspendCopy(order));
+        scene.copy("DB1", node).status = CopyStatus::Suspended;
+        fails(&plan(&scene, &left(&scene, &[(survivor, 5, 90)]), Some(Millis(0))))
+    };
+    assert_eq!(failing(&[1, 2], 3, 4, 90), [""; 0]);
+    assert_eq!(failing(&[1, 2], 4, 3, 90), [""; 0]);
+    assert_eq!(failing(&[1, 2], 3, 4, 91), ["suspended-copy"]);
+    assert_eq!(failing(&[1, 4], 2, 3, 80), ["suspended-copy"]);
 }
 
 /// n2 led in term 5, and nobody followed; the leader of term 7 committed what is older, at n3.

@@ -19,6 +19,9 @@ use crate::cluster::reports::cluster::whole;
 use crate::cluster::steps::is_over;
 use crate::node::Node;
 
+/// The check with which a node answers for a suspended copy. The copy is held, so resuming it does not start it.
+pub const SUSPENDED_AND_HELD: &str = "copy-suspended";
+
 /// The holds of a node.
 #[derive(Debug, Default)]
 pub struct Held {
@@ -119,7 +122,7 @@ impl Node {
             return Err(refused("generation", text));
         }
         let control = self.control();
-        if control.is_some_and(|state| is_over(&state, operation)) {
+        if control.as_ref().is_some_and(|state| is_over(state, operation)) {
             return Err(refused(
                 "operation-running",
                 format!("operation {operation} has finished"),
@@ -143,7 +146,13 @@ impl Node {
         let own = record.and_then(|record| record.replica_on(self.id()).cloned());
         let group = member.registry.get(database);
         let group = group.filter(|group| own.is_some_and(|own| own.id() == group.replica()));
+        let hold = Hold { operation, generation, stands: None, is_blank: false };
         let Some(group) = group else {
+            if control.is_some_and(|state| state.copy_policy(database, self.id()).suspended) {
+                self.held.hold(database, hold);
+                let text = format!("this node's copy of {database} is suspended");
+                return Err(refused(SUSPENDED_AND_HELD, text));
+            }
             return Err(refused(
                 "copy-runs",
                 format!("no copy of {database} is running on this node"),
@@ -161,7 +170,6 @@ impl Node {
         if status.failed.is_some() {
             return Err(refused("copy-runs", format!("this node's copy of {database} is Failed")));
         }
-        let hold = Hold { operation, generation, stands: None, is_blank: false };
         self.held.hold(database, hold.clone());
         member.registry.stop(database).await;
         let (last, terms) = (log.bounds().last, log.terms());

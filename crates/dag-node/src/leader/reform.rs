@@ -37,6 +37,7 @@ use super::source::{self, BEING_READ};
 use super::{Caller, Leader, Look};
 use crate::cluster::reports::STALE;
 use crate::cluster::reports::cluster::whole;
+use crate::copies::held::SUSPENDED_AND_HELD;
 use crate::request::named::named;
 
 /// How long a node may take to stop a copy.
@@ -435,6 +436,9 @@ impl Leader {
         let left = in_started_sites(&lead.state, self.hold_all(at, database, &reports).await);
         let found = self.plan_reform(lead, &reports, database, &left).await?;
         check_all(&found)?;
+        for copy in reform::suspended(&lead.state, &reports, database) {
+            self.hold_suspended(at, database, copy.node()).await?;
+        }
         if planned.lossless && found.verdict != Verdict::Zero {
             let text = format!("the DAG has changed since the plan was created: {}", found.reason);
             return Err(StepError::failed(text));
@@ -497,6 +501,21 @@ impl Leader {
             }
         });
         futures::future::join_all(asking).await.into_iter().flatten().collect()
+    }
+
+    /// A suspended copy is behind an open gate, so it could serve the old generation if somebody resumed it now.
+    async fn hold_suspended(
+        &self,
+        at: &Execution,
+        database: &DatabaseRecord,
+        node: NodeId,
+    ) -> Result<(), StepError> {
+        let refusal = self.hold_at(node, hold_of(at, database)).await.err();
+        if refusal.is_some_and(|it| it.facts.check.as_deref() == Some(SUSPENDED_AND_HELD)) {
+            return Ok(());
+        }
+        let text = format!("node {node} has not confirmed that its suspended copy stays closed");
+        Err(StepError::Failed(Problem::new(Reason::CheckFailed, text).check("gates-closed")))
     }
 
     async fn hold_at(

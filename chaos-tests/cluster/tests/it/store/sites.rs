@@ -141,6 +141,40 @@ async fn a_site_takes_over_on_its_node_that_is_not_drained() -> anyhow::Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_site_takes_over_without_its_suspended_copies() -> anyhow::Result<()> {
+    for shape in SHAPES {
+        let mut cluster = cluster(Scratch::shape(shape)).await?;
+        let copies = [("DB1", "b1"), ("DB2", "b2")];
+        for (database, node) in copies {
+            cluster.dagctl(["copy", "suspend", &format!("{database}@{node}")])?;
+            wait::closely(Duration::from_secs(30), || {
+                let status = ask::copy_status(&ask::status(&cluster)?, database, node);
+                wait::expect(status.as_deref() == Some("Suspended"), || format!("{status:?}"))
+            })?;
+        }
+        cluster.kill_all(&BETA.names())?;
+        ALPHA.deliver(&cluster, &["only alpha"]).await?;
+        cluster.kill_all(&ALPHA.names())?;
+        cluster.restart(&BETA.names()).await?;
+        let plan = BETA.activate(&cluster, "--lost alpha")?;
+        ensure!(!plan.to_string().contains("copy resume"), "{plan:#}");
+        BETA.deliver(&cluster, &["second"]).await?;
+        cluster.restart(&ALPHA.names()).await?;
+        BETA.wait_until(&cluster, ALPHA, "ready")?;
+        BETA.deliver(&cluster, &["third"]).await?;
+        for (database, node) in copies {
+            cluster.dagctl(["copy", "resume", &format!("{database}@{node}")])?;
+        }
+        BETA.wait_for_return(&cluster, ALPHA)?;
+        expect_whole(&cluster)?;
+        let client = BETA.client(&cluster)?;
+        let inbox = client.list_all(ANNA, &client.inbox(ANNA).await?.folder_id).await?;
+        ensure!(inbox.len() == 4, "{inbox:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_limit_of_active_databases_keeps_none_from_being_recovered() -> anyhow::Result<()> {
     let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
     cluster.dagctl(["db", "create", "DB3", "DB4"])?;
