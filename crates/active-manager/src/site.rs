@@ -507,7 +507,8 @@ pub(crate) fn failover_after(
 }
 
 /// The sites that were given up, of which more than half of the data nodes answer, and every copy on those that
-/// answer is whole. A database that serves nowhere waits for these very copies, and is not waited for.
+/// answer is whole. A database that serves nowhere waits for these very copies, and is not waited for. Neither is a
+/// suspended copy, which does not recover by itself.
 pub fn whole_again(state: &ControlState, reports: &Reports) -> Vec<String> {
     let whole = |site: &str| {
         let nodes: BTreeSet<NodeId> = state.data_nodes(site).collect();
@@ -528,7 +529,8 @@ pub fn whole_again(state: &ControlState, reports: &Reports) -> Vec<String> {
                             && known.copy_queue <= state.settings.copy_queue_max
                     });
                     let building = state.seed(database.id(), copy.node()).is_some();
-                    copy.unfit.is_empty() && !copy.left_behind && level && !building
+                    state.copy_policy(database.id(), copy.node()).suspended
+                        || (copy.unfit.is_empty() && !copy.left_behind && level && !building)
                 })
             })
     };

@@ -6,7 +6,7 @@ use dag_types::{DatabaseId, LogId, Millis, NodeId};
 
 use super::{Activation, Failover, Fate, control_voters, failover, plan_activation, whole_again};
 use crate::control::Order;
-use crate::control::command::{ActivateSite, RaiseVersion};
+use crate::control::command::{ActivateSite, CopySuspension, RaiseVersion};
 use crate::reform::Verdict;
 use crate::report::GateReport;
 use crate::scene::{Scene, TERM};
@@ -118,7 +118,8 @@ fn a_site_is_whole_when_every_copy_on_its_living_nodes_is() {
     assert_eq!(whole_again(&scene.control, &scene.reports), ["A"]);
     scene.copy("DB1", 1).copy_queue = 1_000_000;
     assert!(whole_again(&scene.control, &scene.reports).is_empty());
-    scene.copy("DB1", 1).copy_queue = 0;
+    scene.done(Order::SuspendCopy(CopySuspension { database: 16, node: 1, ..Default::default() }));
+    assert_eq!(whole_again(&scene.control, &scene.reports), ["A"], "a suspended copy may lag");
     scene.lose(2);
     assert!(whole_again(&scene.control, &scene.reports).is_empty(), "half of its nodes");
     assert_eq!(scene.database("DB1").id(), DatabaseId(16));

@@ -159,10 +159,12 @@ async fn a_site_takes_over_without_its_suspended_copies() -> anyhow::Result<()> 
         let plan = BETA.activate(&cluster, "--lost alpha")?;
         ensure!(!plan.to_string().contains("copy resume"), "{plan:#}");
         BETA.deliver(&cluster, &["second"]).await?;
+        // Neither does a suspended copy keep its own site from rejoining.
+        ask::json(&cluster, &BETA.command(&cluster, "copy suspend DB1@a1")?)?;
         cluster.restart(&ALPHA.names()).await?;
         BETA.wait_until(&cluster, ALPHA, "ready")?;
         BETA.deliver(&cluster, &["third"]).await?;
-        for (database, node) in copies {
+        for (database, node) in copies.into_iter().chain([("DB1", "a1")]) {
             cluster.dagctl(["copy", "resume", &format!("{database}@{node}")])?;
         }
         BETA.wait_for_return(&cluster, ALPHA)?;
