@@ -33,7 +33,11 @@ pub fn wanted(
     active: Option<NodeId>,
 ) -> DatabaseRecord {
     let mut after = database.clone();
-    let voters = layout::voters(&state.nodes, database, |site| state.is_started(site), active);
+    let mut shape = database.clone();
+    if active.is_some_and(|node| has_lost_its_partners(state, database, node)) {
+        shape.set_survive(Survive::Site);
+    }
+    let voters = layout::voters(&state.nodes, &shape, |site| state.is_started(site), active);
     match layout::witness_node(&state.nodes).zip(voters) {
         Some((node, voters)) => {
             let new = ReplicaRecord {
@@ -53,6 +57,18 @@ pub fn wanted(
         }
     }
     after
+}
+
+/// Whether the other copies in a node's site all have to be rebuilt, and a witness can stand in for them. The site
+/// keeps the majority otherwise, so its last copy would acknowledge mail from one disk.
+fn has_lost_its_partners(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> bool {
+    let is_partner = |copy: &&ReplicaRecord| {
+        copy.node() != node && state.site_of(copy.node()) == state.site_of(node)
+    };
+    let mut partners = database.replicas.iter().filter(is_partner).peekable();
+    partners.peek().is_some()
+        && partners.all(|copy| !copy.unfit.is_empty())
+        && layout::third_witness(&state.nodes).is_some()
 }
 
 /// Whether a database's own group has exactly the voters of this record.

@@ -107,6 +107,24 @@ fn no_copy_votes_alone_while_a_second_one_is_level() {
 }
 
 #[test]
+fn the_witness_stands_in_until_the_active_site_has_a_second_copy_again() {
+    let scene = scene("A1 A2 B3 B4 C5w");
+    let voters = |database: &DatabaseRecord| -> Vec<u64> {
+        let after = wanted(&scene.control, database, Some(NodeId(1)));
+        let mut nodes: Vec<u64> = after.voters().map(|it| it.node).collect();
+        nodes.sort_unstable();
+        nodes
+    };
+    let mut database = scene.database("DB1");
+    assert_eq!(voters(&database), [1, 2, 3]);
+    database.replicas[1].unfit = "it was left behind".into();
+    assert_eq!(voters(&database), [1, 3, 5]);
+    database = wanted(&scene.control, &database, Some(NodeId(1)));
+    database.replicas[1].unfit.clear();
+    assert_eq!(voters(&database), [1, 2, 3]);
+}
+
+#[test]
 fn a_server_stays_while_only_the_witness_has_its_mail() {
     let mut scene = scene("A1 A2 C3w");
     scene.mount("DB1", 2);

@@ -163,6 +163,13 @@ async fn a_site_takes_over_without_its_suspended_copies() -> anyhow::Result<()> 
         ask::json(&cluster, &BETA.command(&cluster, "copy suspend DB1@a1")?)?;
         cluster.restart(&ALPHA.names()).await?;
         BETA.wait_until(&cluster, ALPHA, "ready")?;
+        if shape == "two-site-witness" {
+            // The witness stands in for b2, so that b1 does not acknowledge mail alone.
+            wait::closely(Duration::from_secs(30), || {
+                let status = ask::status(&cluster)?;
+                wait::expect(ask::voters(&status, "DB2") == 2, || format!("{status:#}"))
+            })?;
+        }
         BETA.deliver(&cluster, &["third"]).await?;
         for (database, node) in copies.into_iter().chain([("DB1", "a1")]) {
             cluster.dagctl(["copy", "resume", &format!("{database}@{node}")])?;
