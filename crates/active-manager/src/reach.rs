@@ -3,7 +3,7 @@
 //! Gates stay open only on the nodes that the control leader reaches. If the link between two sites fails and both still
 //! reach the witness, a leader in the passive site keeps its majority, and the active site would lose its leases.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use dag_types::{DatabaseId, Millis, NodeId};
@@ -20,6 +20,32 @@ pub fn sustained(reports: &Reports, lease: Millis, in_office: Millis) -> BTreeSe
         GateReport::Closed(_) | GateReport::Unknown => false,
     };
     reports.nodes.iter().filter(|it| it.reachable && !is_expiring(it)).map(|it| it.node).collect()
+}
+
+/// The nodes that have answered a control leader without obtaining a lease, each with the time at which that began.
+#[derive(Debug, Default)]
+pub struct Applicants(BTreeMap<NodeId, Millis>);
+
+impl Applicants {
+    /// The nodes that have answered for a whole lease with their gates closed, while this leader renewed others.
+    ///
+    /// Their requests may reach no leader at all. Each leader therefore waits for as long as the gate had been closed
+    /// when it began to wait, so that the time between two handovers doubles.
+    pub fn overdue(&mut self, reports: &Reports, lease: Millis, now: Millis) -> BTreeSet<NodeId> {
+        let answering = || reports.nodes.iter().filter(|it| it.reachable);
+        let grants = answering().any(|it| matches!(it.gate, GateReport::Open(_)));
+        let before = core::mem::take(&mut self.0);
+        let mut overdue = BTreeSet::new();
+        for report in answering().filter(|_| grants) {
+            let Some(closed_for) = report.awaits_grant else { continue };
+            let since = before.get(&report.node).copied().unwrap_or(now);
+            self.0.insert(report.node, since);
+            if now.saturating_sub(since) >= lease.max(Millis(closed_for.0 / 2)) {
+                overdue.insert(report.node);
+            }
+        }
+        overdue
+    }
 }
 
 /// The other voters of the control group that `leader` should ask whom they reach, in two rounds. Those of its own site
@@ -102,5 +128,33 @@ mod tests {
         assert_eq!(after(4000), nodes(&[3, 5]));
         // A new leader inherits leases that the election has used up.
         assert_eq!(after(3999), nodes(&[1, 2, 3, 5]));
+    }
+
+    #[test]
+    fn a_node_that_answers_and_obtains_no_lease_becomes_overdue() {
+        let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
+        let mut applicants = Applicants::default();
+        let mut look = |scene: &mut Scene, now: u64| {
+            for (node, closed_for) in [(1, now), (2, now + 20_000)] {
+                scene.node(node).gate = GateReport::Closed("the lease expired".into());
+                scene.node(node).awaits_grant = Some(Millis(closed_for));
+            }
+            applicants.overdue(&scene.reports, Millis(8000), Millis(now))
+        };
+        // No other leader would open this gate.
+        scene.node(3).gate = GateReport::Closed("the store failed".into());
+        let expected: [(u64, &[u64]); 5] =
+            [(0, &[]), (7999, &[]), (8000, &[1]), (19_998, &[1]), (20_000, &[1, 2])];
+        for (now, overdue) in expected {
+            assert_eq!(look(&mut scene, now), nodes(overdue), "at {now}");
+        }
+        // A node that returns needs time to ask.
+        scene.lose(1);
+        assert_eq!(look(&mut scene, 21_000), nodes(&[2]));
+        scene.node(1).reachable = true;
+        assert_eq!(look(&mut scene, 22_000), nodes(&[2]));
+        // A leader that grants nothing is waiting for something other than a link.
+        scene.node(4).gate = GateReport::Closed("the lease expired".into());
+        assert_eq!(look(&mut scene, 90_000), nodes(&[]));
     }
 }

@@ -214,6 +214,8 @@ pub struct NodeReport {
     pub last_heard: Millis,
     /// Its gate.
     pub gate: GateReport,
+    /// For how long its gate has been closed, if only a grant is missing.
+    pub awaits_grant: Option<Millis>,
     /// The last link that it knows.
     pub lineage: Lineage,
     /// It follows another control group, so it is not `reachable`: what its lineage is to this one. Of a silent node

@@ -131,6 +131,7 @@ impl Scene {
                 true => GateReport::Unknown,
                 false => GateReport::Open(Millis(8000)),
             },
+            awaits_grant: None,
             lineage,
             apart: None,
             answers_apart: false,

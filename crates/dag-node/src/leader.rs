@@ -144,6 +144,7 @@ struct Duties {
     balance: balance::Waiting,
     in_office: rehearsal::InOffice,
     tenure: reach::Tenure,
+    applicants: active_manager::reach::Applicants,
     adoption: active_manager::control::timing::Adoption,
     hooks: hook_events::Cursor,
     under_way: UnderWay,
@@ -188,7 +189,7 @@ impl Duties {
         witness::look(&look);
         access::look(&look);
         backups::look(&look);
-        reach::look(&look, &mut self.tenure);
+        reach::look(&look, &mut self.tenure, &mut self.applicants);
         site_failover::look(&look);
         rehearsal::look(&look, &mut self.in_office);
         site_return::look(&look, &mut self.whole);

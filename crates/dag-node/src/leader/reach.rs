@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use active_manager::control::ReplicaRecord;
-use active_manager::reach::{candidates, serves_more, sustained};
+use active_manager::reach::{Applicants, candidates, serves_more, sustained};
 use active_manager::report::Reports;
 use dag_api::admin::v1 as api;
 use dag_types::{Millis, NodeId};
@@ -30,9 +30,27 @@ impl Tenure {
     }
 }
 
-pub(super) fn look(look: &Look<'_>, tenure: &mut Tenure) {
-    let (leader, in_office) = (look.leader.clone(), tenure.extend());
-    let Some(sustained) = leader.sustained(look.reports, in_office) else { return };
+/// What this leader has learnt about its links from earlier looks.
+struct Evidence {
+    lease: Millis,
+    tenure: Millis,
+    overdue: BTreeSet<NodeId>,
+}
+
+impl Evidence {
+    /// Returns `None` during a fork, which only an operator ends.
+    fn sustained(&self, reports: &Reports) -> Option<BTreeSet<NodeId>> {
+        let nodes = || &sustained(reports, self.lease, self.tenure) - &self.overdue;
+        (!reports.is_forked()).then(nodes)
+    }
+}
+
+pub(super) fn look(look: &Look<'_>, tenure: &mut Tenure, applicants: &mut Applicants) {
+    let (leader, tenure) = (look.leader.clone(), Millis(tenure.extend().as_millis() as u64));
+    let Ok(lease) = leader.node.member().map(|it| it.lease_times().lease) else { return };
+    let overdue = applicants.overdue(look.reports, lease, leader.node.running());
+    let evidence = Evidence { lease, tenure, overdue };
+    let Some(sustained) = evidence.sustained(look.reports) else { return };
     let rounds = candidates(look.state, &sustained, leader.node.id());
     if rounds.iter().all(Vec::is_empty) {
         return;
@@ -40,7 +58,7 @@ pub(super) fn look(look: &Look<'_>, tenure: &mut Tenure) {
     let rounds = rounds.map(|voters| Vec::from_iter(voters.into_iter().cloned()));
     look.under_way.once(&look.leader.node, "reach".into(), async move {
         for voters in rounds {
-            let attempts = voters.iter().map(|it| leader.hand_over_if_better(it, in_office));
+            let attempts = voters.iter().map(|it| leader.hand_over_if_better(it, &evidence));
             if join_all(attempts).await.contains(&Some(())) {
                 break;
             }
@@ -50,19 +68,12 @@ pub(super) fn look(look: &Look<'_>, tenure: &mut Tenure) {
 }
 
 impl Leader {
-    /// Returns `None` during a fork, which only an operator ends.
-    fn sustained(&self, reports: &Reports, in_office: Duration) -> Option<BTreeSet<NodeId>> {
-        let lease = self.node.member().ok()?.lease_times().lease;
-        let in_office = Millis(in_office.as_millis() as u64);
-        (!reports.is_forked()).then(|| sustained(reports, lease, in_office))
-    }
-
     /// Returns `None` if this node still leads.
-    async fn hand_over_if_better(&self, voter: &ReplicaRecord, in_office: Duration) -> Option<()> {
+    async fn hand_over_if_better(&self, voter: &ReplicaRecord, evidence: &Evidence) -> Option<()> {
         let reached = recently_heard(&self.status_at(voter.node()).await.ok()?);
         let is_better = || {
             let state = self.node.control()?;
-            let sustained = self.sustained(&self.node.cluster_reports(STALE), in_office)?;
+            let sustained = evidence.sustained(&self.node.cluster_reports(STALE))?;
             serves_more(&state, &sustained, &reached).then_some(())
         };
         is_better()?;

@@ -128,6 +128,18 @@ async fn the_active_site_serves_when_the_control_leader_is_beyond_the_broken_lin
 #[ignore = "needs root, namespaces"]
 async fn the_active_site_serves_when_it_answers_a_leader_that_cannot_renew_it() -> anyhow::Result<()>
 {
+    alpha_serves_without_renewals_from_beta(&[]).await
+}
+
+/// The leader never sees these leases run down, because they expire while their nodes are paused.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
+async fn the_active_site_serves_again_when_its_leases_expired_before_a_handover()
+-> anyhow::Result<()> {
+    alpha_serves_without_renewals_from_beta(&ALPHA.nodes).await
+}
+
+async fn alpha_serves_without_renewals_from_beta(paused: &[&str]) -> anyhow::Result<()> {
     let Some(cluster) = led_from_beta().await? else { return Ok(()) };
     let peer_ports = |site: Site| {
         let nodes = site.nodes.iter().map(|name| cluster.node(name));
@@ -138,8 +150,10 @@ async fn the_active_site_serves_when_it_answers_a_leader_that_cannot_renew_it() 
         parties.collect::<anyhow::Result<Vec<_>>>()
     };
     let (alpha, beta) = (peer_ports(ALPHA)?, peer_ports(BETA)?);
+    paused.iter().try_for_each(|node| cluster.pause(node))?;
     let partition = Partition::between(&alpha, &beta)?;
     tokio::time::sleep(LEASE_OVER).await;
+    paused.iter().try_for_each(|node| cluster.resume(node))?;
     ALPHA.deliver(&cluster, &["apart"]).await?;
     partition.heal()?;
     expect_whole(&cluster)?;

@@ -75,6 +75,12 @@ fn confirmed(confirmation: &Confirmation) -> api::GateConfirmation {
     }
 }
 
+/// For how long a gate has been closed, if only a grant is missing.
+pub fn awaits_grant(gate: &api::GateStatus) -> Option<Millis> {
+    let reasons = [Closed::NeverOpened, Closed::LeaseEnded].map(|it| it.to_string());
+    reasons.contains(&gate.closed_because).then_some(Millis(gate.since_ms))
+}
+
 /// What is wrong with the gate of the node `name`, in one sentence; none where nothing is.
 pub fn complaint(gate: &api::GateStatus, name: &str) -> Option<String> {
     if gate.state() != api::GateState::Closed {

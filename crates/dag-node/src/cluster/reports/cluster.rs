@@ -15,6 +15,7 @@ use dag_types::{
 use super::Facts;
 use super::copies::known_copies;
 use super::show::VERSION;
+use crate::cluster::gate::show::awaits_grant;
 use crate::node::{Member, Node};
 
 impl Node {
@@ -126,6 +127,7 @@ impl Node {
                 api::GateState::Closed => GateReport::Closed(gate.closed_because.clone()),
                 api::GateState::None | api::GateState::Unspecified => GateReport::Unknown,
             },
+            awaits_grant: awaits_grant(gate),
             lineage: lineage.unwrap_or_default(),
             apart,
             answers_apart: answers && apart.is_some(),
