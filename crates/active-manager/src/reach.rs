@@ -27,20 +27,25 @@ pub fn sustained(reports: &Reports, lease: Millis, in_office: Millis) -> BTreeSe
 pub struct Applicants(BTreeMap<NodeId, Millis>);
 
 impl Applicants {
-    /// The nodes that have answered for a whole lease with their gates closed, while this leader renewed others.
+    /// The longest wait, in leases.
+    const PATIENCE: u64 = 4;
+
+    /// The nodes that have answered for a whole lease with their gates closed, and whose link is the likely cause:
+    /// this leader renews others, or its log does not reach them either.
     ///
     /// Their requests may reach no leader at all. Each leader therefore waits for as long as the gate had been closed
-    /// when it began to wait, so that the time between two handovers doubles.
+    /// when it began to wait, so that the time between two handovers doubles, up to a limit.
     pub fn overdue(&mut self, reports: &Reports, lease: Millis, now: Millis) -> BTreeSet<NodeId> {
         let answering = || reports.nodes.iter().filter(|it| it.reachable);
         let grants = answering().any(|it| matches!(it.gate, GateReport::Open(_)));
         let before = core::mem::take(&mut self.0);
         let mut overdue = BTreeSet::new();
-        for report in answering().filter(|_| grants) {
+        for report in answering().filter(|it| grants || it.control_copy_disconnected) {
             let Some(closed_for) = report.awaits_grant else { continue };
             let since = before.get(&report.node).copied().unwrap_or(now);
             self.0.insert(report.node, since);
-            if now.saturating_sub(since) >= lease.max(Millis(closed_for.0 / 2)) {
+            let wait = (closed_for.0 / 2).clamp(lease.0, Self::PATIENCE * lease.0);
+            if now.saturating_sub(since).0 >= wait {
                 overdue.insert(report.node);
             }
         }
@@ -156,5 +161,11 @@ mod tests {
         // A leader that grants nothing is waiting for something other than a link.
         scene.node(4).gate = GateReport::Closed("the lease expired".into());
         assert_eq!(look(&mut scene, 90_000), nodes(&[]));
+        // After a restart of all nodes, it may be waiting for the very site that it cannot reach.
+        scene.node(1).control_copy_disconnected = true;
+        let expected: [(u64, &[u64]); 3] = [(100_000, &[]), (131_999, &[]), (132_000, &[1])];
+        for (now, overdue) in expected {
+            assert_eq!(look(&mut scene, now), nodes(overdue), "at {now}");
+        }
     }
 }

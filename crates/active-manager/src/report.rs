@@ -227,6 +227,8 @@ pub struct NodeReport {
     pub is_empty: bool,
     /// Its copy of the control group runs.
     pub control_copy_runs: bool,
+    /// Its copy of the control group runs, and hears no leader.
+    pub control_copy_disconnected: bool,
     /// Its disk has less free space than the reserve.
     pub disk_low: bool,
     /// How far its wall clock is from the majority's.

@@ -137,6 +137,7 @@ impl Scene {
             answers_apart: false,
             is_empty: false,
             control_copy_runs: true,
+            control_copy_disconnected: false,
             disk_low: false,
             clock_skew: Millis(0),
             version: "1.0.0".into(),

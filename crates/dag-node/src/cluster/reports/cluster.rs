@@ -41,6 +41,10 @@ impl Node {
             copy.database_id == DatabaseId::CONTROL.0
                 && matches!(copy.status(), api::CopyStatus::Failed | api::CopyStatus::Seeding)
         };
+        let is_disconnected = |copy: &api::DatabaseCopy| {
+            copy.database_id == DatabaseId::CONTROL.0
+                && copy_report(copy, &newest).is_disconnected()
+        };
         let control_down: BTreeSet<u64> =
             copies.iter().filter(|copy| is_down(copy)).map(|copy| copy.node_id).collect();
         let report = |gate: &api::GateStatus| {
@@ -51,7 +55,9 @@ impl Node {
                 said.is_some_and(|said| said.copies_of(DatabaseId::CONTROL).iter().any(is_down));
             let control_copy_runs =
                 report.control_copy_runs && !control_down.contains(&gate.node_id) && !is_said_down;
-            NodeReport { control_copy_runs, ..report }
+            let control_copy_disconnected =
+                copies.iter().any(|copy| copy.node_id == gate.node_id && is_disconnected(copy));
+            NodeReport { control_copy_runs, control_copy_disconnected, ..report }
         };
         Reports {
             at_ms: self.wall().0,
@@ -133,6 +139,7 @@ impl Node {
             answers_apart: answers && apart.is_some(),
             is_empty: !answers && self.reports.is_empty(node),
             control_copy_runs: reachable,
+            control_copy_disconnected: false,
             disk_low: facts.as_ref().is_some_and(|facts| facts.disk_low),
             clock_skew: self.clock_skew(node),
             insecure: facts.as_ref().is_some_and(|facts| facts.insecure),
