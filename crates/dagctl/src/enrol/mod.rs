@@ -13,6 +13,7 @@
 //! | [`profile`] | the nodes and the certificate that `init` or `join` has saved |
 //! | [`configuration`] | the texts of `holdfast.toml` and `front.toml` |
 //! | [`services`] | starts the daemons, with or without systemd |
+//! | `pid_file` | finds a daemon that runs without systemd |
 //! | [`place`] | paths, locks and durable files |
 //! | [`wire`] | TLS with a pinned CA, and frames |
 
@@ -23,6 +24,7 @@ pub mod inspection;
 pub mod installation;
 pub mod inviter;
 pub mod newcomer;
+mod pid_file;
 pub mod place;
 pub mod profile;
 pub mod services;

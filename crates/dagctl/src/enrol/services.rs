@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
+use super::pid_file::PidFile;
 use super::place::{self, Place, create_directory};
 use super::settings::SettingsFile;
 use crate::exit::Exit;
@@ -203,19 +204,13 @@ impl Service {
         Err(self.failure(verb).why(cause).why(log))
     }
 
-    fn pid_file(self, place: &Place) -> PathBuf {
-        place.path(&format!("run/holdfast/{}.pid", self.name()))
+    fn pid_file(self, place: &Place) -> PidFile {
+        PidFile(place.path(&format!("run/holdfast/{}.pid", self.name())))
     }
 
     /// The process in its PID file, if that still runs with this place's configuration.
     fn process(self, place: &Place) -> Option<ProcessName> {
-        let pid: u32 = fs::read_to_string(self.pid_file(place)).ok()?.trim().parse().ok()?;
-        let words = fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
-        let settings = self.settings(place);
-        let program = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
-        let program = Path::new(program.to_str()?.trim_end_matches(" (deleted)"));
-        let is_ours = words.split('\0').any(|word| Path::new(word) == settings);
-        ProcessName::of(pid, program).ok().filter(|_| is_ours)
+        self.pid_file(place).process(&self.settings(place))
     }
 
     async fn spawn(self, place: &Place, address: Option<SocketAddr>) -> Result {
@@ -225,13 +220,16 @@ impl Service {
         let log = place.path(&format!("var/log/holdfast/{}.log", self.name()));
         let file = OpenOptions::new().create(true).append(true).open(&log)?;
         let program = self.program().with_context(|| format!("Cannot find {}.", self.name()))?;
-        // The child records its own ID, so it is found again even if this process is killed right now.
-        let mut command = Command::new("/bin/sh");
-        command.args(["-c", "echo $$ >\"$0\" && exec \"$@\""]).arg(self.pid_file(place));
-        command.arg(program).args(self.command_line().1).arg(self.settings(place));
+        let pid_file = self.pid_file(place);
+        let mut command = Command::from(pid_file.command(&program).map_err(|error| {
+            self.failure("start").why(format!("{}: {error}", pid_file.0.display()))
+        })?);
+        command.args(self.command_line().1).arg(self.settings(place));
         command.env("STATE_DIRECTORY", place.path("var/lib/holdfast-front"));
-        command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0);
+        command.stdout(file.try_clone()?).stderr(file).process_group(0);
         let mut child = command.spawn()?;
+        // From here on, only the child holds the lock.
+        drop(command);
         let end = Instant::now() + PATIENCE;
         while child.try_wait()?.is_none() && Instant::now() < end {
             let Some(address) = address else {
