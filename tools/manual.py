@@ -128,7 +128,8 @@ def eventually(what: str, attempt: Callable[[], object]) -> None:
         except imaplib.IMAP4.error as error:
             assert "UNAVAILABLE" in str(error), f"{what}: {error}"
             last = error
-        except ConnectionRefusedError as error:
+        # RFC 5321, section 3.8: a closed connection counts as a 451 response.
+        except (ConnectionRefusedError, smtplib.SMTPServerDisconnected) as error:
             last = error
         time.sleep(0.5)
     raise AssertionError(f"{what}: not in time; {last!r}")
