@@ -23,6 +23,7 @@ use crate::command::postfix::apply_packaged;
 use crate::command::user::FirstUser;
 use crate::command::{dag, postfix};
 use crate::enrol::inspection::{check_system, is_local};
+use crate::enrol::installation::start_stopped;
 use crate::enrol::inviter::{Inviter, Setup, TokenArgs};
 use crate::enrol::place::{self, Place};
 use crate::enrol::profile::Profile;
@@ -237,6 +238,7 @@ pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
     let mut signer = Signer::read(&authorities, args.tokens.days)?;
     signer.mail = mail;
     let validity = args.tokens.valid_for;
+    let own_terms = wanted[0].clone();
     let setup = Setup { address: own.ip(), wanted, validity, file, signer, admin: None, form };
     let inviter = Inviter::open(setup, ledger, &args.reissue).await?;
     if let Some(token) = inviter.open_token(&own.name).await? {
@@ -249,7 +251,10 @@ pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
         inviter.await_others(Some(&own.name)).await?;
         let postfix = match inviter.open_token(&own.name).await? {
             Some(token) => newcomer::join(&place, &token, apply_packaged).await?.postfix,
-            None => newcomer::resume(&place, apply_packaged).await?,
+            None => {
+                start_stopped(&place, &own_terms).await?;
+                newcomer::resume(&place, apply_packaged).await?
+            }
         };
         inviter.enter(Phase::Creating).await?;
         let created = create(args, &place, &layout, &own, user, deadline, form).await;

@@ -1,6 +1,7 @@
 //! Writes what a welcome contains, and starts the services. Every step can be repeated.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -44,6 +45,27 @@ pub struct Installation<'a> {
     pub keys: &'a PrivateKeys,
 }
 
+/// A machine's node and gateway, each with an address on which it listens once it has started.
+fn listeners(place: &Place, terms: &Terms) -> Vec<(Service, SocketAddr)> {
+    let Terms { machine, layout, .. } = terms;
+    let (_, health) = configuration::gateway_listeners(place, machine.ip(), layout)[0];
+    let node = machine.is_node().then(|| (Service::Node, layout.address(machine, Port::Admin)));
+    let gateway = (machine.kind() == Kind::Server).then_some((Service::Gateway, health));
+    node.into_iter().chain(gateway).collect()
+}
+
+/// Starts the daemons of a node that have stopped since it was installed.
+pub async fn start_stopped(place: &Place, terms: &Terms) -> Result {
+    if !terms.machine.is_node() {
+        return Ok(());
+    }
+    let _services = place.lock_services().await?;
+    for (service, address) in listeners(place, terms) {
+        service.start(place, Some(address)).await?;
+    }
+    Service::Upkeep.start(place, None).await
+}
+
 impl Installation<'_> {
     /// Writes all files. A renewal writes only certificates and keys.
     pub fn write(&self) -> Result {
@@ -71,11 +93,8 @@ impl Installation<'_> {
 
     /// Makes the services use the files. If they already do, only those that have stopped are started.
     pub async fn activate(&self, is_in_use: bool) -> Result {
-        let Terms { machine, layout, .. } = self.terms();
-        let (_, health) = configuration::gateway_listeners(self.place, machine.ip(), layout)[0];
-        let node = machine.is_node().then(|| (Service::Node, layout.address(machine, Port::Admin)));
-        let gateway = (machine.kind() == Kind::Server).then_some((Service::Gateway, health));
-        for (service, address) in node.into_iter().chain(gateway) {
+        let machine = &self.terms().machine;
+        for (service, address) in listeners(self.place, self.terms()) {
             let address = Some(address);
             if self.terms().moves {
                 service.restart(self.place, address.filter(|_| service == Service::Node)).await?;

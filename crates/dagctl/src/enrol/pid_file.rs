@@ -24,8 +24,13 @@ impl PidFile {
         let file = OpenOptions::new().read(true).create(true).append(true).open(&self.0)?;
         let end = Instant::now() + PATIENCE;
         while let Err(error) = file.try_lock() {
-            if matches!(error, TryLockError::Error(_)) || Instant::now() >= end {
-                return Err(error.into());
+            if let TryLockError::Error(error) = error {
+                return Err(error);
+            }
+            if Instant::now() >= end {
+                return Err(io::Error::other(
+                    "a daemon that this file does not name still holds it; `fuser` shows its process ID",
+                ));
             }
             std::thread::sleep(POLL);
         }

@@ -101,6 +101,7 @@ impl Service {
         }
         if let Some(process) = self.process(place) {
             process.signal(Signal::TERM)?;
+            process.signal(Signal::CONT)?;
             if !tokio::task::block_in_place(|| process.wait_gone(PATIENCE)) {
                 return Err(self
                     .failure("stop")
@@ -213,6 +214,21 @@ impl Service {
         self.pid_file(place).process(&self.settings(place))
     }
 
+    /// Another process's listener would be taken for that of the new daemon. One that is exiting gets time to close it.
+    async fn await_free(self, address: SocketAddr) -> Result {
+        let end = Instant::now() + Duration::from_secs(5);
+        while accepts_connections(address).await {
+            if Instant::now() >= end {
+                return Err(self
+                    .failure("start")
+                    .why(format!("another process listens on {address}; `ss -ltnp` names it"))
+                    .next("stop that process, and run the same command again"));
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
+    }
+
     async fn spawn(self, place: &Place, address: Option<SocketAddr>) -> Result {
         for directory in ["run/holdfast", "var/log/holdfast", "var/lib/holdfast-front"] {
             create_directory(&place.path(directory), Access::mode(0o750))?;
@@ -224,6 +240,9 @@ impl Service {
         let mut command = Command::from(pid_file.command(&program).map_err(|error| {
             self.failure("start").why(format!("{}: {error}", pid_file.0.display()))
         })?);
+        if let Some(address) = address {
+            self.await_free(address).await?;
+        }
         command.args(self.command_line().1).arg(self.settings(place));
         command.env("STATE_DIRECTORY", place.path("var/lib/holdfast-front"));
         command.stdout(file.try_clone()?).stderr(file).process_group(0);
@@ -239,7 +258,7 @@ impl Service {
                 sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            if let Ok(Ok(_)) = timeout(Duration::from_secs(1), TcpStream::connect(address)).await {
+            if accepts_connections(address).await {
                 return Ok(());
             }
             sleep(Duration::from_millis(50)).await;
@@ -249,4 +268,8 @@ impl Service {
         let last = lines[lines.len().saturating_sub(5)..].join("\n");
         Err(self.failure("start").why(format!("{} ends with:\n{last}", log.display())))
     }
+}
+
+async fn accepts_connections(address: SocketAddr) -> bool {
+    matches!(timeout(Duration::from_secs(1), TcpStream::connect(address)).await, Ok(Ok(_)))
 }

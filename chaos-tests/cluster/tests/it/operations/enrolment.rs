@@ -357,6 +357,34 @@ async fn one_machine_is_set_up_despite_kills_and_grows() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_init_succeeds_only_with_its_own_daemons_running() -> Result<()> {
+    let fleet = Fleet::new()?;
+    let init = "init example.org --server n1={n1}";
+    // The creation fails after the machine has joined, because the DAG's definition cannot be read.
+    let definition = fleet.root("n1").join("etc/holdfast/enrolment/dag.toml");
+    fs::create_dir_all(&definition)?;
+    fleet.refuses("n1", init, "dag.toml")?;
+    fs::remove_dir(definition)?;
+
+    let pid_file = fleet.root("n1").join("run/holdfast/holdfastd.pid");
+    let moved = pid_file.with_extension("moved");
+    fs::rename(&pid_file, &moved)?;
+    let without_file = fleet.refuses("n1", init, "another process listens on");
+    fs::rename(&moved, &pid_file)?;
+    without_file?;
+
+    let pid = fs::read(&pid_file)?;
+    fs::write(&pid_file, "garbled")?;
+    let with_garbled_file = fleet.refuses("n1", init, "still holds it");
+    fs::write(&pid_file, pid)?;
+    with_garbled_file?;
+
+    fleet.power_off("n1");
+    fleet.run("n1", init)?;
+    fleet.add_ann_and_deliver("n1", "n1")
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn two_servers_and_a_witness_refuse_bad_tokens_and_replace_their_machines() -> Result<()> {
     let fleet = Fleet::new()?;
     let authority = fleet.issue_mail_certificate()?;
