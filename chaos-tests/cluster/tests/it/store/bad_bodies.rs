@@ -12,10 +12,13 @@ use cluster::damage::{
 use cluster::front::Front;
 use cluster::mail::{self, deliver_one};
 use cluster::{ANN, BOB, ask, node, ops, setup, trial, wait};
+use dag_api::admin::v1 as api;
+use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_client::Reason;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
+use tonic::transport::Endpoint;
 
 use super::sent::{CALM, activate};
 use super::upgrade::{LAST_RELEASE, released};
@@ -258,9 +261,51 @@ async fn catching_up_keeps_a_body_that_only_the_old_log_has() -> anyhow::Result<
     let _ = cluster.dagctl(["db", "erase", "DB1", "--apply", "--timeout", "15"]);
     cluster.restart(&["n1".to_owned()]).await?;
     ask::wait_healthy(&cluster, CALM)?;
-    let log = std::fs::read_to_string(&cluster.node("n1")?.log)?;
-    ensure!(log.contains("caught up by difference"));
+    // A copy that is a few entries behind is healthy, and n2 asks for the body only every few seconds.
+    wait::until(CALM, || {
+        let log = std::fs::read_to_string(&cluster.node("n1")?.log)?;
+        wait::expect(log.contains("caught up by difference"), || "n1 has not caught up".to_owned())
+    })?;
+    wait_repaired(&cluster, "n2", 1)?;
     ensure!(unreadable(&cluster, LARGE).await?.is_empty());
+    Ok(())
+}
+
+/// The node that asks would otherwise count the body as lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_starting_node_does_not_deny_a_body_that_only_its_log_has() -> anyhow::Result<()> {
+    let mut cluster = with_mail(Scratch::shape("two-servers"), 0, LARGE).await?;
+    let url = format!("http://{}", cluster.node("n1")?.admin);
+    let mut n1 =
+        DagAdminServiceClient::new(Endpoint::from_shared(url)?.timeout(CALM).connect_lazy());
+    let status = n1.get_status(api::GetStatusRequest {}).await?.into_inner();
+    let copy = status.copies.iter().find(|it| it.database_name == "DB1").context("a copy")?;
+    for number in 0..5 {
+        deliver(&cluster, number..number + 1, LARGE).await?;
+        ask::expect_equal(&cluster, "DB1", 2)?;
+        cluster.kill("n1")?;
+        let digest = blake3::hash(&numbered(number, LARGE));
+        let request = api::ReadBodyRowsRequest {
+            dag_id: status.dag_id.clone(),
+            database_id: copy.database_id,
+            keys: vec![mailbox::keys::body(digest.as_bytes(), 0)],
+            everywhere: true,
+            applied_index: u64::MAX,
+        };
+        let mut n1 = n1.clone();
+        let asking = tokio::spawn(async move {
+            loop {
+                let response = n1.read_body_rows(request.clone()).await.map(|it| it.into_inner());
+                if response.is_ok_and(|it| it.values[0].is_empty() && !it.is_behind) {
+                    return;
+                }
+            }
+        });
+        cluster.restart(&["n1".to_owned()]).await?;
+        ask::wait_healthy(&cluster, CALM)?;
+        ensure!(!asking.is_finished(), "n1 has denied body {number}");
+        asking.abort();
+    }
     Ok(())
 }
 

@@ -164,6 +164,8 @@ fn search(
     let applied = group.filter(|it| it.failed.is_none()).map(|it| it.applied.map(|at| at.index));
     let is_behind = applied.is_some_and(|applied| applied < Some(request.applied_index));
     let open = node.store.copy(database).map(|copy| copy.state().snapshot());
+    // A copy that is starting or has failed may be open, and still have a body only in its log.
+    let running = node.store.path_of(database).filter(|_| applied.is_some() && open.is_some());
     let mut closed = None;
     let (mut response, mut bytes) = (api::ReadBodyRowsResponse::default(), 0);
     for key in &request.keys {
@@ -173,7 +175,7 @@ fn search(
         if value.is_none() && request.everywhere {
             let Remains { states, logged } = match &mut closed {
                 Some(remains) => remains,
-                None => closed.insert(Remains::open(node, database, &request.keys)?),
+                None => closed.insert(Remains::open(node, database, &running, &request.keys)?),
             };
             let mut found = states.iter().filter_map(|it| unless_damaged(it.get(key)).transpose());
             value = found.next().transpose()?.or_else(|| logged.get(key).cloned());
@@ -196,7 +198,7 @@ fn unless_damaged<T>(read: Result<Option<T>, StateError>) -> Result<Option<T>, S
     }
 }
 
-/// What this node's closed copies of a database and its snapshots hold.
+/// What this node's snapshots of a database hold, and its copies apart from the running one.
 #[derive(Default)]
 struct Remains {
     states: Vec<Arc<dyn StateRead>>,
@@ -205,12 +207,18 @@ struct Remains {
 }
 
 impl Remains {
-    fn open(node: &Node, database: DatabaseId, wanted: &[Bytes]) -> Result<Self, StateError> {
+    fn open(
+        node: &Node,
+        database: DatabaseId,
+        running: &Option<PathBuf>,
+        wanted: &[Bytes],
+    ) -> Result<Self, StateError> {
         let (store, mut remains) = (&node.store, Self::default());
         let open = |path: &Path| unless_damaged(store.engine().open_read_only(path).map(Some));
         let folders = store.folders().map_err(unsearched)?;
         for (_, folder) in folders.into_iter().filter(|(id, _)| *id == database) {
-            for copy in closed_copies(node, database, &folder).map_err(unsearched)? {
+            let copies = copies_in(node, &folder).map_err(unsearched)?;
+            for copy in copies.into_iter().filter(|it| Some(it) != running.as_ref()) {
                 let state = open(&copy.join(STATE))?;
                 let flushed = state.as_ref().and_then(|state| applied(&**state).ok()?);
                 let from = flushed.map_or(0, |(at, _)| at.index + 1);
@@ -231,8 +239,8 @@ impl Remains {
     }
 }
 
-/// The directories of the copies in a database's folder and in its trash, except the open one.
-fn closed_copies(node: &Node, database: DatabaseId, folder: &Path) -> io::Result<Vec<PathBuf>> {
+/// The directories of the copies in a database's folder and in its trash.
+fn copies_in(node: &Node, folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for within in [folder.to_path_buf(), folder.join(TRASH)] {
         let names = match node.store.disk.list(&within) {
@@ -242,7 +250,6 @@ fn closed_copies(node: &Node, database: DatabaseId, folder: &Path) -> io::Result
         let is_copy = |name: &PathBuf| matches!(strays::parse(name), Some(Folder::Copy(..)));
         paths.extend(names.into_iter().filter(is_copy).map(|name| within.join(name)));
     }
-    paths.retain(|path| node.store.path_of(database).as_ref() != Some(path));
     Ok(paths)
 }
 
