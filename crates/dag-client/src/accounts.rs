@@ -61,7 +61,8 @@ calls! {
     /// Lists one page of forwards.
     list_forwards(ListForwardsRequest) -> ListForwardsResponse, |_, question| question.extra = BULK;
     /// Saves or removes one of the operator's Sieve scripts.
-    set_operator_script(SetOperatorScriptRequest) -> SetOperatorScriptResponse, |_, question| batch(question, false);
+    set_operator_script(SetOperatorScriptRequest) -> SetOperatorScriptResponse,
+        |request, question| batch(question, request.dry_run);
     /// Lists the operator's Sieve scripts, or returns one.
     list_operator_scripts(ListOperatorScriptsRequest) -> ListOperatorScriptsResponse, |_, _| ();
     /// Reads accounts for logins. An error never means that a user does not exist. The response may have fewer logins

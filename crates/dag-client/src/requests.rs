@@ -97,7 +97,8 @@ macro_rules! reads {
 }
 
 macro_rules! changes {
-    ($($(#[$doc:meta])* $name:ident => $method:ident($request:ty) -> $response:ty;)*) => {
+    ($($(#[$doc:meta])* $name:ident => $method:ident($request:ty) -> $response:ty
+        $(, unless $dry_run:ident)?;)*) => {
         impl Client {$(
             $(#[$doc])*
             pub async fn $name(
@@ -107,6 +108,10 @@ macro_rules! changes {
             ) -> Result<$response, Error> {
                 let given = Some(request.request_id.as_str()).filter(|id| !id.is_empty());
                 request.request_id = self.change_id(given);
+                // A lost attempt of a dry run leaves no doubt about its outcome.
+                $(if request.$dry_run {
+                    return ask!(self, ask_mailbox, name, $method, request);
+                })?
                 ask!(self, change_mailbox, name, $method, request)
             }
         )*}
@@ -167,11 +172,12 @@ changes! {
     /// Subscribes a name, or gives it up.
     set_subscription => set_subscription(SetSubscriptionRequest) -> SetSubscriptionResponse;
     /// Saves, activates, renames or removes a Sieve script.
-    change_script => change_script(ChangeScriptRequest) -> ChangeScriptResponse;
+    change_script => change_script(ChangeScriptRequest) -> ChangeScriptResponse, unless dry_run;
     /// Removes from the outbox what has been sent, or never can be.
     settle_outgoing => settle_outgoing(SettleOutgoingRequest) -> SettleOutgoingResponse;
     /// Gives or takes rights on a folder.
-    set_folder_rights => set_folder_rights(SetFolderRightsRequest) -> SetFolderRightsResponse;
+    set_folder_rights => set_folder_rights(SetFolderRightsRequest) -> SetFolderRightsResponse,
+        unless dry_run;
     /// Changes flags; [`Client::store_flags`] with all its fields.
     change_flags => store_flags(StoreFlagsRequest) -> StoreFlagsResponse;
     /// Like [`Client::fetch_messages`], and sets the Seen flag on the messages of the page.

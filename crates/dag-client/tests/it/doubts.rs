@@ -1,5 +1,6 @@
 //! A rejection that follows an attempt of unknown outcome.
 
+use dag_client::v1::SetFolderRightsRequest;
 use dag_client::{Append, Client, Delivery, Error, Problem, Reason};
 
 use crate::fake::{Cluster, Fault, INBOX, link};
@@ -52,6 +53,19 @@ async fn a_rejection_is_final_only_in_the_lineage_of_all_earlier_attempts() {
         assert_eq!(reason(kind, true, certain).await, Reason::OverQuota, "{kind:?}");
         let of_node = vec![Fault::Break, refuse(Reason::CheckFailed)];
         assert_eq!(reason(kind, false, of_node).await, Reason::OutcomeUnknown, "{kind:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_rejection_of_a_dry_run_is_final() {
+    for (dry_run, expected) in [(true, Reason::CheckFailed), (false, Reason::OutcomeUnknown)] {
+        let cluster = Cluster::with_ann(1).await;
+        let client = client(&cluster);
+        change(&client, Change::Append, "first").await.unwrap();
+        cluster.plant(0, [Fault::Break, refuse(Reason::CheckFailed)]);
+        let request = SetFolderRightsRequest { dry_run, ..Default::default() };
+        let error = client.set_folder_rights("ann@x", request).await.unwrap_err();
+        assert_eq!(error.problem().unwrap().reason, expected);
     }
 }
 

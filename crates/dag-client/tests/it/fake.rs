@@ -379,6 +379,9 @@ async fn route(
         "AppendMessage" => grpc().unary(service_fn(|it| node.append_message(it)), request).await,
         "ListMessages" => grpc().unary(service_fn(|it| node.list_messages(it)), request).await,
         "StoreFlags" => grpc().unary(service_fn(|it| node.store_flags(it)), request).await,
+        "SetFolderRights" => {
+            grpc().unary(service_fn(|it| node.set_folder_rights(it)), request).await
+        }
         "ExpungeMessages" => {
             grpc().unary(service_fn(|it| node.expunge_messages(it)), request).await
         }
@@ -685,6 +688,18 @@ impl FakeNode {
             Ok(ExpungeMessagesResponse { vanished, token, ..Default::default() })
         };
         self.act("expunge", place.database_id, expunge).await.map(Response::new)
+    }
+
+    async fn set_folder_rights(
+        &self,
+        request: Request<SetFolderRightsRequest>,
+    ) -> Answer<SetFolderRightsResponse> {
+        let database = request.into_inner().mailbox.unwrap().database_id;
+        let set = |state: &mut State, node: usize| {
+            let token = Some(state.token(node, database));
+            Ok(SetFolderRightsResponse { token, ..Default::default() })
+        };
+        self.act("rights", database, set).await.map(Response::new)
     }
 
     async fn locate_folder(

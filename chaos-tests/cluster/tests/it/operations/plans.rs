@@ -318,7 +318,7 @@ impl Trial {
         eprintln!("{:?}, {:?}: {line}", plan.status.code(), run.status.code());
         let both = || format!("plan: {}\n`{real}`: {}", told(plan), told(&run));
         ensure!(plan.status.code() != Some(2), "the command line is invalid\n{}", both());
-        let doubts = ["may have been executed", "may still be applied"];
+        let doubts = ["may have been executed", "may still be applied", "may have succeeded"];
         ensure!(
             !doubts.iter().any(|it| told(plan).contains(it)),
             "a plan leaves doubt\n{}",
