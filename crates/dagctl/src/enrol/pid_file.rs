@@ -29,7 +29,7 @@ impl PidFile {
             }
             if Instant::now() >= end {
                 return Err(io::Error::other(
-                    "a daemon that this file does not name still holds it; `fuser` shows its process ID",
+                    "a daemon that this file does not name still holds it; find it with `fuser`, and stop it",
                 ));
             }
             std::thread::sleep(POLL);
