@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
 use certificates::{client, pem};
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::frontage::Frontage;
@@ -97,8 +98,15 @@ impl MailProgram {
         }
     }
 
+    /// Connects from the port's own address, by which the port tells the customer from the probes.
     fn connect(&self, address: SocketAddr) -> anyhow::Result<TcpStream> {
-        let stream = TcpStream::connect_timeout(&address, self.patience)?;
+        let socket =
+            net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+        let stream = TcpStream::from(socket);
+        // This also limits the time to connect.
+        stream.set_write_timeout(Some(self.patience))?;
+        net::bind(&stream, &SocketAddr::new(address.ip(), 0))?;
+        net::connect(&stream, &address)?;
         stream.set_read_timeout(Some(self.patience))?;
         stream.set_nodelay(true)?;
         Ok(stream)

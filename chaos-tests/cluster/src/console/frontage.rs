@@ -1,5 +1,6 @@
 //! What stands between users and the gateways: a load balancer, and the ports of a mail server.
 
+use std::collections::HashMap;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +15,7 @@ use local_cluster::mail::Dice;
 pub enum Admission {
     /// It serves them.
     All,
-    /// It closes half of them, chosen at random.
+    /// It closes two of every four from each address, chosen at random. All callers thus lose the same share.
     Half,
     /// Nothing listens.
     None,
@@ -94,12 +95,20 @@ impl Port {
             listener
         };
         let (mut listener, mut dice) = (Some(listen()), Dice::new(address.port().into()));
+        let mut lots = HashMap::<IpAddr, Vec<bool>>::new();
+        let mut closes = move |caller: SocketAddr| {
+            let lots = lots.entry(caller.ip()).or_default();
+            if lots.is_empty() {
+                lots.extend([true, true, false, false]);
+            }
+            lots.swap_remove(dice.below(lots.len() as u64) as usize)
+        };
         thread::spawn(move || {
             while let Some(admission) = shared.upgrade().and_then(|it| Some(*it.lock().ok()?)) {
                 listener =
                     (admission != Admission::None).then(|| listener.take().unwrap_or_else(listen));
                 match listener.as_ref().map(TcpListener::accept) {
-                    Some(Ok(_)) if admission == Admission::Half && dice.roll() >> 63 == 0 => {}
+                    Some(Ok((_, caller))) if admission == Admission::Half && closes(caller) => {}
                     Some(Ok((client, _))) => {
                         let serve = serve.clone();
                         thread::spawn(move || {
