@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dag_api::admin::v1::Absence;
 use dag_types::DagVersion;
+use storage::disk::Disk;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
@@ -51,8 +52,8 @@ pub async fn run(node: Arc<Node>) {
     loop {
         // After a rollback, the time in which an earlier release ran would count as an absence.
         if node.dag_version() >= DagVersion::SUPPORT && node.store.root.fault().is_none() {
-            let file = file.clone();
-            if let Ok(Err(error)) = spawn_blocking(move || touch(&file)).await {
+            let (disk, file) = (node.store.disk.clone(), file.clone());
+            if let Ok(Err(error)) = spawn_blocking(move || touch(&*disk, &file)).await {
                 tracing::debug!(%error, "cannot record that the node runs");
             }
         }
@@ -66,8 +67,30 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-fn touch(file: &Path) -> io::Result<()> {
+/// The node may not have noticed yet that its data directory is lost, so this asks the guard itself.
+fn touch(disk: &dyn Disk, file: &Path) -> io::Result<()> {
+    disk.guard().map_or(Ok(()), |guard| guard.check(file)).map_err(io::Error::other)?;
     let file = File::create(file)?;
     file.set_modified(SystemTime::now())?;
     file.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::disk::{GuardedDisk, RealDisk};
+
+    use super::*;
+
+    #[test]
+    fn no_file_is_created_in_a_data_directory_that_was_emptied() {
+        let root = tempfile::tempdir().unwrap();
+        let (lock, file) = (root.path().join("LOCK"), root.path().join(FILE));
+        let disk = GuardedDisk::new(Arc::new(RealDisk::default()));
+        let _locked = disk.lock(&lock, "a test").unwrap();
+        touch(&disk, &file).unwrap();
+        std::fs::remove_file(&file).unwrap();
+        std::fs::remove_file(&lock).unwrap();
+        assert!(touch(&disk, &file).is_err());
+        assert!(!file.exists());
+    }
 }
