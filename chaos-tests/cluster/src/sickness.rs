@@ -4,13 +4,23 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use testkit::scratch::ScratchCluster;
 
-/// Restarts every node with a library that can delay its syncs.
+/// Restarts every node with a library that can delay each of its syncs by two seconds.
 pub async fn prepare_slow_disks(cluster: &mut ScratchCluster) -> anyhow::Result<()> {
-    let preload = preload(cluster, include_str!("slow_sync.c"))?;
+    prepare_sync_delay(cluster, Duration::from_secs(2)).await
+}
+
+/// The same with another delay.
+pub async fn prepare_sync_delay(
+    cluster: &mut ScratchCluster,
+    delay: Duration,
+) -> anyhow::Result<()> {
+    let (delay, code) = (delay.as_micros(), include_str!("slow_sync.c"));
+    let preload = preload(cluster, &format!("#define MICROSECONDS {delay}\n{code}"))?;
     let names = cluster.names();
     cluster.kill_all(&names)?;
     for name in &names {
@@ -38,7 +48,7 @@ fn preload(cluster: &ScratchCluster, code: &str) -> anyhow::Result<String> {
     Ok(format!("LD_PRELOAD={}", library.display()))
 }
 
-/// Makes each sync of a node take two seconds, or ends that. Needs [`prepare_slow_disks`].
+/// Delays each sync of a node, or ends that. Needs [`prepare_slow_disks`].
 pub fn slow_disk(cluster: &ScratchCluster, node: &str, is_slow: bool) -> anyhow::Result<()> {
     let flag = flag(cluster, node);
     Ok(if is_slow { fs::write(flag, "") } else { fs::remove_file(flag) }?)

@@ -1,4 +1,4 @@
-/* Preloaded into a node: every sync takes two seconds longer while the file $SLOW_SYNC_FLAG exists. If the file is
+/* Preloaded into a node: every sync takes MICROSECONDS longer while the file $SLOW_SYNC_FLAG exists. If the file is
  * not empty, syncs wait until it is removed. */
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -9,7 +9,7 @@ static int delayed(long call, int descriptor) {
     const char *flag = getenv("SLOW_SYNC_FLAG");
     struct stat file;
     while (flag != NULL && stat(flag, &file) == 0) {
-        sleep(2);
+        usleep(MICROSECONDS);
         if (file.st_size == 0) {
             break;
         }

@@ -4,13 +4,16 @@
 //! an event is begun once, under every leader.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::control::state::audit_from;
 use active_manager::control::{AuditRow, ControlState, Hook, OperationState};
 use active_manager::health::CODES;
 use active_manager::rehearsal::{self, CANARY};
+use dag_api::Problem;
 use dag_types::NodeId;
+use replication::Group;
 use tokio::time::Instant;
 
 use super::hook::{Happened, HookRun};
@@ -37,6 +40,10 @@ pub(super) struct Cursor {
     looked: Option<Instant>,
     /// The number of the next row of the audit, which is not the index of its entry.
     next: u64,
+    /// The control state after the rows that were read last.
+    state: Option<Arc<ControlState>>,
+    /// Rows from before this time are passed over, until the first look is complete.
+    oldest_ms: Option<u64>,
     /// The gates that were seen closed, by their last opening.
     closed: BTreeMap<NodeId, (u64, u64)>,
     /// What was told of health, and when it is looked at next; none: no hook waits for it.
@@ -44,34 +51,60 @@ pub(super) struct Cursor {
 }
 
 /// Begins the hooks of everything that happened since the last look.
+///
+/// The cursor passes an event only when its hooks are recorded, or have been rejected for good.
 pub(super) async fn look(look: &Look<'_>, cursor: &mut Cursor) {
     if cursor.looked.is_some_and(|at| at.elapsed() < LOOK) {
         return;
     }
-    let first = cursor.looked.replace(Instant::now()).is_none();
     let Ok(group) = look.leader.node.group(CONTROL) else { return };
-    let Ok(rows) = audit_from(&View(&*group.view()), cursor.next, ROWS) else { return };
-    if let Some((last, _)) = rows.last() {
-        cursor.next = last + 1;
+    // Until it has applied an entry of its own term, a leader may not know of all hooks.
+    if group.status().applied.is_none_or(|applied| applied.term != look.term) {
+        return;
     }
-    let oldest = look.leader.node.wall().0.saturating_sub(BEFORE_MS);
-    let entries = rows.iter().map(|(_, row)| row);
-    let entries = entries.filter(|row| row.accepted && (!first || row.at_ms >= oldest));
-    let mut happened: Vec<Happened> = entries.filter_map(|row| of_entry(row, look.state)).collect();
-    happened.extend(closed_gates(look, cursor));
-    for happened in happened {
-        begin_all(look, &happened).await;
+    cursor.looked = Some(Instant::now());
+    let Some(rows) = read_news(&group, cursor) else { return };
+    let Some(state) = cursor.state.clone() else { return };
+    let look = &Look { state: &state, ..*look };
+    let now = look.leader.node.wall().0;
+    let oldest = cursor.oldest_ms.get_or_insert(now.saturating_sub(BEFORE_MS));
+    for (number, row) in &rows {
+        if row.accepted
+            && row.at_ms >= *oldest
+            && let Some(happened) = of_entry(row, &state)
+            && must_repeat(&begin_all(look, &happened).await)
+        {
+            return;
+        }
+        cursor.next = number + 1;
     }
+    // The clock may be set back later.
+    *oldest = 0;
+    tell_of_closed_gates(look, cursor).await;
     tell_of_health(look, cursor).await;
 }
 
-/// Begins every hook of an event. Gives whether all are on record now.
-async fn begin_all(look: &Look<'_>, happened: &Happened) -> bool {
-    let mut begun = true;
-    for hook in look.state.settings.hooks.iter().filter(|hook| hook.event == happened.event) {
-        begun &= begin(look, hook, happened).await;
+/// Reads the next rows of the audit, and a state that includes them. The published state can be older.
+fn read_news(group: &Group, cursor: &mut Cursor) -> Option<Vec<(u64, AuditRow)>> {
+    let view = group.view();
+    let rows = audit_from(&View(&*view), cursor.next, ROWS).ok()?;
+    if !rows.is_empty() {
+        cursor.state = ControlState::read(&View(&*view)).ok()?.map(Arc::new);
     }
-    begun
+    Some(rows)
+}
+
+/// Begins every hook of an event, and returns the errors of those that are not recorded.
+async fn begin_all(look: &Look<'_>, happened: &Happened) -> Vec<Problem> {
+    let mut errors = Vec::new();
+    for hook in look.state.settings.hooks.iter().filter(|hook| hook.event == happened.event) {
+        errors.extend(begin(look, hook, happened).await.err());
+    }
+    errors
+}
+
+fn must_repeat(errors: &[Problem]) -> bool {
+    errors.iter().any(Problem::is_retryable)
 }
 
 /// The events of a health code that appears and is gone, by whether it is an error.
@@ -127,7 +160,7 @@ async fn tell_of_health(look: &Look<'_>, cursor: &mut Cursor) {
             reason: change.words.clone(),
             rehearsal: false,
         };
-        if begin_all(look, &happened).await {
+        if begin_all(look, &happened).await.is_empty() {
             stories.tell(now, &change);
         }
     }
@@ -147,8 +180,8 @@ fn told(state: &ControlState) -> Stories {
 }
 
 /// Gates that were open and are closed, by the word of their nodes.
-fn closed_gates(look: &Look<'_>, cursor: &mut Cursor) -> Vec<Happened> {
-    let (state, mut found) = (look.state, Vec::new());
+async fn tell_of_closed_gates(look: &Look<'_>, cursor: &mut Cursor) {
+    let state = look.state;
     for gate in look.leader.node.known_gates() {
         let id = NodeId(gate.node_id);
         let Some(opening) = state.openings.iter().find(|known| known.node == gate.node_id) else {
@@ -157,10 +190,10 @@ fn closed_gates(look: &Look<'_>, cursor: &mut Cursor) -> Vec<Happened> {
         let opening = (opening.grant_term, opening.grant_number);
         let fresh = gate.age_ms < STALE.as_millis() as u64;
         let Some(reason) = complaint(&gate, &state.name_of(id)).filter(|_| fresh) else { continue };
-        if cursor.closed.insert(id, opening) == Some(opening) {
+        if cursor.closed.get(&id) == Some(&opening) {
             continue;
         }
-        found.push(Happened {
+        let happened = Happened {
             event: "gate-closed".into(),
             index: 0,
             time_ms: look.leader.node.wall().0,
@@ -168,9 +201,11 @@ fn closed_gates(look: &Look<'_>, cursor: &mut Cursor) -> Vec<Happened> {
             object: format!("node {id} opening {}.{}", opening.0, opening.1),
             reason,
             rehearsal: false,
-        });
+        };
+        if !must_repeat(&begin_all(look, &happened).await) {
+            cursor.closed.insert(id, opening);
+        }
     }
-    found
 }
 
 fn of_entry(row: &AuditRow, state: &ControlState) -> Option<Happened> {
@@ -220,8 +255,8 @@ fn ended(operation: &str, state: &ControlState) -> Option<(&'static str, Plan)> 
     Some((event, plan))
 }
 
-/// Whether it is on record now.
-async fn begin(look: &Look<'_>, hook: &Hook, happened: &Happened) -> bool {
+/// Records the run of a hook, and starts it.
+async fn begin(look: &Look<'_>, hook: &Hook, happened: &Happened) -> Result<(), Problem> {
     let Happened { event, index, object, time_ms, .. } = happened;
     // The same code comes back; all else has a number of its own.
     let once = if event.starts_with("health-") { time_ms } else { index };
@@ -237,5 +272,5 @@ async fn begin(look: &Look<'_>, hook: &Hook, happened: &Happened) -> bool {
     if let Err(error) = &begun {
         tracing::warn!(%error, event, program = hook.program, "failed to start a hook");
     }
-    begun.is_ok()
+    begun.map(drop)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use cluster::trial::{Promise, Trial, now};
-use cluster::{ask, ops, setup, wait};
+use cluster::{ask, ops, setup, sickness, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -355,6 +355,34 @@ async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> an
     let moves = text.lines().filter(|line| line.contains("database-moved")).count();
     ensure!(moves == 1, "{text}");
     Ok(())
+}
+
+/// After a kill, the hook is only in the log. Slow syncs keep the new leader from applying that log for a while.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hook_runs_although_the_new_leader_is_slow_to_apply_its_log() -> anyhow::Result<()> {
+    use std::os::unix::fs::PermissionsExt as _;
+    let folder = tempfile::tempdir()?;
+    let (program, told) = (folder.path().join("tell"), folder.path().join("told"));
+    std::fs::write(&program, format!("#!/bin/sh\ncat >> {}\n", told.display()))?;
+    std::fs::set_permissions(program, std::fs::Permissions::from_mode(0o755))?;
+    let setting = format!("hooks=\"{}\"", folder.path().display());
+    let mut cluster =
+        setup::with_database(Scratch::shape("two-site-witness").set(&setting)).await?;
+    // A clean stop saves the control state, with the openings of the gates.
+    let all = cluster.names();
+    cluster.restart(&all).await?;
+    sickness::prepare_sync_delay(&mut cluster, Duration::from_millis(600)).await?;
+    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    cluster.dagctl(["dag", "hook", "add", "gate-closed", "tell"])?;
+    cluster.kill_all(&all)?;
+    std::fs::write(&told, "")?;
+    let some = ["a1", "a2", "w"].map(str::to_owned);
+    some.iter().try_for_each(|node| sickness::slow_disk(&cluster, node, true))?;
+    cluster.restart(&some).await?;
+    wait::until(Duration::from_secs(120), || {
+        let is_told = std::fs::read_to_string(&told)?.contains("gate-closed");
+        wait::expect(is_told, || "the hook reports a closed gate")
+    })
 }
 
 /// The node that `dagctl` asks first keeps reporting the operation as running, because it hears nobody.
