@@ -22,6 +22,7 @@ mod fence;
 mod hook;
 mod hook_events;
 mod hook_health;
+mod hook_history;
 mod join_node;
 mod members;
 mod move_path;

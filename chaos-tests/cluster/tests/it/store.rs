@@ -22,6 +22,7 @@ pub mod fairness;
 pub mod faults;
 pub mod files_lost;
 pub mod filters;
+pub mod hooks;
 pub mod identity;
 pub mod indexing;
 pub mod joins;

@@ -131,6 +131,15 @@ fn addresses(found: &mut Differences, before: &NodeRecord, after: &NodeRecord) {
     found.add("admin", &before.admin_address, &after.admin_address);
 }
 
+/// Whether the description of an order says that it registers a hook. A new time limit does not count.
+pub fn adds_hook(description: &str, hook: &Hook) -> bool {
+    let hooks = description.split("; ").find_map(|part| part.strip_prefix("hooks: ["));
+    let Some((before, after)) = hooks.and_then(|it| it.split_once("] -> [")) else { return false };
+    let name = format!("{} {} ", hook.event, hook.program);
+    let is_in = |list: &str| list.split(", ").any(|it| it.starts_with(&name));
+    is_in(after) && !is_in(before)
+}
+
 pub(super) fn settings(found: &mut Differences, before: &Settings, after: &Settings) {
     let hooks = |settings: &Settings| {
         let hook = |hook: &Hook| format!("{} {} {} ms", hook.event, hook.program, hook.timeout_ms);
@@ -157,6 +166,21 @@ mod tests {
     use super::*;
     use crate::control::command::SetNodePolicy;
     use crate::scene::Scene;
+
+    #[test]
+    fn the_registration_of_a_hook_is_recognised() {
+        let hook = |program: &str, timeout_ms| Hook {
+            event: "gate-closed".into(),
+            program: program.into(),
+            timeout_ms,
+        };
+        let mut state = Scene::new("A1 A2 A3", &["DB1"]).control;
+        state.settings.hooks = [hook("pager", 1)].into();
+        let hooks = [hook("pager", 2), hook("page", 1)];
+        let settings = Settings { auto_balance: false, hooks: hooks.to_vec(), ..Settings::DEFAULT };
+        let said = describe(&state, &Order::SetSettings(settings));
+        assert_eq!(hooks.map(|hook| adds_hook(&said, &hook)), [false, true]);
+    }
 
     #[test]
     fn only_what_changes_is_named() {

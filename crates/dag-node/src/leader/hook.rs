@@ -58,6 +58,12 @@ impl HookRun {
         let Happened { event, index, object, .. } = &self.happened;
         format!("hook {} {event} {object} {index}", self.program)
     }
+
+    /// The event and the code in a text of [`Self::object`], if that is about a health event.
+    pub(super) fn health_event_in(object: &str) -> Option<(&str, &str)> {
+        let mut words = object.strip_prefix("hook ")?.split(' ').skip(1);
+        Some((words.next().filter(|event| event.starts_with("health-"))?, words.next()?))
+    }
 }
 
 impl Steps for HookRun {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::hook::{Happened, HookRun};
 use super::hook_health::{Present, Stories};
+use super::hook_history::{Rows, registration, standing_codes};
 use super::operation::Plan;
 use super::{CONTROL, Caller, Look};
 use crate::cluster::gate::show::complaint;
@@ -46,6 +47,8 @@ pub(super) struct Cursor {
     oldest_ms: Option<u64>,
     /// The gates that were seen closed, by their last opening.
     closed: BTreeMap<NodeId, (u64, u64)>,
+    /// The last opening of each gate, and when it was first seen here.
+    opened: BTreeMap<NodeId, ((u64, u64), Instant)>,
     /// What was told of health, and when it is looked at next; none: no hook waits for it.
     health: Option<(Stories, Instant)>,
 }
@@ -68,11 +71,11 @@ pub(super) async fn look(look: &Look<'_>, cursor: &mut Cursor) {
     let look = &Look { state: &state, ..*look };
     let now = look.leader.node.wall().0;
     let oldest = cursor.oldest_ms.get_or_insert(now.saturating_sub(BEFORE_MS));
-    for (number, row) in &rows {
+    for (position, (number, row)) in rows.iter().enumerate() {
         if row.accepted
             && row.at_ms >= *oldest
             && let Some(happened) = of_entry(row, &state)
-            && must_repeat(&begin_all(look, &happened).await)
+            && must_repeat(&begin_all(look, &happened, &rows[position..]).await)
         {
             return;
         }
@@ -94,10 +97,13 @@ fn read_news(group: &Group, cursor: &mut Cursor) -> Option<Vec<(u64, AuditRow)>>
     Some(rows)
 }
 
-/// Begins every hook of an event, and returns the errors of those that are not recorded.
-async fn begin_all(look: &Look<'_>, happened: &Happened) -> Vec<Problem> {
+/// Begins the hooks of an event, and returns the errors of those that are not recorded.
+///
+/// A hook that one of the `later` rows registers is left out.
+async fn begin_all(look: &Look<'_>, happened: &Happened, later: &Rows) -> Vec<Problem> {
     let mut errors = Vec::new();
-    for hook in look.state.settings.hooks.iter().filter(|hook| hook.event == happened.event) {
+    let is_due = |hook: &&Hook| hook.event == happened.event && registration(later, hook) == 0;
+    for hook in look.state.settings.hooks.iter().filter(is_due) {
         errors.extend(begin(look, hook, happened).await.err());
     }
     errors
@@ -126,7 +132,10 @@ async fn tell_of_health(look: &Look<'_>, cursor: &mut Cursor) {
         cursor.health = None;
         return;
     }
-    let (stories, next) = cursor.health.get_or_insert_with(|| (told(state), Instant::now()));
+    if cursor.health.is_none() {
+        cursor.health = told(look).map(|stories| (stories, Instant::now()));
+    }
+    let Some((stories, next)) = &mut cursor.health else { return };
     if Instant::now() < *next {
         return;
     }
@@ -160,23 +169,21 @@ async fn tell_of_health(look: &Look<'_>, cursor: &mut Cursor) {
             reason: change.words.clone(),
             rehearsal: false,
         };
-        if begin_all(look, &happened).await.is_empty() {
+        if begin_all(look, &happened, &[]).await.is_empty() {
             stories.tell(now, &change);
         }
     }
 }
 
 /// What hooks were told of health last, as far as that is on record.
-fn told(state: &ControlState) -> Stories {
+fn told(look: &Look<'_>) -> Option<Stories> {
+    let view = look.leader.node.group(CONTROL).ok()?.view();
+    let rows = audit_from(&View(&*view), 0, ROWS).ok()?;
     let mut stories = Stories::default();
-    for operation in &state.operations {
-        let Some(Plan::Hook(HookRun { happened, .. })) = Plan::of(operation) else { continue };
-        let code = CODES.iter().find(|(_, name, _)| *name == happened.object);
-        if let Some((_, name, _)) = code.filter(|_| happened.event.starts_with("health-")) {
-            stories.know(name, !happened.event.ends_with("-gone"));
-        }
+    for code in standing_codes(&rows, &look.state.settings.hooks) {
+        stories.know(code, true);
     }
-    stories
+    Some(stories)
 }
 
 /// Gates that were open and are closed, by the word of their nodes.
@@ -188,7 +195,14 @@ async fn tell_of_closed_gates(look: &Look<'_>, cursor: &mut Cursor) {
             continue;
         };
         let opening = (opening.grant_term, opening.grant_number);
-        let fresh = gate.age_ms < STALE.as_millis() as u64;
+        let seen = cursor.opened.entry(id).or_insert((opening, Instant::now()));
+        if seen.0 != opening {
+            *seen = (opening, Instant::now());
+        }
+        // An opening is recorded before its node hears of it, so an early report is about the time before it.
+        let age = Duration::from_millis(gate.age_ms);
+        let is_early = opening.0 == look.term && seen.1.elapsed() < age + STALE;
+        let fresh = age < STALE && !is_early;
         let Some(reason) = complaint(&gate, &state.name_of(id)).filter(|_| fresh) else { continue };
         if cursor.closed.get(&id) == Some(&opening) {
             continue;
@@ -202,7 +216,7 @@ async fn tell_of_closed_gates(look: &Look<'_>, cursor: &mut Cursor) {
             reason,
             rehearsal: false,
         };
-        if !must_repeat(&begin_all(look, &happened).await) {
+        if !must_repeat(&begin_all(look, &happened, &[]).await) {
             cursor.closed.insert(id, opening);
         }
     }

@@ -282,7 +282,11 @@ async fn a_hook_wakes_somebody_once_when_a_node_is_lost_and_once_when_it_is_back
     let lost = cluster.names().into_iter().find(|name| *name != leader).context("a node")?;
     cluster.kill(&lost)?;
     until(&["health-error"]).await?;
-    // A new control leader does not tell it again.
+    // A new control leader does not tell it again, even if that run has left the list of operations.
+    cluster.dagctl(["dag", "hook", "add", "settings-changed", "page-me"])?;
+    for round in 0..110 {
+        cluster.dagctl(["dag", "set", "--snapshots-kept", ["4", "5"][round % 2]])?;
+    }
     cluster.kill(&leader)?;
     let another = |status: &Value| {
         status["control_leader"].as_str().is_some_and(|now| !now.is_empty() && now != leader)

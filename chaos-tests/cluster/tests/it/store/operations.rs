@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use cluster::trial::{Promise, Trial, now};
-use cluster::{ask, ops, setup, sickness, wait};
+use cluster::{ask, ops, setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -291,98 +291,6 @@ async fn a_node_at_its_maximum_is_not_elected_and_databases_go_back_by_themselve
     ensure!(known["who"].as_str().is_some_and(|who| who.starts_with("node ")), "{known:#}");
     ask::refused_by_check(&cluster, "dag set --nag-after 1", "nag_after_ms")?;
     Ok(())
-}
-
-/// A hook that hangs and one that fails are shown, and nothing waits for them.
-#[tokio::test(flavor = "multi_thread")]
-async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> anyhow::Result<()> {
-    use std::os::unix::fs::PermissionsExt as _;
-    let folder = tempfile::tempdir()?;
-    let told = folder.path().join("told");
-    let make = |name: &str, body: String| -> anyhow::Result<()> {
-        let path = folder.path().join(name);
-        std::fs::write(&path, format!("#!/bin/sh\n{body}\n"))?;
-        Ok(std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755))?)
-    };
-    make("tell", format!("cat >> {}", told.display()))?;
-    make("fail", "echo no such pager >&2; exit 3".into())?;
-    make("hang", "exec sleep 60".into())?;
-    let setting = format!("hooks=\"{}\"", folder.path().display());
-    let mut cluster =
-        setup::with_database(Scratch::shape("two-site-witness").set(&setting)).await?;
-    for hook in ["tell", "fail", "hang", "missing"] {
-        cluster.dagctl(["dag", "hook", "add", "database-moved", hook, "--limit", "2"])?;
-    }
-    cluster.dagctl(["dag", "hook", "add", "gate-closed", "tell"])?;
-    ask::refused_by_check(&cluster, "dag hook add database-moves ../tell", "there is no event")?;
-    let to = ask::passive(&cluster, "DB1")?;
-    cluster.dagctl(["db", "move", "DB1", "--to", to.as_str()])?;
-    let over = wait::until(Duration::from_secs(30), || {
-        let mut over = ops::of_kind(&cluster, "Hook")?;
-        over.retain(|hook| hook["ended"].is_string());
-        if over.len() >= 4 {
-            return Ok(over);
-        }
-        wait::not_yet(format!("hooks end: {over:#?}"))
-    })?;
-    let outcome = |program: &str| {
-        let found =
-            over.iter().find(|op| op["plan"].as_str().is_some_and(|p| p.starts_with(program)));
-        found.map(|op| (op["state"].to_string(), op["outcome"].to_string())).unwrap_or_default()
-    };
-    ensure!(outcome("tell").0.contains("Done"), "{over:#?}");
-    ensure!(outcome("fail").1.contains("no such pager"), "{over:#?}");
-    ensure!(outcome("hang").1.contains("killed after 2000 ms"), "{over:#?}");
-    ensure!(outcome("missing").0.contains("Failed"), "{over:#?}");
-    let text = std::fs::read_to_string(&told)?;
-    let first: Value = serde_json::from_str(text.lines().next().context("a line")?)?;
-    ensure!(first["event"] == "database-moved" && first["operation"].is_number(), "{text}");
-    // The next leader begins nothing twice. With one site silent after a power cut it leads the
-    // control group and opens no gate, and a hook tells of each that is closed.
-    let all = cluster.names();
-    cluster.kill_all(&all)?;
-    let some = ["a1", "a2", "w"].map(str::to_owned);
-    cluster.restart(&some).await?;
-    wait::until(Duration::from_secs(30), || {
-        wait::expect(
-            std::fs::read_to_string(&told)?.contains("gate-closed"),
-            || "a gate that is closed is told",
-        )
-    })?;
-    cluster.restart(&["b1", "b2"].map(str::to_owned)).await?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
-    let text = std::fs::read_to_string(&told)?;
-    let moves = text.lines().filter(|line| line.contains("database-moved")).count();
-    ensure!(moves == 1, "{text}");
-    Ok(())
-}
-
-/// After a kill, the hook is only in the log. Slow syncs keep the new leader from applying that log for a while.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_hook_runs_although_the_new_leader_is_slow_to_apply_its_log() -> anyhow::Result<()> {
-    use std::os::unix::fs::PermissionsExt as _;
-    let folder = tempfile::tempdir()?;
-    let (program, told) = (folder.path().join("tell"), folder.path().join("told"));
-    std::fs::write(&program, format!("#!/bin/sh\ncat >> {}\n", told.display()))?;
-    std::fs::set_permissions(program, std::fs::Permissions::from_mode(0o755))?;
-    let setting = format!("hooks=\"{}\"", folder.path().display());
-    let mut cluster =
-        setup::with_database(Scratch::shape("two-site-witness").set(&setting)).await?;
-    // A clean stop saves the control state, with the openings of the gates.
-    let all = cluster.names();
-    cluster.restart(&all).await?;
-    sickness::prepare_sync_delay(&mut cluster, Duration::from_millis(600)).await?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
-    cluster.dagctl(["dag", "hook", "add", "gate-closed", "tell"])?;
-    cluster.kill_all(&all)?;
-    std::fs::write(&told, "")?;
-    let some = ["a1", "a2", "w"].map(str::to_owned);
-    some.iter().try_for_each(|node| sickness::slow_disk(&cluster, node, true))?;
-    cluster.restart(&some).await?;
-    wait::until(Duration::from_secs(120), || {
-        let is_told = std::fs::read_to_string(&told)?.contains("gate-closed");
-        wait::expect(is_told, || "the hook reports a closed gate")
-    })
 }
 
 /// The node that `dagctl` asks first keeps reporting the operation as running, because it hears nobody.
