@@ -31,7 +31,6 @@ const INDEX_STALLED_MS: u64 = 600_000;
 
 /// What is wrong. Names are stable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs)]
 pub enum Code {
     ControlCopyDown,
     NoControlLeader,

@@ -34,7 +34,6 @@ pub use callers::{lint_callers, unreported_front_ends};
 
 /// What was found. Names are stable; the order is that of weight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs)]
 pub enum Code {
     FewControlVoters,
     EvenControlVoters,

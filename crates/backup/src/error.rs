@@ -45,7 +45,6 @@ impl Damage {
 
 /// A failure. Its text names what is affected and the next step, and never contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages describe the variants and their fields")]
 pub enum Error {
     #[error(transparent)]
     Target(#[from] backup_target::Error),

@@ -9,7 +9,6 @@ use crate::{Error, MarkKind, text};
 /// The content of an object under `marks/`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs, reason = "the types describe the variants")]
 pub enum Mark {
     Restore(Restore),
     Hold(Hold),

@@ -25,7 +25,6 @@ pub const HEAD: u32 = 0;
 
 /// What an object is. `number` is that of a restore point, except in a mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum Kind {
     /// The changes since the previous point. `time_ms` is the point's time.
     Segment { number: u64, time_ms: u64 },

@@ -35,7 +35,6 @@ pub trait Observer {
 }
 
 /// An operation as it is shown.
-#[expect(missing_docs, reason = "the fields are those of the API's `Operation`")]
 #[derive(Debug, Serialize)]
 pub struct OperationLine {
     pub operation: u64,
@@ -55,7 +54,6 @@ pub struct OperationLine {
 }
 
 /// One of its steps.
-#[expect(missing_docs, reason = "the fields are those of the API's `OperationStep`")]
 #[derive(Debug, Serialize)]
 pub struct StepLine {
     pub step: u32,

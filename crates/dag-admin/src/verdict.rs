@@ -37,7 +37,6 @@ const WAIT: &str = "dagctl status --wait-healthy";
 /// How the DAG is. See the [module](self) for the conditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs)]
 pub enum State {
     Unknown,
     Forked,

@@ -1,8 +1,5 @@
 //! What the overviews show, as values. Their field names are the JSON of `dagctl`, and never change.
 
-// A field that has no comment means what its name says.
-#![allow(missing_docs)]
-
 pub mod backups;
 pub mod certificates;
 pub mod copies;

@@ -38,7 +38,7 @@ pub const ADDRESS_NOT_RESTORED: &str = "address-not-restored";
 
 /// What mail front ends call.
 pub mod mailbox {
-    #[allow(missing_docs, clippy::all)]
+    #[allow(clippy::all)]
     /// `holdfast.mailbox.v1`, generated.
     pub mod v1 {
         tonic::include_proto!("holdfast.mailbox.v1");
@@ -47,7 +47,7 @@ pub mod mailbox {
 
 /// What operators call.
 pub mod admin {
-    #[allow(missing_docs, clippy::all)]
+    #[allow(clippy::all)]
     /// `holdfast.admin.v1`, generated.
     pub mod v1 {
         tonic::include_proto!("holdfast.admin.v1");
@@ -56,7 +56,7 @@ pub mod admin {
 
 /// Names and roles.
 pub mod access {
-    #[allow(missing_docs, clippy::all)]
+    #[allow(clippy::all)]
     /// `holdfast.access.v1`, generated.
     pub mod v1 {
         tonic::include_proto!("holdfast.access.v1");
@@ -65,7 +65,7 @@ pub mod access {
 
 /// What the nodes of a DAG say to one another.
 pub mod peer {
-    #[allow(missing_docs, clippy::all)]
+    #[allow(clippy::all)]
     /// `holdfast.peer.v1`, generated.
     pub mod v1 {
         tonic::include_proto!("holdfast.peer.v1");

@@ -36,6 +36,9 @@
 //! | `tls.rs` | certificates, and why they were not taken |
 //! | `lineage.rs` | which answers come too late by a whole site |
 
+// Front ends outside of this repository use this crate.
+#![warn(missing_docs)]
+
 mod accounts;
 mod ask;
 mod chunks;

@@ -39,7 +39,6 @@ impl CopyOf {
 /// A copy's place in its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs)]
 pub enum Role {
     Leader,
     Candidate,
@@ -50,7 +49,6 @@ pub enum Role {
 /// What happened. Names and fields are those of `docs/internals/journal.md`.
 #[derive(Debug, Clone, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-#[allow(missing_docs)]
 pub enum Event<'a> {
     Started {
         store: String,
@@ -131,7 +129,6 @@ pub enum Event<'a> {
 /// How far a step of a long operation is on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs)]
 pub enum StepState {
     Begun,
     Done,
@@ -141,7 +138,6 @@ pub enum StepState {
 
 /// A lease on an open gate; times in BOOTTIME nanoseconds.
 #[derive(Debug, Clone, Copy, Serialize)]
-#[allow(missing_docs)]
 pub struct GateLease {
     pub grant: u64,
     pub granter: u64,
@@ -153,7 +149,6 @@ pub struct GateLease {
 
 /// A write whose answer leaves now.
 #[derive(Debug, Clone, Serialize)]
-#[allow(missing_docs)]
 pub struct Acknowledged<'a> {
     #[serde(flatten)]
     pub copy: CopyOf,
@@ -171,7 +166,6 @@ pub struct Acknowledged<'a> {
 
 /// A start of a node.
 #[derive(Debug, Clone, Copy, Serialize)]
-#[allow(missing_docs)]
 pub struct BootOf {
     pub counter: u64,
     pub id: u64,

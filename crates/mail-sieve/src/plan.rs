@@ -33,7 +33,6 @@ pub struct Step {
 
 /// One thing to do. A `header` is a position in [`Plan::headers`], and none is the original.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Action {
     /// Without a folder, into the one that the message would have reached without scripts. If two steps turn out to
     /// mean the same folder, the later one counts.

@@ -67,7 +67,6 @@ pub struct Observation {
 
 /// Where a fault lies, as far as the advice depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Place {
     Gateway,
     PublicAddress,

@@ -45,7 +45,6 @@ pub struct History {
 
 /// A row that differs between two points. `None` means that there is no such row.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the type describes its fields")]
 pub struct RowChange {
     pub key: Bytes,
     pub before: Option<Bytes>,

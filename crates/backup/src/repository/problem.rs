@@ -10,7 +10,6 @@ use crate::{Damage, Error, Kind, Needs, ObjectName};
 
 /// Something that an operator should know. Its text is one or two sentences.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum Problem {
     /// `config` is missing or wrong, and the repository was opened without it.
     Config(Error),

@@ -23,7 +23,6 @@ const LOOK: Duration = Duration::from_millis(200);
 const ALREADY_ACTIVE: &str = "not-active-already";
 
 /// The plan or the result for one database.
-#[expect(missing_docs, reason = "the fields are those of the API's `MoveDatabaseResponse`")]
 #[derive(Debug, Default, Serialize)]
 pub struct MoveLine {
     pub database: String,

@@ -58,7 +58,6 @@ pub struct Draft {
 
 /// Why a draft cannot become a note.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum Rejection {
     #[error("The {0} is empty.")]
     Empty(&'static str),

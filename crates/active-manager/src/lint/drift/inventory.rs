@@ -20,7 +20,6 @@ const SKEW_MS: u64 = 60_000;
 
 /// What an item is about. The numbers are those of `InventoryTopic` in the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
-#[allow(missing_docs)]
 pub enum Topic {
     Unspecified = 0,
     Program = 1,
@@ -36,7 +35,6 @@ pub enum Topic {
 
 /// Whether an item has a value. The numbers are those of `InventoryReading` in the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
-#[allow(missing_docs)]
 pub enum Reading {
     Unspecified = 0,
     Known = 1,
