@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 
 use bytes::Bytes;
 use dag_format::body::BodyPointer;
-use dag_types::{DagVersion, LogId, Write};
+use dag_types::{LogId, Write};
 use storage::body_file::BodyFile;
 use storage::copy_directory::{CopyDirectory, CopyFiles, OpenFault};
 use storage::disk::FileLoss;
@@ -86,11 +86,6 @@ impl OpenCopy {
     /// The copy's log.
     pub fn log(&self) -> &CopyLog {
         &self.log
-    }
-
-    /// The version whose formats may be written.
-    pub(crate) fn dag_version(&self) -> DagVersion {
-        self.volume.dag_version()
     }
 
     /// The state, for as long as the handle is held. Handles are held briefly: a snapshot waits

@@ -28,6 +28,7 @@
 //! | `standing` | who campaigns freely and in which turn, who only to bring the others up |
 //! | `witness`, `group/witness` | a voter that keeps only the log: what it is sent, and what it does |
 //! | `network`, `mux`, [`link`], [`peer`] | from openraft's calls to frames, and who may send them |
+//! | `upgrade` | what only a cluster that is mixed with the last release needs |
 //! | [`timeouts`](Timeouts), [`options`](Options) | settings |
 //!
 //! # openraft's traps, and where each is closed
@@ -98,6 +99,7 @@ mod state_machine;
 mod storage_suite;
 mod timeouts;
 mod types;
+mod upgrade;
 mod wire;
 mod witness;
 

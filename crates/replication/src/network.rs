@@ -11,7 +11,7 @@ use dag_api::peer::v1 as pb;
 use dag_api::peer::v1::control_answer::Answer;
 use dag_api::peer::v1::control_call::Call;
 use dag_format::witness::STUB;
-use dag_types::{Candidacy, DagVersion, DatabaseId, Generation, NodeId, ReplicaId};
+use dag_types::{Candidacy, DatabaseId, Generation, NodeId, ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, once};
 use futures::{Stream, StreamExt};
@@ -410,16 +410,12 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
             let error = LinkError::broken("a snapshot without content");
             return Err(StreamingError::Unreachable(Unreachable::new(&error)));
         };
-        let version = self.link.copy.store().dag_version();
-        let view = if version >= DagVersion::GAPS { Arc::new(GapView(view)) } else { view };
         let shipment = Shipment {
             to: self.node,
             group: self.link.header(self.replica),
             vote,
             meta: snapshot.meta,
-            view: self.to_witness.is_none().then_some(view),
-            by_difference: self.to_witness.is_none()
-                && version >= DagVersion::CATCH_UP_BY_DIFFERENCE,
+            view: self.to_witness.is_none().then(|| Arc::new(GapView(view)) as _),
             offload: self.link.offload,
         };
         let _keeps_log = self.link.state_transfers.clone();

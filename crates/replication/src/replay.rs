@@ -5,7 +5,6 @@
 //! with other duties runs a [`Replay`] first, one batch at a time.
 
 use bytes::Bytes;
-use dag_types::DagVersion;
 use openraft::EntryPayload;
 use storage::log::{CopyLog, LogEntry, LogFault, StoredEntry};
 use storage::state::{self, StateStore};
@@ -110,12 +109,7 @@ pub(crate) fn read_again(log: &CopyLog, index: u64) -> Result<(RaftEntry, bool),
     let failed = |fault: LogFault| MachineFault::new(fault.to_string());
     let stored = log.read_stored(index, index + 1, 0).map_err(failed)?.pop();
     let StoredEntry { entry, bad_body } = stored.ok_or_else(|| failed(LogFault::Gone { index }))?;
-    match bad_body {
-        Some(detail) if log.dag_version() < DagVersion::GAPS => {
-            Err(failed(LogFault::BodyDamaged { detail }))
-        }
-        bad_body => Ok((decode(entry)?, bad_body.is_some())),
-    }
+    Ok((decode(entry)?, bad_body.is_some()))
 }
 
 #[cfg(test)]

@@ -114,8 +114,6 @@ pub struct Source {
     lender: Lender,
     /// What checkpoints are opened with, where their rows are given too.
     engine: Option<Arc<dyn StateEngine>>,
-    /// Whether bad bodies are given as gaps, instead of failing the request.
-    gives_gaps: bool,
     /// The checkpoint whose rows were read last.
     rows: Option<(CheckpointId, Arc<dyn StateRead>)>,
 }
@@ -146,19 +144,7 @@ impl Source {
         let targets = BTreeMap::new();
         let (open, engine, rows) = (None, None, None);
         let lender = Lender::default();
-        Ok(Self {
-            disk,
-            folder,
-            rules,
-            limit,
-            held,
-            targets,
-            open,
-            lender,
-            engine,
-            gives_gaps: false,
-            rows,
-        })
+        Ok(Self { disk, folder, rules, limit, held, targets, open, lender, engine, rows })
     }
 
     /// The same, which also answers questions about the rows of its checkpoints.
@@ -197,11 +183,6 @@ impl Source {
             .map_err(&io)?;
         let held = self.held.entry(id).or_insert(Held { manifest, since: now, used: now });
         Ok(&held.manifest)
-    }
-
-    /// Says whether every target understands gaps.
-    pub fn set_gives_gaps(&mut self, gives_gaps: bool) {
-        self.gives_gaps = gives_gaps;
     }
 
     /// Changes the limit.
@@ -367,8 +348,7 @@ impl Source {
             _ => engine.open_read_only(&self.files_of(checkpoint))?,
         };
         self.rows = Some((checkpoint, view.clone()));
-        let view = if self.gives_gaps { Arc::new(GapView(view)) } else { view };
-        let Some(reply) = DeltaSource::new(view).answer(ask)? else {
+        let Some(reply) = DeltaSource::new(Arc::new(GapView(view))).answer(ask)? else {
             return Ok(refused(Refusal::Unknown));
         };
         // Nothing was taken since it was asked whether there is anything left.

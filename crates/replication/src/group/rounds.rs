@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use dag_format::envelope::{self, ROUND_COMMANDS_MAX};
-use dag_types::{DagVersion, LogId};
+use dag_types::LogId;
 use futures::StreamExt;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
@@ -76,15 +76,14 @@ fn fitting(waiting: &VecDeque<Proposal>) -> usize {
 }
 
 impl<R: AsyncRuntime> RaftGroup<R> {
-    /// Has a command written, in a round where the machine and all nodes know rounds.
+    /// Writes a command, in a round if the machine accepts rounds.
     pub(super) async fn write_command(
         &self,
         command: Command,
         serving: Serving,
         deadline: Instant,
     ) -> Outcome {
-        let allowed = self.inner.copy.store().dag_version() >= DagVersion::ROUNDS;
-        let Some(rounds) = self.inner.rounds.as_ref().filter(|_| allowed) else {
+        let Some(rounds) = &self.inner.rounds else {
             let (at, mut replies) = self.write_commands(vec![command], serving, deadline).await?;
             return Ok((at, 0, replies.remove(0)));
         };

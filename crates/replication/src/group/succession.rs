@@ -127,9 +127,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let voters = self.other_voters();
         let asking = join_all(voters.iter().map(|voter| self.readiness_of(voter, None)));
         let Some(answers) = self.inner.stop.run_until_cancelled(asking).await else { return };
-        // An older release does not say, and expects the leader to step down.
-        let is_awaited = self.knows_successor()
-            || answers.iter().flatten().any(|answer| answer.knows_successor != Some(false));
+        let is_awaited =
+            self.knows_successor() || answers.iter().flatten().any(pb::Readiness::knows_successor);
         if is_awaited && fenced_term() == Some(term) {
             self.resign("its node's gate is closed, and another copy could serve").await;
         }

@@ -44,7 +44,7 @@ impl Prober {
         arrived
     }
 
-    /// The call names no group, so the node refuses it. Any answer proves that it arrived, from every release.
+    /// The call names no group, so the node refuses it. Any answer proves that it arrived.
     async fn exchange(&self) -> Option<()> {
         let mut pipe = self.dialer.open(self.to, StreamKind::Control).await.ok()?.pipe;
         let padded = pb::ReadinessCall { padding: PADDING[..].into(), ..Default::default() };

@@ -275,10 +275,6 @@ impl Cluster {
     }
 
     /// Nodes that live.
-    pub fn raise_dag_version(&self, version: dag_types::DagVersion) {
-        self.living().into_iter().for_each(|id| self.life(id).volume.raise_dag_version(version));
-    }
-
     pub fn living(&self) -> Vec<u64> {
         self.nodes.values().filter(|node| node.life.is_some()).map(|node| node.id).collect()
     }

@@ -21,3 +21,4 @@ mod quarantine;
 mod refusals;
 mod snapshot;
 mod stall;
+mod upgrade;

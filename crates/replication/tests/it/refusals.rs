@@ -10,12 +10,12 @@ use replication::peer::PROTOCOL_VERSION;
 
 use crate::cluster::{Cluster, DB, Ground, replica, until};
 
-fn frame(frame: Frame) -> pb::Frame {
+pub fn frame(frame: Frame) -> pb::Frame {
     pb::Frame { frame: Some(frame) }
 }
 
 /// What node 2 would say to node 1.
-fn hello(kind: pb::StreamKind) -> pb::Hello {
+pub fn hello(kind: pb::StreamKind) -> pb::Hello {
     pb::Hello {
         kind: kind as i32,
         version: PROTOCOL_VERSION,
@@ -36,7 +36,7 @@ fn lineage(epoch: u64, activation: u8) -> pb::Lineage {
     pb::Lineage { epoch, activation: vec![activation; 16].into() }
 }
 
-async fn open(cluster: &Cluster, hello: pb::Hello) -> (Pipe, Option<Frame>) {
+pub async fn open(cluster: &Cluster, hello: pb::Hello) -> (Pipe, Option<Frame>) {
     let link = cluster.network.link(NodeId(hello.node));
     let mut pipe = link.connect(NodeId(1), StreamKind::Control).await.expect("a pipe");
     pipe.sender.send(frame(Frame::Hello(hello))).await.expect("sent");
@@ -44,7 +44,7 @@ async fn open(cluster: &Cluster, hello: pb::Hello) -> (Pipe, Option<Frame>) {
     (pipe, answer)
 }
 
-async fn next(pipe: &mut Pipe) -> Option<Frame> {
+pub async fn next(pipe: &mut Pipe) -> Option<Frame> {
     pipe.receiver.next().await?.ok()?.frame
 }
 
@@ -80,7 +80,7 @@ async fn a_stream_of_a_stranger_is_refused_with_the_reason() {
     cluster.stop().await;
 }
 
-fn group() -> pb::Group {
+pub fn group() -> pb::Group {
     pb::Group {
         database: DB.0,
         generation: Generation::FIRST.0,

@@ -1,8 +1,8 @@
-//! A follower that lags beyond the purged log gets the whole state, or the difference.
+//! A follower that lags beyond the purged log gets the difference to the leader's state.
 
 use std::time::Duration;
 
-use dag_types::{DagVersion, NodeId};
+use dag_types::NodeId;
 use replication::{Event, Group, LogLimit, Purge, Retention};
 
 use crate::cluster::{Cluster, DB, Ground, until};
@@ -139,7 +139,6 @@ async fn a_lagging_follower_catches_up_by_difference(ground: Ground) {
     cluster.nodes[&3].flush(DB).await;
     let has = cluster.status(3).last.expect("a log").index;
     cluster.kill(3).await;
-    cluster.raise_dag_version(DagVersion::CATCH_UP_BY_DIFFERENCE);
     cluster.put("changed", b"2").await;
     purge_beyond(&cluster, 3, has).await;
     cluster.start_node(3).await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use active_manager::control::SeedRecord;
 use bytes::Bytes;
 use dag_api::peer::v1 as pb;
-use dag_types::{DagVersion, DatabaseId, Millis, NodeId, ReplicaId};
+use dag_types::{DatabaseId, Millis, NodeId, ReplicaId};
 use futures::StreamExt;
 use futures::future::{self, BoxFuture};
 use replication::link::Pipe;
@@ -186,7 +186,6 @@ fn begin(node: &Node, asking: Asking, request: &Request) -> Result<Begun, SeedFa
     let mut source = source.lock().expect(UNPOISONED);
     let now = node.seeds.now();
     source.set_limit(asking.limit, now);
-    source.set_gives_gaps(node.dag_version() >= DagVersion::GAPS);
     if let Request::Open { known } = request {
         retire(node, asking, *known, &mut source)?;
     }
