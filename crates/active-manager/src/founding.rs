@@ -73,7 +73,7 @@ mod tests {
     use crate::scene::Scene;
 
     fn new_database(shape: &str) -> Scene {
-        let mut scene = Scene::of_version(2, shape, &["DB1"]);
+        let mut scene = Scene::new(shape, &["DB1"]);
         for copy in &mut scene.reports.copies {
             (copy.last.index, copy.status) = (0, CopyStatus::DisconnectedAndHealthy);
         }

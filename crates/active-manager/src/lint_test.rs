@@ -3,7 +3,7 @@
 use alloc::string::ToString;
 use alloc::vec;
 
-use dag_types::{DagVersion, Millis};
+use dag_types::Millis;
 
 use super::*;
 use crate::control::backup::{BackupRecord, Drill, NoteBackup, Progress};
@@ -17,7 +17,7 @@ const SOUND: &str = "A1 A2 B3 B4 C5w";
 
 /// A DAG of this shape with everything set that lint asks for.
 fn tidy(shape: &str, names: &[&str]) -> Scene {
-    let mut scene = Scene::of_version(DagVersion::DEFAULT_RETENTION.0, shape, names);
+    let mut scene = Scene::new(shape, names);
     let nodes = scene.control.nodes.iter().filter(|node| !node.witness);
     let nodes: Vec<u64> = nodes.map(|node| node.node).collect();
     for node in nodes {
@@ -84,7 +84,7 @@ fn a_sound_layout_has_no_findings() {
 #[test]
 fn two_servers_and_a_witness_pass_with_a_backup_unless_the_witness_is_far() {
     let to_fix = |round_trip_us: Option<u64>| {
-        let mut scene = Scene::of_version(3, "A1 A2 B3w", &["DB1"]);
+        let mut scene = Scene::new("A1 A2 B3w", &["DB1"]);
         back_up(&mut scene);
         for node in [1, 2] {
             scene.node(node).round_trips_us.extend(round_trip_us.map(|us| (NodeId(3), us)));

@@ -214,7 +214,7 @@ fn without_a_target_the_best_copy_is_chosen_and_every_verdict_is_shown() {
 
 #[test]
 fn of_two_copies_in_two_sites_the_other_one_takes_over_and_gets_the_vote() {
-    let mut scene = Scene::new("A1 B2 C3w", &["DB1"]);
+    let mut scene = Scene::raised_from(1, "A1 B2 C3w", &["DB1"]);
     let decision = decide(&scene, Target::Best, &[]);
     let plan = decision.plan.unwrap();
     assert_eq!(plan.to, NodeId(2));

@@ -4,7 +4,7 @@ use alloc::vec;
 use dag_types::{CopyStatus, Generation, LogId, Millis, NodeId, ReplicaId};
 
 use super::{OldCopy, OldCopyReport, last_resort, missed_generations, whole_until};
-use crate::control::command::{ActivateSite, RaiseVersion, ReformDatabase, ReformFromOldCopy};
+use crate::control::command::{ActivateSite, ReformDatabase, ReformFromOldCopy};
 use crate::control::{LinkKind, Order};
 use crate::reform::{Verdict, plan_reform, survivors};
 use crate::scene::{Scene, TERM};
@@ -30,8 +30,10 @@ fn old(replica: u64, index: u64) -> OldCopy {
 
 /// DB1 went on in site B. Site A is back and is being seeded when B is lost.
 fn scene() -> Scene {
-    let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
-    scene.done(Order::RaiseVersion(RaiseVersion { version: 2, term: TERM }));
+    after_second_loss(Scene::new("A1 A2 B3 B4 C5w", &["DB1"]))
+}
+
+fn after_second_loss(mut scene: Scene) -> Scene {
     scene.done(Order::ActivateSite(ActivateSite {
         site: "B".into(),
         lost: vec!["A".into()],
@@ -121,8 +123,8 @@ fn the_next_generation_is_made_of_the_old_copy_and_every_node_merges() {
         let reform = Some(reform.clone());
         Order::ReformFromOldCopy(ReformFromOldCopy { reform, generation, replica: 7, missed: 2 })
     };
-    assert_eq!(scene.refused(order(1)), "dag-version");
-    scene.done(Order::RaiseVersion(RaiseVersion { version: 3, term: TERM }));
+    let mut older = after_second_loss(Scene::of_version(2, "A1 A2 B3 B4 C5w", &["DB1"]));
+    assert_eq!(older.refused(order(1)), "dag-version");
     assert_eq!(scene.refused(order(u32::MAX)), "old-copy");
     assert_eq!(scene.refused(Order::ReformDatabase(reform.clone())), "survivor");
     scene.done(order(1));

@@ -14,7 +14,7 @@ const OLD: ReadableVersions =
     ReadableVersions { oldest: DagVersion::FIRST, newest: DagVersion::FIRST };
 
 fn scene() -> Scene {
-    Scene::new("A1 A2 A3", &["DB1"])
+    Scene::of_version(1, "A1 A2 A3", &["DB1"])
 }
 
 fn fails(scene: &Scene) -> Vec<&'static str> {
@@ -90,7 +90,7 @@ fn only_the_leader_that_asked_for_a_raise_withdraws_it() {
 
 #[test]
 fn an_old_gateway_or_agent_that_reported_within_a_day_blocks_the_raise() {
-    let mut scene = Scene::of_version(3, "A1 A2 A3", &["DB1"]);
+    let mut scene = Scene::of_version(1, "A1 A2 A3", &["DB1"]);
     let newest = ReadableVersions::OURS.newest.0;
     let is_possible = |scene: &Scene, ledger: &Ledger, skip: &[String]| {
         let plan = plan_raising(&scene.control, &scene.reports);

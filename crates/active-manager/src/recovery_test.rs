@@ -19,7 +19,10 @@ fn ids(nodes: &[u64]) -> Vec<NodeId> {
 }
 
 fn without(shape: &str, lost: &[u64]) -> Scene {
-    let mut scene = Scene::of_version(2, shape, &["DB1"]);
+    lose(Scene::new(shape, &["DB1"]), lost)
+}
+
+fn lose(mut scene: Scene, lost: &[u64]) -> Scene {
     lost.iter().for_each(|node| scene.lose(*node));
     scene.reports.nodes.iter_mut().for_each(|it| it.gate = GateReport::Closed(String::new()));
     scene
@@ -31,7 +34,10 @@ fn failing(scene: &Scene, named: &[u64]) -> Vec<&'static str> {
 }
 
 fn recovered(shape: &str, lost: &[u64], former: u64) -> Scene {
-    let mut scene = without(shape, lost);
+    recover(without(shape, lost), former)
+}
+
+fn recover(mut scene: Scene, former: u64) -> Scene {
     let id = link_id(&scene.control, &scene.reports, ("A", NodeId(former)), 5);
     let chain = scene.control.chain().unwrap().taken_over(id, &[]);
     let mut links: Vec<LineageLink> = chain.links().iter().map(LineageLink::of).collect();
@@ -53,19 +59,19 @@ fn recovered(shape: &str, lost: &[u64], former: u64) -> Scene {
 
 #[test]
 fn one_node_is_enough_once_all_others_are_named() {
-    let mut scene = without("A1 A2 A3", &[1, 2]);
+    let scene = without("A1 A2 A3", &[1, 2]);
     assert_eq!(failing(&scene, &[1]), ["surely-lost"]);
     assert_eq!(failing(&scene, &[1, 2, 3]), ["lost-is-silent"]);
     assert!(failing(&scene, &[1, 2]).is_empty());
-    scene.node(3).reads = ReadableVersions { oldest: DagVersion(1), newest: DagVersion(2) };
-    assert_eq!(failing(&scene, &[1, 2]), ["newer-program"]);
+    let mut older = lose(Scene::of_version(2, "A1 A2 A3", &["DB1"]), &[1, 2]);
+    older.node(3).reads = ReadableVersions { oldest: DagVersion(1), newest: DagVersion(2) };
+    assert_eq!(failing(&older, &[1, 2]), ["newer-program"]);
     assert_eq!(failing(&without("A1 A2 A3", &[1, 2, 3]), &[1, 2, 3]), ["site-answers"]);
 }
 
 #[test]
 fn a_lost_node_counts_again_once_its_gate_was_opened() {
     let mut scene = recovered("A1 A2 A3", &[1, 2], 3);
-    assert_eq!(scene.control.dag.version(), DagVersion::LOST_NODES);
     assert!(scene.control.last_lineage().activation.is_by_minority());
     assert_eq!(scene.control.lists("A"), [BTreeSet::from([NodeId(3)])]);
     scene.control.openings.push(OpeningRecord { node: 1, ..OpeningRecord::default() });
@@ -73,8 +79,10 @@ fn a_lost_node_counts_again_once_its_gate_was_opened() {
 }
 
 #[test]
-fn a_dag_keeps_its_version_where_half_of_the_site_is_left() {
-    let scene = recovered("A1 A2 A3 A4", &[1, 2], 3);
+fn a_recovery_raises_an_old_version_only_if_less_than_half_of_the_site_is_left() {
+    let recovered = |shape| recover(lose(Scene::of_version(2, shape, &["DB1"]), &[1, 2]), 3);
+    assert_eq!(recovered("A1 A2 A3").control.dag.version(), DagVersion::LOST_NODES);
+    let scene = recovered("A1 A2 A3 A4");
     assert_eq!((scene.control.dag.version().0, scene.control.counted_nodes("A").len()), (2, 4));
 }
 

@@ -23,7 +23,7 @@ use crate::site::{SITES, plan_activation};
 const DAY: u64 = 86_400_000;
 
 fn scene() -> Scene {
-    Scene::of_version(3, "A1 A2 B3 B4 C5w", &["DB1"])
+    Scene::new("A1 A2 B3 B4 C5w", &["DB1"])
 }
 
 fn probes(scene: &Scene, condition: Condition) -> Probes {

@@ -81,7 +81,7 @@ fn a_salvage_and_a_new_control_copy_need_version_4_and_get_new_ids() {
 
 #[test]
 fn a_running_copy_gives_way_only_to_a_failed_one_that_is_ahead() {
-    let mut scene = Scene::of_version(4, "A1 A2 A3", &["DB1"]);
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
     let database = scene.database("DB1");
     for own in &database.replicas {
         let copy = scene.copy("DB1", own.node);
@@ -117,7 +117,7 @@ fn a_running_copy_gives_way_only_to_a_failed_one_that_is_ahead() {
 
 #[test]
 fn the_other_copies_are_merged_if_they_may_have_what_the_salvaged_one_lacks() {
-    let mut scene = Scene::of_version(4, "A1 A2 A3", &["DB1"]);
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
     let database = scene.database("DB1");
     let plan = |scene: &Scene, all: &[Remains]| {
         let plan = plan_salvage(&scene.control, &scene.reports, &database, &[], Vec::new(), all);
@@ -160,7 +160,7 @@ fn the_other_copies_are_merged_if_they_may_have_what_the_salvaged_one_lacks() {
 
 #[test]
 fn a_recovery_that_passes_over_a_failed_copy_names_it_and_merges_it() {
-    let mut scene = Scene::of_version(4, "A1 A2 A3", &["DB1"]);
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
     let database = scene.database("DB1");
     scene.lose(1);
     let copy = scene.copy("DB1", 3);

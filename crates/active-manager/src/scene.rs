@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dag_types::{CopyStatus, DatabaseId, LogId, Millis, NodeId, ReadableVersions};
 use recorded::State;
 
-use crate::control::command::Founder;
+use crate::control::command::{Founder, RaiseVersion};
 use crate::control::definition::example;
 use crate::control::{
     Command, ControlState, CreateDag, CreateDatabase, DatabaseRecord, Order, Outcome, RegisterBoot,
@@ -41,16 +41,17 @@ pub(crate) fn creation(shape: &str) -> CreateDag {
         founders: definition.nodes.iter().map(|node| founder(node.node)).collect(),
         definition: Some(definition),
         activation: vec![8; 16].into(),
-        version: 0,
+        version: ReadableVersions::OURS.newest.0,
     }
 }
 
 impl Scene {
     /// A DAG of this shape with these databases, all healthy, each active on its first copy.
     pub(crate) fn new(shape: &str, names: &[&str]) -> Self {
-        Self::of_version(0, shape, names)
+        Self::of_version(ReadableVersions::OURS.newest.0, shape, names)
     }
 
+    /// The same at an older DAG version, for tests of an upgrade or of the rules of old log entries.
     pub(crate) fn of_version(version: u32, shape: &str, names: &[&str]) -> Self {
         let definition = example(shape);
         let creation = CreateDag { version, ..creation(shape) };
@@ -78,6 +79,14 @@ impl Scene {
             scene.run(Order::CreateDatabase(order));
         }
         scene.hear_everything();
+        scene
+    }
+
+    /// A DAG whose databases were created at an older version, and which was then raised to the newest.
+    pub(crate) fn raised_from(version: u32, shape: &str, names: &[&str]) -> Self {
+        let mut scene = Self::of_version(version, shape, names);
+        let version = ReadableVersions::OURS.newest.0;
+        scene.done(Order::RaiseVersion(RaiseVersion { version, term: TERM }));
         scene
     }
 

@@ -6,7 +6,7 @@ use dag_types::{DatabaseId, LogId, Millis, NodeId};
 
 use super::{Activation, Failover, Fate, control_voters, failover, plan_activation, whole_again};
 use crate::control::Order;
-use crate::control::command::{ActivateSite, CopySuspension, RaiseVersion};
+use crate::control::command::{ActivateSite, CopySuspension};
 use crate::reform::Verdict;
 use crate::report::GateReport;
 use crate::scene::{Scene, TERM};
@@ -107,7 +107,6 @@ fn without_an_open_gate_a_person_has_to_name_the_lost_site() {
 fn a_site_is_whole_when_every_copy_on_its_living_nodes_is() {
     let mut scene = scene();
     assert!(whole_again(&scene.control, &scene.reports).is_empty(), "none was given up");
-    scene.done(Order::RaiseVersion(RaiseVersion { version: 2, term: TERM }));
     scene.done(Order::ActivateSite(ActivateSite {
         site: "B".into(),
         lost: vec!["A".into()],

@@ -10,7 +10,7 @@ const TODAY: u64 = NOW + 48 * HOUR;
 
 /// Every copy of DB1 has just failed.
 fn failed(databases: &[&str]) -> Scene {
-    let mut scene = Scene::of_version(4, "A1 A2 A3", databases);
+    let mut scene = Scene::new("A1 A2 A3", databases);
     scene.reports.at_ms = TODAY;
     for node in [1, 2, 3] {
         scene.copy("DB1", node).status = CopyStatus::Failed;

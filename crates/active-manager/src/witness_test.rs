@@ -4,7 +4,7 @@ use crate::control::command::SetSurvive;
 use crate::scene::Scene;
 
 fn scene(shape: &str) -> Scene {
-    Scene::of_version(2, shape, &["DB1"])
+    Scene::new(shape, &["DB1"])
 }
 
 fn voting(scene: &Scene) -> Vec<u64> {
@@ -53,7 +53,7 @@ fn each_shape_has_its_voters() {
 
 #[test]
 fn a_database_of_before_keeps_its_voters() {
-    assert_eq!(step(&mut Scene::new("A1 A2 C3w", &["DB1"])), [1, 2]);
+    assert_eq!(step(&mut Scene::raised_from(1, "A1 A2 C3w", &["DB1"])), [1, 2]);
 }
 
 #[test]

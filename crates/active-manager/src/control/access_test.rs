@@ -19,7 +19,10 @@ fn of(change: AccessChange, name: &str, roles: &[Role]) -> Order {
 }
 
 fn enforced() -> Scene {
-    let mut scene = Scene::new("A1", &[]);
+    enforced_in(Scene::new("A1", &[]))
+}
+
+fn enforced_in(mut scene: Scene) -> Scene {
     scene.done(of(Grant, "ann", &[Role::Operator]));
     scene
 }
@@ -63,8 +66,11 @@ fn whoever_was_revoked_changes_nothing_unless_settings_name_them() {
 
 #[test]
 fn the_role_backup_needs_version_3_and_a_name_that_reaches_the_listener_for_operators() {
-    assert_eq!(enforced().refused(of(Grant, "vault", &[Role::Backup])), "role-possible");
-    let mut scene = Scene::of_version(3, "A1", &[]);
+    assert_eq!(
+        enforced_in(Scene::of_version(2, "A1", &[])).refused(of(Grant, "vault", &[Role::Backup])),
+        "role-possible"
+    );
+    let mut scene = Scene::new("A1", &[]);
     scene.done(of(Grant, "ann", &[Role::Operator]));
     scene.done(of(Grant, "vault", &[Role::Backup]));
     for name in ["clients/vault", "anonymous"] {
@@ -74,8 +80,15 @@ fn the_role_backup_needs_version_3_and_a_name_that_reaches_the_listener_for_oper
 
 #[test]
 fn a_delegate_needs_version_3_and_is_never_the_last_operator() {
-    assert_eq!(enforced().refused(of(Grant, "console", &[Role::Delegate])), "role-possible");
-    let mut scene = Scene::of_version(3, "A1", &[]);
+    assert_eq!(
+        enforced_in(Scene::of_version(2, "A1", &[])).refused(of(
+            Grant,
+            "console",
+            &[Role::Delegate]
+        )),
+        "role-possible"
+    );
+    let mut scene = Scene::new("A1", &[]);
     let both = [Role::Delegate, Role::Operator];
     assert_eq!(scene.refused(of(Grant, "ann", &both)), "first-operator");
     scene.done(of(Grant, "ann", &[Role::Operator]));
@@ -87,7 +100,7 @@ fn a_delegate_needs_version_3_and_is_never_the_last_operator() {
 
 #[test]
 fn revoking_the_role_delegate_alone_makes_no_operator() {
-    let mut scene = Scene::of_version(3, "A1", &[]);
+    let mut scene = Scene::new("A1", &[]);
     scene.done(of(Grant, "ann", &[Role::Operator]));
     scene.done(of(Grant, "console", &[Role::Delegate, Role::Operator]));
     assert_eq!(scene.refused(of(Revoke, "console", &[Role::Delegate])), "delegate-last");

@@ -16,7 +16,7 @@ fn note(record: BackupRecord, only_if_known: bool) -> Order {
 
 #[test]
 fn a_report_and_a_drill_keep_each_other_and_an_older_report_changes_nothing() {
-    let mut scene = Scene::of_version(3, "A1", &[]);
+    let mut scene = Scene::new("A1", &[]);
     let rows = audit(&scene.state, 0, 100).unwrap().len();
     let drill = Some(Drill { passed: true, ..Drill::default() });
     scene.done(note(report("r", 1, NOW), false));
@@ -32,7 +32,7 @@ fn a_report_and_a_drill_keep_each_other_and_an_older_report_changes_nothing() {
 
 #[test]
 fn a_forgotten_repository_returns_only_with_a_new_report() {
-    let mut scene = Scene::of_version(3, "A1", &[]);
+    let mut scene = Scene::new("A1", &[]);
     scene.done(note(report("r", 1, NOW), false));
     scene.done(Order::ForgetBackup(ForgetBackup { repository: "r".into() }));
     let last = audit(&scene.state, 0, 100).unwrap().pop().unwrap();
@@ -45,7 +45,7 @@ fn a_forgotten_repository_returns_only_with_a_new_report() {
 
 #[test]
 fn the_number_of_repositories_is_limited() {
-    let mut scene = Scene::of_version(3, "A1", &[]);
+    let mut scene = Scene::new("A1", &[]);
     for number in 0..REPOSITORIES_MAX {
         scene.done(note(report(&number.to_string(), 1, NOW), false));
     }
@@ -104,7 +104,7 @@ fn failed(mailbox: u8) -> Option<Findings> {
 
 #[test]
 fn a_failed_drill_stays_until_the_agent_has_repaired_all_that_was_found() {
-    let mut scene = Scene::of_version(4, "A1", &[]);
+    let mut scene = Scene::new("A1", &[]);
     let repaired = |serial, repaired_serial| {
         let progress = Some(Progress { serial, repaired_serial, ..Progress::default() });
         BackupRecord { progress, ..report("r", 0, 0) }

@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_loss_of_the_directory_defers_until_its_merge_a_decision_or_its_time() {
-        let state = &mut Scene::of_version(4, "A1 A2 A3", &["DB1"]).control;
+        let state = &mut Scene::new("A1 A2 A3", &["DB1"]).control;
         lose(state, DatabaseId(16), 4);
         assert_eq!(state.deferral(9), None);
         lose(state, DatabaseId::DIRECTORY, 5);
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_set_time_follows_a_restore() {
-        let mut scene = Scene::of_version(4, "A1 A2 A3", &[]);
+        let mut scene = Scene::new("A1 A2 A3", &[]);
         scene.done(Order::DeferAddresses(DeferAddresses { until_ms: 10 }));
         assert_eq!(scene.control.deferral(9), Some(Deferral::Until(10)));
         assert_eq!(scene.control.deferral(10), None);

@@ -186,7 +186,7 @@ mod tests {
     fn only_what_changes_is_named() {
         let state = Scene::new("A1 A2 A3", &["DB1"]).control;
         let settings =
-            Settings { auto_balance: false, snapshots_kept: Some(5), ..Settings::DEFAULT };
+            Settings { auto_balance: false, snapshots_kept: Some(5), ..state.settings.clone() };
         let said = describe(&state, &Order::SetSettings(settings));
         assert_eq!(said, "auto_balance: true -> false; snapshots_kept: 3 -> 5");
         let limit = SetNodePolicy { node: 2, maximum_active: Some(4), ..SetNodePolicy::default() };

@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_fenced_database_neither_serves_nor_is_reformed_and_its_fence_outlives_it() {
-        let mut scene = Scene::of_version(4, "A1 A2 A3", &["DB1"]);
+        let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
         assert!(!is_superseded(Some(&scene.control), DB1, Generation::FIRST));
         scene.done(Order::FenceDatabase(order(&scene)));
         assert!(is_superseded(Some(&scene.control), DB1, Generation::FIRST));
@@ -149,7 +149,7 @@ mod tests {
             |order| order.database = DatabaseId::DIRECTORY.0,
         ];
         for change in changes {
-            let mut scene = Scene::of_version(4, "A1 A2 A3", &["DB1"]);
+            let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
             let mut order = order(&scene);
             change(&mut order);
             scene.refused(Order::FenceDatabase(order));

@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_change_completes_one_wait_after_every_node_has_adopted_it() {
-        let mut scene = Scene::of_version(4, "A1 A2 C3w", &[]);
+        let mut scene = Scene::new("A1 A2 C3w", &[]);
         scene.done(Order::ChangeTimeouts(Timeouts::WAN));
         let both = Timeouts { heartbeat_ms: 150, ..Timeouts::WAN };
         assert_eq!(Timing::of(&scene.control.dag).groups(), both);
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_change_that_is_cancelled_or_replaced_starts_from_the_beginning() {
-        let mut scene = Scene::of_version(4, "A1 A2 A3", &[]);
+        let mut scene = Scene::new("A1 A2 A3", &[]);
         scene.done(Order::ChangeTimeouts(Timeouts::WAN));
         let (first, mut adoption) = (SettleTimeouts::of(&scene.control), Adoption::default());
         adoption.due(&scene.control, true, (Millis(0), WAIT));

@@ -138,7 +138,7 @@ fn no_node_is_to_be_started_when_all_respond() {
 fn a_fenced_database_with_an_unreadable_copy_is_removed_only_with_a_skip() {
     use crate::report::SalvageSummary;
 
-    let mut scene = Scene::of_version(4, "A1 A2 A3", &["DB1"]);
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
     let database = scene.database("DB1");
     let fence = crate::control::fence::Fence { database: database.database, name: "DB1".into() };
     scene.control.fences.push(fence);

@@ -98,7 +98,7 @@ mod tests {
         };
         let mut drill = Drill { passed: true, reported_ms: NOW - 5 * MINUTE, ..Drill::default() };
         change(&mut progress, &mut drill);
-        let mut scene = Scene::of_version(3, "A1", &[]);
+        let mut scene = Scene::new("A1", &[]);
         let record =
             BackupRecord { repository: "r".into(), drill: Some(drill), ..Default::default() };
         scene.reports.backups = vec![BackupRecord { progress: Some(progress), ..record.clone() }];

@@ -50,7 +50,7 @@ fn is_named(inventory: &Inventory, name: &str) -> bool {
 
 impl World {
     fn equal() -> Self {
-        let scene = Scene::of_version(3, "A1 A2 B3 B4 C5w", &["DB1", "DB2", "DB3"]);
+        let scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1", "DB2", "DB3"]);
         let items = vec![
             item(Topic::Program, "version", "1.0 (abc)"),
             item(Topic::Setting, "attempt", "2s"),

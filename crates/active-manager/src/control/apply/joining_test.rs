@@ -40,7 +40,7 @@ fn a_site_comes_with_its_first_node_and_goes_with_its_last() {
     let found = |word| Order::AdmitNode(AdmitNode { new_site: true, ..order(word, 99) });
     let sites = |scene: &Scene| scene.control.registry().unwrap().sites.len();
     assert_eq!(Scene::of_version(3, "A1 A2 A3", &[]).refused(found("B4")), "site-known");
-    let mut scene = Scene::of_version(4, "A1 A2 A3", &[]);
+    let mut scene = Scene::new("A1 A2 A3", &[]);
     assert_eq!([scene.refused(admit("B4")), scene.refused(found("a4"))], ["site-known"; 2]);
     scene.done(found("B4"));
     assert_eq!(sites(&scene), 2);

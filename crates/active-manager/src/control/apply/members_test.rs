@@ -60,7 +60,7 @@ fn a_node_leaves_step_by_step_and_nothing_of_it_stays() {
 fn a_server_loses_its_roles_unless_it_has_the_last_operator_or_was_set_up_by_hand() {
     let (root, gateway) = ("root-n3", "clients/gateway-n3");
     let left = |granted: &[&str], revoked: &[&str]| {
-        let mut scene = Scene::of_version(4, "A1 A2 A3", &[]);
+        let mut scene = Scene::new("A1 A2 A3", &[]);
         for (change, names) in [(AccessChange::Grant, granted), (AccessChange::Revoke, revoked)] {
             let entries = names.iter().map(|name| {
                 let role = if *name == gateway { Role::Login } else { Role::Operator };

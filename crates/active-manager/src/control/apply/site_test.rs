@@ -5,16 +5,14 @@ use alloc::vec::Vec;
 use dag_types::{CopyStatus, DatabaseId, Kinship, NodeId};
 
 use super::{needs_settling, voters};
-use crate::control::command::{ActivateSite, RaiseVersion, SettleVoters, StartSite};
+use crate::control::command::{ActivateSite, SettleVoters, StartSite};
 use crate::control::{Order, Outcome};
 use crate::placement::control_voters;
 use crate::scene::{Scene, TERM};
 use crate::site::can_settle;
 
 fn scene() -> Scene {
-    let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
-    scene.done(Order::RaiseVersion(RaiseVersion { version: 2, term: TERM }));
-    scene
+    Scene::new("A1 A2 B3 B4 C5w", &["DB1"])
 }
 
 fn activate(site: &str, lost: &[&str], id: u8) -> Order {
@@ -93,7 +91,6 @@ fn the_votes_stay_until_a_majority_of_the_new_voters_runs() {
 #[test]
 fn a_lone_voter_gets_its_active_site_back_when_the_other_site_returns() {
     let mut scene = Scene::new("A1 A2 B3", &["DB1"]);
-    scene.done(Order::RaiseVersion(RaiseVersion { version: 2, term: TERM }));
     let start = Order::StartSite(StartSite { site: "A".into(), term: TERM });
     for (order, active_site) in [(activate("B", &["A"], 9), ""), (start, "B")] {
         scene.done(order);
@@ -117,7 +114,7 @@ fn what_cannot_be_activated_is_refused_with_the_check() {
     .map(|order| scene.refused(order))
     .into();
     assert_eq!(refusals, ["site-known", "site-known", "other-site", "activation-id"]);
-    let mut older = Scene::new("A1 A2 B3 B4 C5w", &[]);
+    let mut older = Scene::of_version(1, "A1 A2 B3 B4 C5w", &[]);
     assert_eq!(older.refused(activate("B", &["A"], 9)), "dag-version");
     // Where all answer only the primary site changes.
     scene.done(activate("B", &[], 0));

@@ -35,7 +35,7 @@ mod tests {
 
     #[test]
     fn the_version_is_raised_once_and_never_goes_back() {
-        let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
+        let mut scene = Scene::of_version(1, "A1 A2 A3", &["DB1"]);
         let raise = |version, term| Order::RaiseVersion(RaiseVersion { version, term });
         assert_eq!(scene.control.dag.version().0, 1);
         assert_eq!(scene.refused(raise(2, TERM - 1)), "control-term");
