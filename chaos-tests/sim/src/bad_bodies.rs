@@ -42,7 +42,8 @@ struct Message {
 pub fn run(seed: u64) -> Vec<String> {
     let mut schedule = calm(seed);
     let weather = &mut schedule.weather;
-    (weather.raised, weather.pair, weather.witness_votes) = (true, false, false);
+    weather.pair = false;
+    weather.witness_votes = false;
     weather.body_bytes_min = Some(64);
     play(&schedule, |world| {
         setup(world).then_some(()).ok_or("the cluster does not come up")?;

@@ -16,7 +16,7 @@ pub fn draw(seed: u64) -> Schedule {
     let mut dice = Dice::new(seed).fork("body files");
     let victim = dice.between(1, DATA_NODES);
     let usual = Schedule::draw(seed).weather;
-    let weather = Weather { victim, raised: true, pair: false, think_ms: 600, ..usual };
+    let weather = Weather { victim, pair: false, think_ms: 600, ..usual };
     let mut faults = vec![damage(&mut dice, victim), trouble(&mut dice, victim)];
     faults.extend([(); 2].map(|()| power_cut(&mut dice)));
     // A run needs five faults that happen; these do whatever else is broken.

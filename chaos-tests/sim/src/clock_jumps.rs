@@ -1,11 +1,11 @@
 //! Wall clocks jump by days or years: first a minority that includes the active node, then a majority or all, then
-//! any. The seed draws the nodes, the jumps and the restarts. Even seeds run in a DAG of the newest version.
+//! any. The seed draws the nodes, the jumps and the restarts.
 //!
 //! | rule | what must hold |
 //! | --- | --- |
 //! | T1 | A recoverable item and a deleted mailbox outlast every jump. |
 //! | T2 | While most clocks are correct, a delivery has the real date. |
-//! | T3 | A minority does not advance the database's time, and in the newest version that time recovers. |
+//! | T3 | A minority does not advance the database's time, and that time recovers after a majority has. |
 
 use bytes::Bytes;
 use dag_node::store::machine::View;
@@ -41,7 +41,7 @@ const NEAR_MS: u64 = 60_000;
 /// What was found; empty where nothing expired and no wrong date was left.
 pub fn run(seed: u64) -> Vec<String> {
     let mut schedule = calm(seed);
-    (schedule.weather.raised, schedule.weather.pair) = (seed.is_multiple_of(2), false);
+    schedule.weather.pair = false;
     play(&schedule, scene)
 }
 
@@ -52,7 +52,6 @@ fn scene(world: &mut World) -> Result<(), Missing> {
     let mut dice = world.dice("clock jumps");
     let (kept, deleted) = (mailbox_id(DATABASE, 8), mailbox_id(DATABASE, 9));
     prepare(world, kept, deleted)?;
-    let mut may_be_ahead = false;
     for round in 0..3 {
         let (count, jump) = match round {
             0 => (dice.between(1, NODES / 2), *dice.pick(&FORWARD)),
@@ -72,15 +71,14 @@ fn scene(world: &mut World) -> Result<(), Missing> {
             return Ok(());
         }
         if count <= NODES / 2 {
-            check_dates(world, kept, may_be_ahead)?;
+            check_dates(world, kept)?;
         } else {
             deliver(world, kept)?;
-            may_be_ahead = !world.schedule.weather.raised;
         }
         set_clocks(world, &nodes, 0);
         restart_some(world, &mut dice, &nodes);
         world.advance(SETTLED_MS);
-        check_dates(world, kept, may_be_ahead)?;
+        check_dates(world, kept)?;
     }
     check_kept(world, kept, deleted)
 }
@@ -121,7 +119,7 @@ fn write(world: &mut World, operation: impl Into<Operation>) -> Result<Outcome, 
     for _ in 0..20 {
         let (node, request_id, operation) = (active(world)?, request_id.clone(), operation.clone());
         let request = Request::Write { database: DATABASE, request_id, operation };
-        if let Some(Reply::Written(response, ..)) = ask(world, node, request) {
+        if let Some(Reply::Written(response)) = ask(world, node, request) {
             let outcome = response.outcome.filter(|it| !matches!(it, Outcome::Rejected(_)));
             return outcome.ok_or("a write is rejected");
         }
@@ -148,7 +146,7 @@ fn read<T>(world: &mut World, query: impl FnOnce(&View<'_>) -> Option<T>) -> Res
     query(&View(&*group.view())).ok_or("the active copy cannot be read")
 }
 
-fn check_dates(world: &mut World, mailbox: MailboxId, may_be_ahead: bool) -> Result<(), Missing> {
+fn check_dates(world: &mut World, mailbox: MailboxId) -> Result<(), Missing> {
     let email = deliver(world, mailbox)?.email_id;
     let date = read(world, |view| query::get_email(view, mailbox, email).ok()?)?.internal_date;
     if date.0.abs_diff(EPOCH + world.now_ms) > NEAR_MS {
@@ -156,7 +154,7 @@ fn check_dates(world: &mut World, mailbox: MailboxId, may_be_ahead: bool) -> Res
     }
     world.advance(SETTLED_MS);
     let stamp = read(world, |view| query::get_database(view).ok())?.stamp;
-    if !may_be_ahead && stamp.0 > EPOCH + world.now_ms + NEAR_MS {
+    if stamp.0 > EPOCH + world.now_ms + NEAR_MS {
         world.find(format!("T3: the database's time is {stamp} at {}", EPOCH + world.now_ms));
     }
     Ok(())

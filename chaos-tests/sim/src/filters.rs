@@ -63,7 +63,8 @@ struct Run<'a> {
 pub fn run(seed: u64) -> Played {
     let mut schedule = calm(seed);
     let weather = &mut schedule.weather;
-    (weather.pair, weather.mailboxes, weather.raised) = (false, 0, true);
+    weather.pair = false;
+    weather.mailboxes = 0;
     let mut played = Played::default();
     played.findings = play(&schedule, |world| {
         let run = Run {

@@ -91,8 +91,7 @@ pub fn site(seed: u64) -> Vec<String> {
 
 fn scene(seed: u64, then: impl FnOnce(&mut World) -> Result<(), Missing>) -> Vec<String> {
     let mut schedule = calm(seed);
-    let weather = &mut schedule.weather;
-    (weather.timeouts_ms, weather.raised) = ((300, 1_000, 2_000), true);
+    schedule.weather.timeouts_ms = (300, 1_000, 2_000);
     play(&schedule, |world| match setup(world) && world.until(60_000, all_open) {
         true => then(world),
         false => Err("the cluster does not come up"),

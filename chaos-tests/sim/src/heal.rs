@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use active_manager::control::ReplicaRecord;
-use dag_types::{DagVersion, DatabaseId, LogId, NodeId, ReplicaId};
+use dag_types::{DatabaseId, LogId, NodeId, ReplicaId};
 
 use crate::operator::running;
 use crate::seeds::Wished;
@@ -185,9 +185,7 @@ fn is_held(world: &World) -> bool {
 fn is_rebuildable(world: &World, id: u64) -> bool {
     let Some((node, state)) = world.nodes[&id].running().zip(world.control()) else { return false };
     let known = state.node(NodeId(id)).filter(|known| !known.is_joining());
-    state.dag.version() >= DagVersion::CONTROL_COPIES_REBUILD
-        && known.is_some_and(|known| known.store() == node.store_id())
-        && node.rebuild_obstacle().is_none()
+    known.is_some_and(|known| known.store() == node.store_id()) && node.rebuild_obstacle().is_none()
 }
 
 /// A node takes its own place again. If its copy of the control group has failed and cannot be rebuilt, it gets an

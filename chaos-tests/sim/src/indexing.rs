@@ -84,10 +84,10 @@ struct Scene<'a> {
     pending: Vec<Waiting>,
 }
 
-/// Plays the scene. Even seeds run in a DAG of the newest version, with compressed bodies.
+/// Plays the scene.
 pub fn run(seed: u64) -> Played {
     let mut schedule = calm(seed);
-    (schedule.weather.raised, schedule.weather.pair) = (seed.is_multiple_of(2), false);
+    schedule.weather.pair = false;
     schedule.weather.segment_emails = Some(SEGMENT_EMAILS);
     let mut played = Played::default();
     let findings = play(&schedule, |world| {
@@ -170,7 +170,7 @@ impl Scene<'_> {
             ));
             let crc32 = crc32fast::hash(&body);
             let mut content = Content::new(body, crc32, Parsed::default());
-            if self.world.schedule.weather.raised {
+            if self.world.schedule.weather.compresses {
                 compress_content(&mut content);
             }
             let recipients = vec![Recipient::new(address(self.mailbox), self.mailbox)];

@@ -20,7 +20,7 @@
 //! | [`sick`] | leaders that answer heartbeats and cannot serve |
 //! | [`late`] | late, paused and distant nodes, which cause no election; crashes, which cause one at once |
 //! | [`promise`] | what a copy told, and must still know after a loss of power |
-//! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`mixed`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, two versions, an older disk, a leader with a new disk, a site that is activated over |
+//! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, an older disk, a leader with a new disk, a site that is activated over |
 //! | [`parted_sites`] | accounts, addresses, holds, rights and mail that change at two parted sites, and their merge |
 //! | [`filters`] | redirects and replies under power cuts, moves and the loss of a site |
 //! | [`clock_jumps`] | wall clocks that jump on some or all nodes, with restarts and failovers |
@@ -50,7 +50,6 @@ pub mod late;
 pub mod leases;
 pub mod lost_site;
 pub mod minimise;
-pub mod mixed;
 pub mod mutants;
 pub mod nemesis;
 pub mod network;

@@ -68,19 +68,18 @@ pub fn run(seed: u64) -> Played {
     run_with(seed, false, false)
 }
 
-/// Plays a run in a DAG of the newest version, in which both sites also change passwords.
+/// Plays a run in which both sites also change passwords.
 pub fn with_accounts(seed: u64) -> Played {
     run_with(seed, false, true)
 }
 
-/// Plays a run that always forks, in a DAG of the newest version. Odd seeds choose the site that did not jump.
+/// Plays a run that always forks. Odd seeds choose the site that did not jump.
 pub fn fork(seed: u64) -> Vec<String> {
     run_with(seed, true, false).findings
 }
 
 fn run_with(seed: u64, forks: bool, has_accounts: bool) -> Played {
     let mut schedule = calm(seed);
-    schedule.weather.raised = forks || has_accounts;
     // Every database has copies in both sites.
     schedule.weather.pair = false;
     let mut played = Played::default();
@@ -413,7 +412,7 @@ impl<'a> Scene<'a> {
         let (node, request_id) = (side.serving(self.world, database)?, self.sent.to_string());
         let request = Request::Write { database, request_id, operation: Box::new(operation) };
         match ask(self.world, node, request)? {
-            Reply::Written(response, ..) => response.outcome,
+            Reply::Written(response) => response.outcome,
             _ => None,
         }
     }

@@ -77,7 +77,7 @@ enum Command {
     },
     /// Loses a site, activates the other one, and lets the lost one return, once for each seed.
     Sites {
-        /// Raises the DAG's version, and changes passwords in both sites.
+        /// Changes passwords in both sites.
         #[arg(long)]
         accounts: bool,
         /// Changes accounts, addresses, holds, rights and mail in both sites, and checks whose they are afterwards.

@@ -292,7 +292,7 @@ fn settings(id: u64, weather: &Weather) -> NodeSettings {
     }
     let mut scrub = Scrubbing::default();
     // Nothing else finds a damaged body in a passive copy.
-    if weather.raised && id == weather.victim {
+    if id == weather.victim {
         scrub.every.0 = Duration::from_secs(4);
     }
     let [peers, clients, admin] =

@@ -1,20 +1,18 @@
 //! Operators and users work on a few colliding addresses, first together and then at two parted sites, which are
 //! merged. `ledger` has the rules.
 //!
-//! The seed also decides whether the common past is from before DAG version 4, whether the sites' clocks disagree, and
-//! whether a node is killed or the serving site is lost while the merge runs.
+//! The seed also decides whether the sites' clocks disagree, and whether a node is killed or the serving site is lost
+//! while the merge runs.
 
 // Public for the tests of its rules.
 #[doc(hidden)]
 pub mod ledger;
 mod operations;
 
-use dag_api::admin::v1 as api;
-use dag_types::{DagVersion, DatabaseId};
+use dag_types::DatabaseId;
 
 use self::ledger::{Ledger, Place, Snapshot};
 use self::operations::Operator;
-use crate::calls::AdminClient;
 use crate::heal::is_level;
 use crate::lost_site::{BACK_MS, Played, Scene, Side};
 use crate::network::sides;
@@ -31,9 +29,8 @@ const AGREES_MS: u64 = 130_000;
 /// Plays the run of a seed.
 pub fn run(seed: u64) -> Played {
     let mut schedule = calm(seed);
-    let weather = &mut schedule.weather;
-    (weather.pair, weather.mailboxes, weather.raised) = (false, 0, !seed.is_multiple_of(4));
-    weather.first_version = (!weather.raised).then_some(DagVersion::ACCOUNTS.0);
+    schedule.weather.pair = false;
+    schedule.weather.mailboxes = 0;
     let (mut played, mut ledger) = (Played::default(), Ledger::default());
     played.findings = play(&schedule, |world| scene(Scene::new(world, &mut played), &mut ledger));
     Played { operations: ledger.log, ..played }
@@ -51,10 +48,6 @@ fn scene(mut scene: Scene<'_>, ledger: &mut Ledger) -> Result<(), Missing> {
         Operator::new(scene, ledger, side, place).work(OPERATIONS)
     };
     work(&mut scene, &both, Place::Common);
-    if !scene.world.schedule.weather.raised {
-        scene.played.seen.insert("a past without stamps");
-        raise(scene.world)?;
-    }
     if scene.happens("clocks disagree", 400) {
         let offset_ms = *scene.dice.pick(&[-3_600_000, -50_000, 50_000, 3_600_000]);
         for node in scene.dice.pick(&[&lost, &left]).nodes.clone() {
@@ -138,19 +131,4 @@ pub(crate) fn cut(world: &mut World, side: &Side) {
 pub(crate) fn reconnect(world: &mut World) {
     world.network.heal();
     (1..=NODES).for_each(|node| world.start(node));
-}
-
-fn raise(world: &mut World) -> Result<(), Missing> {
-    let calls = world.calls.clone();
-    world.spawn_client(async move {
-        let raise = |mut leader: AdminClient| async move {
-            leader.raise_dag_version(api::RaiseDagVersionRequest::default()).await
-        };
-        drop(calls.at_leader(std::time::Duration::from_secs(50), raise).await);
-    });
-    let is_raised = |world: &World| {
-        let mut nodes = world.nodes.values().filter_map(|node| node.running());
-        nodes.all(|node| node.dag_version() >= DagVersion::PROPERTIES)
-    };
-    world.until(100_000, is_raised).then_some(()).ok_or("the version is not raised")
 }

@@ -9,13 +9,14 @@ use crate::world::World;
 /// What a scene lacks to prove anything.
 pub type Missing = &'static str;
 
-/// A schedule without faults and requests, whose network loses nothing, in a DAG of the first version.
+/// A schedule without faults and requests, whose network loses nothing.
 pub fn calm(seed: u64) -> Schedule {
     let mut schedule = Schedule::draw(seed);
     schedule.faults.clear();
     schedule.asked.clear();
-    (schedule.weather.loss_permille, schedule.weather.erases) = (0, false);
-    (schedule.weather.raised, schedule.weather.gather_ms) = (false, None);
+    schedule.weather.loss_permille = 0;
+    schedule.weather.erases = false;
+    schedule.weather.gather_ms = None;
     schedule
 }
 

@@ -71,9 +71,6 @@ pub struct Weather {
     /// The last database has two copies, in one site: without one of them it is formed anew.
     #[serde(default)]
     pub pair: bool,
-    /// The DAG has the newest version from the start: it writes body files and rounds.
-    #[serde(default)]
-    pub raised: bool,
     /// Bytes of bodies from which on a batch puts them into a body file; none: more than any has here.
     #[serde(default)]
     pub body_bytes_min: Option<usize>,
@@ -92,9 +89,6 @@ pub struct Weather {
     /// How many unindexed messages of a mailbox get index files; none: as many as in production.
     #[serde(default)]
     pub segment_emails: Option<u64>,
-    /// The version of a DAG that is not `raised`; none: the first.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub first_version: Option<u32>,
 }
 
 impl Schedule {
@@ -113,7 +107,7 @@ impl Schedule {
         asked.extend(operator::give_up(&mut dice.fork("given up"), &faults, &weather));
         let lossy = harmed.or(operator::replaced(&asked));
         let only = lossy.filter(|node| *node != WITNESS);
-        let (wished, aimed) = seeds::draw(&mut dice.fork("seeds"), faults_ms, only, weather.raised);
+        let (wished, aimed) = seeds::draw(&mut dice.fork("seeds"), faults_ms, only);
         faults.extend(aimed);
         faults.extend(sick::draw(&mut dice.fork("sick leader"), faults_ms));
         asked.extend(wished);
@@ -150,7 +144,7 @@ impl Schedule {
 impl Weather {
     fn draw(dice: &mut Dice) -> Self {
         let shapes = [(150, 600, 1_200), (300, 1_000, 2_000)];
-        let mut weather = Self {
+        Self {
             timeouts_ms: *dice.pick(&shapes),
             delay_ms: *dice.pick(&[(1, 5), (1, 10), (1, 30)]),
             between_sites_ms: *dice.pick(&[0, 10, 35, 70]),
@@ -164,17 +158,13 @@ impl Weather {
             think_ms: *dice.pick(&[600, 1_200, 2_000]),
             victim: *dice.pick(&[1, 1, 2, 2, 3, 3, 4, 4, WITNESS]),
             pair: dice.chance(300),
-            raised: dice.chance(900),
             body_bytes_min: Some(*dice.pick(&[1, 1, 250])),
             gather_ms: dice.chance(400).then_some(200),
             witness_votes: false,
-            compresses: false,
+            compresses: dice.fork("compresses").chance(700),
             erases: dice.fork("erases").chance(300),
             segment_emails: None,
-            first_version: None,
-        };
-        weather.compresses = weather.raised && dice.fork("compresses").chance(700);
-        weather
+        }
     }
 
     /// How long leases last.

@@ -91,12 +91,7 @@ impl Hit {
 /// Draws what is built in a run, and the faults that hit it. From the moment in which a new copy takes
 /// the place of a voter until it is admitted, one vote is missing: where the disk of one node takes a
 /// second one, nobody can lead. So where a disk harms copies, only that node's are built anew.
-pub fn draw(
-    dice: &mut Dice,
-    within_ms: u64,
-    only: Option<u64>,
-    has_body_files: bool,
-) -> (Vec<Asked>, Vec<Planned>) {
+pub fn draw(dice: &mut Dice, within_ms: u64, only: Option<u64>) -> (Vec<Asked>, Vec<Planned>) {
     let (mut asked, mut faults) = (Vec::new(), Vec::new());
     if dice.chance(WITHOUT) {
         return (asked, faults);
@@ -110,11 +105,7 @@ pub fn draw(
         // when it has arrived, and the seed spends the whole run on its renewals.
         let (whole, limit) = (dice.chance(500), *dice.pick(&[0, 12_800, 25_600, 51_200]));
         // Mails are so small here that body files are mostly padding; a delta may fall back to files.
-        let limit = match (has_body_files, whole) {
-            (false, _) => limit,
-            (true, false) => limit * 3,
-            (true, true) => limit * 12,
-        };
+        let limit = limit * if whole { 12 } else { 3 };
         asked.push(Asked { at_ms, what: What::Reseed { database, node, whole, limit } });
         for _ in 0..dice.between(1, 3) {
             let hit = *dice.pick(&Hit::ALL);

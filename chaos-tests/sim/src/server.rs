@@ -66,8 +66,8 @@ pub enum Call {
 pub enum Reply {
     /// The call was carried out.
     Answered(Answer, Token),
-    /// The command was carried out, or rejected by the state; and the version that reading it needs.
-    Written(Response, u32),
+    /// The command was carried out, or rejected by the state.
+    Written(Response),
     /// What a read saw.
     Seen(Seen, Token),
     /// The active copy says that its database has no such mailbox.
@@ -175,11 +175,11 @@ impl Server {
         let node = &self.node;
         let command = node.mailbox_command(database, request_id, operation).await;
         let command = command.by_rules_of(|| node.mailbox_commands());
-        let (version, command) = (command.version, command.encode_to_bytes());
+        let command = command.encode_to_bytes();
         let _permit = node.admit(database, Kind::Write, command.len() as u64)?;
         let answer = node.propose(database, request_id, command, deadline).await?;
         Ok(match Response::decode_from(answer.reply) {
-            Ok(response) => Reply::Written(response, version),
+            Ok(response) => Reply::Written(response),
             Err(fault) => Reply::Broken(fault.to_string()),
         })
     }

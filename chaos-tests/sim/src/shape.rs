@@ -126,10 +126,7 @@ pub fn form(disk: &dyn Disk, root: &Path, id: u64, weather: &Weather) {
         definition_digest: digest.into(),
         members: (1..=NODES).map(member).collect(),
         first_activation_id: LINEAGE.activation.0.to_vec().into(),
-        dag_version: match weather.raised {
-            true => ReadableVersions::OURS.newest.0,
-            false => weather.first_version.unwrap_or(0),
-        },
+        dag_version: ReadableVersions::OURS.newest.0,
     };
     let own = Own { node: NodeId(id), store: store(id), peer_address: addresses(id)[0].clone() };
     let stage = Stage::Unprovisioned.prepare(&own, &prepare).expect("a sound definition");

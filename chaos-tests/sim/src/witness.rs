@@ -87,7 +87,6 @@ pub fn draw(seed: u64) -> Schedule {
 pub fn of_losses(seed: u64, losses: Vec<Loss>) -> Schedule {
     let weather = Weather {
         witness_votes: true,
-        raised: true,
         victim: WITNESS,
         keep_entries: 8,
         ..Schedule::draw(seed).weather

@@ -339,10 +339,7 @@ impl World {
 
     fn note_event(&mut self, node: u64, event: GroupEvent) {
         let GroupEvent { database, replica, event } = event;
-        if matches!(event, Event::Installed { .. })
-            && self.schedule.weather.raised
-            && node != WITNESS
-        {
+        if matches!(event, Event::Installed { .. }) && node != WITNESS {
             *self.operations.done.entry(CAUGHT_UP.to_owned()).or_default() += 1;
         }
         let Some(generation) = self.held.get(&(node, database, replica)).copied() else { return };

@@ -5,7 +5,7 @@
 
 use dag_types::Mutant;
 use sim::witness::{Loss, of_losses};
-use sim::{flip, leases, mixed, panics, sick, stale, stray, turned_back, upgrade};
+use sim::{flip, leases, panics, sick, stale, stray, turned_back, upgrade};
 
 fn lose(seed: u64, loss: Loss) -> Vec<String> {
     sim::run::run(&of_losses(seed, vec![loss]), false).words()
@@ -15,7 +15,7 @@ fn lose(seed: u64, loss: Loss) -> Vec<String> {
 fn every_planted_fault_breaks_its_scene() {
     panics::keep();
     type Scene = fn(u64) -> Vec<String>;
-    let scenes: [(Mutant, Scene, &str); 15] = [
+    let scenes: [(Mutant, Scene, &str); 14] = [
         (Mutant::SickLeaderStays, sick::leader, "L1"),
         (Mutant::LeaseRead, stale::run, "R1"),
         (Mutant::HeartbeatIgnoresVote, stale::run, "R1"),
@@ -28,7 +28,6 @@ fn every_planted_fault_breaks_its_scene() {
         (Mutant::SeedUnchecked, flip::run, "F1"),
         (Mutant::TurnedBackDiskVotes, turned_back::run, "A1"),
         (Mutant::ExpiryByOneClock, sim::clock_jumps::run, "T1"),
-        (Mutant::VersionNotAsked, mixed::run, "V1"),
         (Mutant::RepairNotVerified, sim::bad_bodies::run, "B1"),
         (Mutant::TailNotScanned, |seed| sim::indexing::run(seed).findings, "X1"),
     ];

@@ -223,8 +223,6 @@ impl<'a, 'w> Operator<'a, 'w> {
                 let done = call!(self, DIRECTORY, purge_mailbox, request);
                 self.note(Deed::Purged(id), done)
             }
-            // Before DAG version 4, a forward stays with its address.
-            Step::Forward if self.place == Place::Common && !self.is_raised() => Err(skipped()),
             Step::Forward => {
                 let [private, list] =
                     [format!("p{number}@private.example"), format!("list{number}@example.org")];
@@ -398,10 +396,6 @@ impl<'a, 'w> Operator<'a, 'w> {
         self.remark(format!("{key} for {}", self.ledger.name(owner)));
         let content = format!("Message-ID: <{key}@sim>\r\n\r\nText\r\n").into();
         (key, content)
-    }
-
-    fn is_raised(&self) -> bool {
-        self.scene.world.schedule.weather.raised
     }
 
     /// Notes a deed, unless it has certainly failed.

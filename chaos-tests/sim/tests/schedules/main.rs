@@ -286,14 +286,6 @@ fn a_node_that_was_away_hears_a_leader_whose_disk_was_replaced_meanwhile() {
 }
 
 #[test]
-fn an_older_program_meets_nothing_that_it_cannot_read() {
-    panics::keep();
-    for seed in 1..=3 {
-        assert_eq!(sim::mixed::run(seed), Vec::<String>::new(), "seed {seed}");
-    }
-}
-
-#[test]
 fn an_entry_of_an_unknown_type_stops_every_copy_that_meets_it() {
     panics::keep();
     for seed in 1..=3 {
