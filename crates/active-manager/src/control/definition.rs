@@ -214,7 +214,7 @@ impl Timeouts {
             problems.push(format!("heartbeat of {} ms is outside 5 to 10000", self.heartbeat_ms));
         }
         // Two heartbeats may be lost before anybody calls an election.
-        if self.election_ms_min < 3 * self.heartbeat_ms {
+        if self.election_ms_min < self.heartbeat_ms.saturating_mul(3) {
             problems.push("the shortest election timeout is below three heartbeats".into());
         }
         if self.election_ms_max <= self.election_ms_min {
