@@ -13,8 +13,8 @@ pub struct FollowerLog<V> {
     pub vote: Option<V>,
     /// Its entry at the index that the heartbeat names.
     pub entry: Option<LogId>,
-    /// Its last durable entry.
-    pub durable: Option<LogId>,
+    /// Whether all of its entries are durable.
+    pub is_durable: bool,
 }
 
 impl<V: PartialEq> FollowerLog<V> {
@@ -26,7 +26,7 @@ impl<V: PartialEq> FollowerLog<V> {
         (self.vote.as_ref() == Some(vote) || Mutant::HeartbeatIgnoresVote.planted())
             && acknowledged.is_some()
             && self.entry == acknowledged
-            && self.durable >= acknowledged
+            && self.is_durable
     }
 }
 
@@ -68,11 +68,11 @@ mod tests {
     #[test]
     fn only_an_equal_vote_and_a_durable_entry_confirm_a_leader() {
         let at = |term, index| Some(LogId { term, index });
-        let log = FollowerLog { vote: Some(3), entry: at(3, 7), durable: at(3, 9) };
+        let log = FollowerLog { vote: Some(3), entry: at(3, 7), is_durable: true };
         assert!(log.confirms(&3, at(3, 7)));
         assert!(!log.confirms(&2, at(3, 7)) && !log.confirms(&4, at(3, 7)));
         assert!(!log.confirms(&3, at(2, 7)));
         assert!(!FollowerLog { entry: None, ..log }.confirms(&3, None));
-        assert!(!FollowerLog { durable: at(3, 6), ..log }.confirms(&3, at(3, 7)));
+        assert!(!FollowerLog { is_durable: false, ..log }.confirms(&3, at(3, 7)));
     }
 }

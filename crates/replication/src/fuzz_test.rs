@@ -133,7 +133,9 @@ fn votes_beats_and_answers_are_read_or_refused() {
         let mut read = Vec::new();
         let mut note = |ok: Option<bool>| read.push(ok.map_or(2, u64::from));
         note(
-            pb::VoteCall::decode(bytes).ok().map(|it| wire::vote_call_from_wire::<R>(&it).is_ok()),
+            pb::VoteCall::decode(bytes)
+                .ok()
+                .map(|it| wire::vote_call_from_wire::<R>(&it, None).is_ok()),
         );
         note(
             pb::VoteAnswer::decode(bytes)

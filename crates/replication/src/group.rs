@@ -417,8 +417,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 node: around.node,
                 registry: around.registry.clone(),
                 link,
-                log: log.clone(),
-                log_store: LogStore::new(log, state.clone(), fault.clone(), offload),
+                log,
+                log_store: state.log_store(),
                 copy: state,
                 fault,
                 needs_mount,
@@ -465,7 +465,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let timeouts = inner.link.timeouts.get();
         let config = timeouts.config(&name, self.spec().database);
         let metrics = Metrics::<R>::default();
-        let network = Network { link: inner.link.clone(), metrics: metrics.clone() };
+        let ended = CancellationToken::new();
+        let network =
+            Network { link: inner.link.clone(), metrics: metrics.clone(), ended: ended.clone() };
         let machine = inner.copy.next_instance().await;
         let (replica, preparer) = (inner.spec.replica.0, machine.preparer());
         let raft = Raft::new(replica, config, network, inner.log_store.clone(), machine)
@@ -475,7 +477,6 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 StartError::Copy(MachineFault::new(fatal.to_string()))
             })?;
         metrics.get_or_init(|| raft.metrics());
-        let ended = CancellationToken::new();
         let _preparer =
             preparer.map(|it| R::spawn(ended.clone().run_until_cancelled_owned(it.run())));
         *inner.instance.write().expect("no panic while held") = Some(Arc::new(Instance {

@@ -42,14 +42,13 @@
 //! | `pre_vote` grants by default | `network.rs` sends it | `cut::a_cut_copy_does_not_raise_the_term` |
 //! | a restarted leader leads again without a vote | `enable_leader_restore: false` | `restart::*` |
 //! | heartbeats wait behind mail | `new_heartbeat_client`: the control stream | `stall::*` |
-//! | heartbeats wait for the follower's disk | `group/heartbeat.rs` | `stalled_disks_of_followers_delay_no_read` |
 //! | a late response to a heartbeat is discarded | `followers.rs`; openraft's timers are off | `liveness::*` |
-//! | an old stream can carry a later term's commit | `wire.rs`: `commit_known_to` | `a_commit_of_a_later_term_does_not_travel_with_an_old_leaders_entry` |
 //! | a hung follower freezes the core | deadlines on every call, keep-alive, sessions with credit | `stall::*` |
 //! | chance decides who campaigns first | `standing.rs`: each in its turn | `a_copy_waits_for_its_turn_after_the_last_word_of_a_leader` |
-//! | an old ack that comes again answers a young request (`drain_acked`) | `mux/append.rs`: such an ack waits for the next one | `an_ack_from_before_an_empty_request_does_not_answer_it` |
 //! | partial partition | `followers.rs`: a leader that only a minority hears steps down | `liveness::*` |
 //! | no limit of bytes | `limited_get_log_entries`, credit, budgets, small channels | `entries::*` |
+//! | all entries that wait to be applied are read at once | `log_store.rs`: `entries_stream` yields placeholders | `storage_suite::*` |
+//! | a stream is read to its end after a shutdown | `network.rs`: it ends with the instance | `life::*` |
 //! | snapshot at every 5,000 entries, 200 ms to send it | `SnapshotPolicy::Never`, own transport without that timeout | `snapshot::*` |
 //! | purge beyond what a crash keeps | `upkeep.rs`: only up to the flushed position | `snapshot::*` |
 //! | a forgotten responder hangs its writer | every entry of a batch is answered together | `storage_suite::*` |

@@ -8,16 +8,18 @@
 //! | `save_committed` | rides with the next write; lost with a crash, and harmless then |
 //! | `purge` | never beyond what the state has flushed (`storage` asserts it) |
 //! | `limited_get_log_entries` | at least one entry, then no more than 512 KiB; none if the first is applied and has a bad body |
+//! | `entries_stream` | a placeholder for each normal entry, which the state machine reads when it applies it |
 //! | other reads | a placeholder for an entry with a bad body, which can only be applied here |
 
 use std::fmt::Debug;
+use std::future::ready;
 use std::io;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use dag_types::LogId;
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{AsyncRuntime, OptionalSend};
@@ -27,9 +29,9 @@ use tokio::sync::oneshot;
 use crate::event::Event;
 use crate::fault::CopyFault;
 use crate::offload::Offload;
-use crate::replay::decode_stored;
+use crate::replay::{decode_stored, placeholder};
 use crate::types::{RaftEntry, RaftLogId, RaftVote, Types, log_id, raft_log_id, raft_vote};
-use crate::wire::payload_parts;
+use crate::wire::{KIND_NORMAL, payload_parts};
 
 /// Bytes of one replication message, unless a single entry is larger.
 const MESSAGE_BYTES: usize = 512 << 10;
@@ -158,6 +160,11 @@ impl<R> LogStore<R> {
         entries.map_err(|fault| self.failed(fault))
     }
 
+    /// The first entries from `from` and below `to`, as many as are applied at a time.
+    pub async fn read_chunk(&self, from: u64, to: u64) -> io::Result<Vec<RaftEntry>> {
+        self.decode(self.read(from, to, CHUNK_BYTES).await?)
+    }
+
     /// An entry of an unknown kind fails the copy: passing over it would make another database.
     fn decode(&self, entries: Vec<StoredEntry>) -> io::Result<Vec<RaftEntry>> {
         entries.into_iter().map(decode_stored).collect::<Result<_, _>>().map_err(|fault| {
@@ -190,7 +197,14 @@ impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogStore<R> {
     where
         B: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.entries_stream(range).await.try_collect().await
+        let (mut next, to) = self.clamp(&range);
+        let mut entries = Vec::new();
+        loop {
+            let chunk = self.read_chunk(next, to).await?;
+            let Some(last) = chunk.last() else { return Ok(entries) };
+            next = last.log_id.index + 1;
+            entries.extend(chunk);
+        }
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
@@ -215,6 +229,7 @@ impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogStore<R> {
         self.decode(entries.into_iter().take_while(|it| it.bad_body.is_none()).collect())
     }
 
+    /// openraft collects the whole stream before it applies any of it, and a copy can be gigabytes behind.
     async fn entries_stream<B>(
         &mut self,
         range: B,
@@ -223,17 +238,14 @@ impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogStore<R> {
         B: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (from, to) = self.clamp(&range);
-        let store = self.clone();
-        let chunks = futures::stream::try_unfold(from, move |next| {
-            let store = store.clone();
-            async move {
-                let entries = store.decode(store.read(next, to, CHUNK_BYTES).await?)?;
-                let Some(last) = entries.last() else { return Ok(None) };
-                let next = last.log_id.index + 1;
-                Ok::<_, io::Error>(Some((futures::stream::iter(entries).map(Ok), next)))
+        let store = &*self;
+        let entry = move |index| async move {
+            match store.log.id_at(index).zip(store.log.kind_at(index)) {
+                Some((id, KIND_NORMAL)) => Ok(Some(placeholder(id))),
+                _ => Ok(store.read_chunk(index, index + 1).await?.pop()),
             }
-        });
-        chunks.try_flatten().boxed()
+        };
+        futures::stream::iter(from..to).then(entry).filter_map(|it| ready(it.transpose())).boxed()
     }
 }
 

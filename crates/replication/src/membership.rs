@@ -1,7 +1,7 @@
 //! A group's membership as it stands in log entries, in the state and on the wire.
 //!
 //! ```text
-//! version | voter sets (one, or two while a joint change is under way) | every member and its node
+//! version | voter sets (one, or several while a joint change is under way) | every member and its node
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -18,14 +18,15 @@ use futures::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AsyncRuntime, OptionalSend};
 use storage::log::CopyLog;
 use storage::state::gaps::GapView;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::fault::CopyFault;
 use crate::followers::Followers;
@@ -130,6 +131,8 @@ impl GroupLink {
 pub(crate) struct Network<R: AsyncRuntime> {
     pub link: Arc<GroupLink>,
     pub metrics: Metrics<R>,
+    /// Cancelled when the instance has ended.
+    pub ended: CancellationToken,
 }
 
 impl<R: AsyncRuntime> Network<R> {
@@ -144,7 +147,14 @@ impl<R: AsyncRuntime> Network<R> {
             after_crash: link.standing().saw_crash(),
             lag: Mutex::default(),
         });
-        Connection { link, replica, node: member.node, beats, to_witness }
+        Connection {
+            link,
+            replica,
+            node: member.node,
+            beats,
+            to_witness,
+            ended: self.ended.clone(),
+        }
     }
 }
 
@@ -168,10 +178,11 @@ pub(crate) struct Connection<R: AsyncRuntime> {
     /// Heartbeats go over the control stream, never behind mail.
     beats: bool,
     to_witness: Option<WitnessSender<R>>,
+    ended: CancellationToken,
 }
 
 type RpcError<R> = RPCError<Types<R>>;
-type AppendResults<'s, R> = BoxStream<'s, Result<StreamAppendResult<Types<R>>, RpcError<R>>>;
+type AppendResults<'s, R> = BoxStream<'s, Result<AppendResult<Types<R>>, RpcError<R>>>;
 
 /// Unreachable makes openraft wait before it tries again; a broken connection is tried at once.
 fn rpc_error<R: AsyncRuntime>(error: LinkError) -> RpcError<R> {
@@ -249,7 +260,8 @@ impl<R: AsyncRuntime> Connection<R> {
             let result = result.map_err(rpc_error)?;
             wire::result_from_wire(result).map_err(|refusal| rpc_error(refusal.into()))
         });
-        Ok(results.boxed())
+        // openraft reads a stream to its end even after a shutdown, which would keep the copy's objects alive.
+        Ok(results.take_until(self.ended.cancelled()).boxed())
     }
 
     /// An empty request that succeeds if the follower already has all entries of this one.
@@ -280,6 +292,7 @@ impl<R: AsyncRuntime> Connection<R> {
         if let Some(sender) = &self.to_witness {
             let abridged = requests.then(|request| sender.abridge(request));
             return abridged
+                .scan((), |(), request| ready(request))
                 .map(|request| wire::append_to_wire(&request, &wire::Checksums::default()))
                 .boxed();
         }
@@ -300,7 +313,7 @@ impl<R: AsyncRuntime> Connection<R> {
         &self,
         request: &AppendEntriesRequest<Types<R>>,
         option: &RPCOption,
-    ) -> Result<StreamAppendResult<Types<R>>, RpcError<R>> {
+    ) -> Result<AppendResult<Types<R>>, RpcError<R>> {
         let call = Call::Heartbeat(wire::heartbeat_to_wire(request));
         match self.call(call, option).await.map_err(rpc_error)? {
             Answer::Heartbeat(result) => {
@@ -318,10 +331,9 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
         &mut self,
         request: AppendEntriesRequest<Types<R>>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types<R>>, RpcError<R>> {
+    ) -> Result<AppendResult<Types<R>>, RpcError<R>> {
         let mut results = self.stream_append(once(ready(request)), option).await?;
-        let result = results.next().await.ok_or_else(unexpected)??;
-        Ok(result.into())
+        results.next().await.ok_or_else(unexpected)?
     }
 
     fn stream_append<'s, S>(
@@ -344,9 +356,6 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
                 });
                 return Ok(beats.boxed());
             }
-            // openraft waits out its backoff inside the stream of requests. A session that were
-            // opened before the first request is there would fail without ever waiting, and a node
-            // that is down would be dialled in a tight loop.
             let mut input = input;
             let Some(first) = input.next().await else {
                 return Ok(futures::stream::empty().boxed());
@@ -354,7 +363,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
             if let Some(question) = self.question_instead_of(&first) {
                 let answer = self.send(once(ready(question))).await?.next().await;
                 let answer = answer.ok_or_else(unexpected)??;
-                if !matches!(answer, Err(StreamAppendError::Conflict(_))) {
+                if !matches!(answer, Err(AppendError::Conflict { .. })) {
                     return Ok(once(ready(Ok(answer))).boxed());
                 }
             }

@@ -5,6 +5,7 @@
 //! with other duties runs a [`Replay`] first, one batch at a time.
 
 use bytes::Bytes;
+use dag_types::LogId;
 use openraft::EntryPayload;
 use storage::log::{CopyLog, LogEntry, LogFault, StoredEntry};
 use storage::state::{self, StateStore};
@@ -96,8 +97,12 @@ pub(crate) fn decode_stored(stored: StoredEntry) -> Result<RaftEntry, MachineFau
     if stored.bad_body.is_none() {
         return decode(stored.entry);
     }
-    let payload = EntryPayload::Normal(Payload(Bytes::new()));
-    Ok(RaftEntry { log_id: raft_log_id(stored.entry.id), payload })
+    Ok(placeholder(stored.entry.id))
+}
+
+/// Stands for a normal entry whose payload has to be read from the log.
+pub(crate) fn placeholder(id: LogId) -> RaftEntry {
+    RaftEntry { log_id: raft_log_id(id), payload: EntryPayload::Normal(Payload(Bytes::new())) }
 }
 
 pub(crate) fn is_placeholder(entry: &RaftEntry) -> bool {

@@ -22,7 +22,7 @@ use crate::mux::dial::Dialer;
 use crate::offload::Offload;
 use crate::peer::Refusal;
 use crate::registry::GroupTable;
-use crate::types::{CommittedLeaderId, Member, RaftVote, SnapshotMeta, Types, log_id};
+use crate::types::{CommittedLeaderId, RaftMembership, RaftVote, SnapshotMeta, Types, log_id};
 use crate::upgrade;
 use crate::wire::{WireError, vote_from_wire, vote_to_wire};
 
@@ -30,7 +30,7 @@ use crate::wire::{WireError, vote_from_wire, vote_to_wire};
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A snapshot, as openraft hands it around.
-pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, u64, Member, SnapshotContent>;
+pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, RaftMembership, SnapshotContent>;
 
 /// What a snapshot holds.
 pub(crate) enum SnapshotContent {

@@ -48,7 +48,7 @@ use crate::change_journal::{ChangeJournal, ChangeJournals, Cursor};
 use crate::copy_store::OpenCopy;
 use crate::event::Event;
 use crate::fault::CopyFault;
-use crate::log_store::LogConsumer;
+use crate::log_store::{LogConsumer, LogStore};
 use crate::machine::{Effect, Jump, Machine, MachineFault};
 use crate::offload::Offload;
 use crate::overlay::Overlay;
@@ -299,6 +299,11 @@ impl CopyState {
         &self.store
     }
 
+    /// The copy's log, as openraft reads and writes it.
+    pub fn log_store<R>(self: &Arc<Self>) -> LogStore<R> {
+        LogStore::new(self.store.log().clone(), self.clone(), self.fault.clone(), self.offload)
+    }
+
     /// The state machine of a new instance; those before it apply nothing any more.
     pub async fn next_instance<R>(self: &Arc<Self>) -> StateMachine<R> {
         let mut current = self.instance.lock().await;
@@ -308,7 +313,7 @@ impl CopyState {
             copy: self.clone(),
             instance: *current,
             took: Duration::ZERO,
-            runtime: PhantomData,
+            log: self.log_store(),
         }
     }
 
@@ -628,7 +633,7 @@ pub(crate) struct StateMachine<R> {
     instance: u64,
     /// How long the last batch took.
     took: Duration,
-    runtime: PhantomData<fn() -> R>,
+    log: LogStore<R>,
 }
 
 impl<R: AsyncRuntime> StateMachine<R> {
@@ -722,12 +727,20 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for StateMachine<R> {
         Ok((seen.applied.map(raft_log_id), seen.membership))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
+    async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>
     where
         S: Stream<Item = Result<EntryResponder<Types<R>>, io::Error>> + Unpin + OptionalSend,
     {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while let Some((entry, responder)) = entries.try_next().await? {
+        let entries: Vec<_> = entries.try_collect().await?;
+        let end = entries.last().map_or(0, |(last, _)| last.log_id.index + 1);
+        let mut chunk = Vec::new().into_iter();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        for (entry, responder) in entries {
+            if chunk.len() == 0 && is_placeholder(&entry) {
+                chunk = self.log.read_chunk(entry.log_id.index, end).await?.into_iter();
+            }
+            let entry = chunk.next().unwrap_or(entry);
             bytes += payload_bytes(&entry);
             let keeps = keeps_state(&entry);
             batch.push((entry, responder));

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dag_types::{Chain, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId, StoreId};
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{Stream, TryStreamExt};
 use openraft::impls::TokioRuntime;
 use openraft::storage::{
     EntryResponder, IOFlushed, LogState, RaftLogReader, RaftLogStorage, RaftStateMachine,
@@ -36,6 +36,7 @@ use crate::fault::CopyFault;
 use crate::log_store::LogStore;
 use crate::machine::{Effect, Machine, MachineFault};
 use crate::offload::Offload;
+use crate::replay::is_placeholder;
 use crate::snapshot::{Snapshot, SnapshotContent};
 use crate::state_machine::{CopyState, PositionOnly, StateMachine};
 use crate::types::{
@@ -351,6 +352,10 @@ async fn a_replication_message_holds_at_least_one_entry_and_no_more_bytes_than_i
         let read = reader.limited_get_log_entries(from, 6).await.unwrap();
         assert_eq!(read.len(), expected, "from {from}");
     }
-    let all: Vec<_> = reader.entries_stream(0..6).await.collect().await;
-    assert_eq!(all.len(), 6, "what is applied is read to its end, in pieces");
+    let all = reader.try_get_log_entries(0..6).await.unwrap();
+    assert_eq!(all.len(), 6, "a range is read to its end, in pieces");
+    assert!(!all.iter().any(is_placeholder));
+    let to_apply: Vec<_> = reader.entries_stream(0..6).await.try_collect().await.unwrap();
+    assert_eq!(to_apply.len(), 6);
+    assert!(to_apply.iter().all(is_placeholder), "entries that wait to be applied hold no payload");
 }

@@ -151,7 +151,7 @@ impl Timeouts {
             install_snapshot_timeout: 600_000,
             // In entries; it only decides when a blocking `add_learner` returns.
             replication_lag_threshold: 1_000,
-            backoff: "50ms 100ms ...1s".to_owned(),
+            backoff: Some("50ms 100ms ...1s".to_owned()),
             // A copy of the control group on a disk that was turned back is sent its log again; other copies are
             // built anew. openraft ignores a permission that comes after the first conflict.
             allow_log_reversion: Some(database == DatabaseId::CONTROL),

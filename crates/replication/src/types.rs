@@ -60,7 +60,9 @@ impl<R: AsyncRuntime> openraft::RaftTypeConfig for Types<R> {
     type Term = u64;
     type LeaderId = LeaderId<u64, u64>;
     type Vote = RaftVote;
-    type Payload = EntryPayload<Payload, u64, Member>;
+    type Membership = RaftMembership;
+    type MembershipEdit = openraft::ChangeMembers<u64, Member>;
+    type Payload = RaftPayload;
     type Entry = RaftEntry;
     type AsyncRuntime = R;
     type Responder<T>
@@ -128,11 +130,11 @@ impl Member {
 pub(crate) type CommittedLeaderId = <LeaderId<u64, u64> as RaftLeaderId>::Committed;
 pub(crate) type RaftLogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type RaftVote = openraft::impls::Vote<LeaderId<u64, u64>>;
-pub(crate) type RaftPayload = EntryPayload<Payload, u64, Member>;
+pub(crate) type RaftPayload = EntryPayload<Payload, RaftMembership>;
 pub(crate) type RaftEntry = openraft::impls::Entry<CommittedLeaderId, RaftPayload>;
 pub(crate) type RaftMembership = openraft::Membership<u64, Member>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Member>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Member>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, RaftMembership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, RaftMembership>;
 
 /// Raft's position of ours.
 pub(crate) fn raft_log_id(at: LogId) -> RaftLogId {

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use dag_api::peer::v1 as pb;
 use dag_types::LogId;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AsyncRuntime, EntryPayload};
 use thiserror::Error;
@@ -132,16 +132,6 @@ pub(crate) fn vote_from_wire(vote: Option<&pb::Vote>) -> Result<RaftVote, WireEr
     Ok(raft_vote(vote.term, vote.replica, vote.committed))
 }
 
-/// The commit position that a leader with this vote may tell.
-///
-/// openraft checks that a stream's leader is current, and then reads the commit position. If its thread pauses
-/// between the two while the copy is elected again, an old stream carries the new term's position with an entry
-/// that was replaced, and the follower would apply that entry. Such a position is always of a later term than the
-/// request. Both ends drop it, because the other end may run an older release.
-fn commit_known_to(vote: &RaftVote, commit: Option<RaftLogId>) -> Option<RaftLogId> {
-    commit.filter(|commit| commit.leader_id.term <= vote.leader_id().term)
-}
-
 /// An append request; session, seq and group are filled in by the session.
 pub(crate) fn append_to_wire<R: AsyncRuntime>(
     request: &AppendEntriesRequest<Types<R>>,
@@ -153,7 +143,7 @@ pub(crate) fn append_to_wire<R: AsyncRuntime>(
         group: None,
         vote: Some(vote_to_wire(&request.vote)),
         prev: ids_to_wire(request.prev_log_id.as_ref()),
-        leader_commit: ids_to_wire(commit_known_to(&request.vote, request.leader_commit).as_ref()),
+        leader_commit: ids_to_wire(request.leader_commit.as_ref()),
         entries: request.entries.iter().map(|entry| entry_to_wire(entry, checksums)).collect(),
     }
 }
@@ -161,11 +151,10 @@ pub(crate) fn append_to_wire<R: AsyncRuntime>(
 pub(crate) fn append_from_wire<R: AsyncRuntime>(
     call: pb::AppendCall,
 ) -> Result<AppendEntriesRequest<Types<R>>, WireError> {
-    let vote = vote_from_wire(call.vote.as_ref())?;
     Ok(AppendEntriesRequest {
-        vote,
+        vote: vote_from_wire(call.vote.as_ref())?,
         prev_log_id: ids_from_wire(call.prev.as_ref()),
-        leader_commit: commit_known_to(&vote, ids_from_wire(call.leader_commit.as_ref())),
+        leader_commit: ids_from_wire(call.leader_commit.as_ref()),
         entries: call.entries.into_iter().map(entry_from_wire).collect::<Result<_, _>>()?,
     })
 }
@@ -192,14 +181,12 @@ pub(crate) fn heartbeat_from_wire<R: AsyncRuntime>(
     })
 }
 
-pub(crate) fn result_to_wire<R: AsyncRuntime>(
-    result: &StreamAppendResult<Types<R>>,
-) -> pb::AppendResult {
+pub(crate) fn result_to_wire<R: AsyncRuntime>(result: &AppendResult<Types<R>>) -> pb::AppendResult {
     use pb::append_result::Result as Wire;
     let result = match result {
         Ok(last) => Wire::Matched(pb::Matched { last: ids_to_wire(last.as_ref()) }),
-        Err(StreamAppendError::Conflict(at)) => Wire::Conflict(id_to_wire(at)),
-        Err(StreamAppendError::HigherVote(vote)) => Wire::HigherVote(vote_to_wire(vote)),
+        Err(AppendError::Conflict { log_id, hint: _ }) => Wire::Conflict(id_to_wire(log_id)),
+        Err(AppendError::HigherVote(vote)) => Wire::HigherVote(vote_to_wire(vote)),
     };
     pb::AppendResult { result: Some(result) }
 }
@@ -207,12 +194,12 @@ pub(crate) fn result_to_wire<R: AsyncRuntime>(
 /// An answer to an append or a heartbeat: what Raft said, or that the group refused the frame.
 pub(crate) fn result_from_wire<R: AsyncRuntime>(
     result: pb::AppendResult,
-) -> Result<StreamAppendResult<Types<R>>, Refusal> {
+) -> Result<AppendResult<Types<R>>, Refusal> {
     use pb::append_result::Result as Wire;
     Ok(match result.result.ok_or(WireError::Missing("append result"))? {
         Wire::Matched(matched) => Ok(ids_from_wire(matched.last.as_ref())),
-        Wire::Conflict(at) => Err(StreamAppendError::Conflict(id_from_wire(&at))),
-        Wire::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_wire(Some(&vote))?)),
+        Wire::Conflict(at) => Err(AppendError::Conflict { log_id: id_from_wire(&at), hint: None }),
+        Wire::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(Some(&vote))?)),
         Wire::Refused(refusal) => return Err(Refusal::from_wire(&refusal)),
     })
 }
@@ -221,17 +208,26 @@ pub(crate) fn vote_call_to_wire<R: AsyncRuntime>(request: &VoteRequest<Types<R>>
     pb::VoteCall {
         vote: Some(vote_to_wire(&request.vote)),
         last: ids_to_wire(request.last_log_id.as_ref()),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// Reads a vote request for a voter whose own vote is `own`.
+///
+/// The target of a transfer campaigns in the term after that of the leader that chose it, and a term has one leader.
+/// The flag therefore identifies the authorising vote to each voter that holds it.
 pub(crate) fn vote_call_from_wire<R: AsyncRuntime>(
     call: &pb::VoteCall,
+    own: Option<RaftVote>,
 ) -> Result<VoteRequest<Types<R>>, WireError> {
+    let vote = vote_from_wire(call.vote.as_ref())?;
+    let term_before = vote.leader_id().term.checked_sub(1);
+    let is_authorising =
+        |own: &RaftVote| own.is_committed() && Some(own.leader_id().term) == term_before;
     Ok(VoteRequest {
-        vote: vote_from_wire(call.vote.as_ref())?,
+        vote,
         last_log_id: ids_from_wire(call.last.as_ref()),
-        leadership_transfer: call.leadership_transfer,
+        leadership_transfer_from: own.filter(|own| call.leadership_transfer && is_authorising(own)),
     })
 }
 
@@ -335,21 +331,18 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_of_a_later_term_does_not_travel_with_an_old_leaders_entry() {
-        for (term, is_kept) in [(2, true), (3, true), (4, false)] {
-            let commit = raft_log_id(LogId { term, index: 7 });
-            let request = AppendEntriesRequest::<Types<openraft::impls::TokioRuntime>> {
-                vote: raft_vote(3, 101, true),
-                prev_log_id: Some(raft_log_id(LogId { term: 2, index: 6 })),
-                leader_commit: Some(commit),
-                entries: vec![entry()],
-            };
-            let sent = append_to_wire(&request, &Checksums::default());
-            assert_eq!(sent.leader_commit.is_some(), is_kept, "sent, term {term}");
-            let unchecked = pb::AppendCall { leader_commit: Some(id_to_wire(&commit)), ..sent };
-            let received = append_from_wire::<openraft::impls::TokioRuntime>(unchecked).unwrap();
-            assert_eq!(received.leader_commit, is_kept.then_some(commit), "received, term {term}");
-            assert_eq!(received.entries.len(), 1);
+    fn a_transfer_is_authorised_only_by_the_leader_of_the_term_before() {
+        let authority = |leadership_transfer, own| {
+            let vote = Some(pb::Vote { term: 4, replica: 102, committed: false });
+            let call = pb::VoteCall { vote, last: None, leadership_transfer };
+            let request = vote_call_from_wire::<openraft::impls::TokioRuntime>(&call, Some(own));
+            request.unwrap().leadership_transfer_from
+        };
+        let leader = raft_vote(3, 101, true);
+        assert_eq!(authority(true, leader), Some(leader));
+        assert_eq!(authority(false, leader), None);
+        for other in [raft_vote(2, 101, true), raft_vote(3, 103, false), raft_vote(4, 103, true)] {
+            assert_eq!(authority(true, other), None, "{other}");
         }
     }
 

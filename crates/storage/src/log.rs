@@ -426,6 +426,11 @@ impl CopyLog {
         self.shared.memory().position(index).map(|(id, _)| id)
     }
 
+    /// The kind of an entry that is in the log.
+    pub fn kind_at(&self, index: u64) -> Option<u8> {
+        self.shared.memory().index.get(index).map(|slot| slot.kind)
+    }
+
     /// The chain at an entry that is in the log, at the last one, or at the purge point.
     pub fn chain_at(&self, index: u64) -> Option<Chain> {
         self.shared.memory().position(index).map(|(_, chain)| chain)

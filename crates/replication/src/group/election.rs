@@ -7,11 +7,12 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use dag_api::peer::v1 as pb;
 use dag_types::{DatabaseId, Generation, LogId, NodeId, ReplicaId};
 use futures::future::OptionFuture;
 use openraft::AsyncRuntime;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{TransferLeaderRequest, VoteResponse};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -20,6 +21,7 @@ use crate::clock::TIMER_SLACK;
 use crate::event::{Event, Role};
 use crate::peer::Refusal;
 use crate::types::{Types, log_id, raft_log_id};
+use crate::wire;
 
 /// Campaigns for mailbox databases that a node works on at a time.
 const SLOTS: usize = 16;
@@ -179,11 +181,12 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     pub(crate) async fn answer_vote(
         &self,
         from: NodeId,
-        request: VoteRequest<Types<R>>,
+        call: &pb::VoteCall,
         is_pre_vote: bool,
     ) -> Result<VoteResponse<Types<R>>, Refusal> {
+        let request = wire::vote_call_from_wire(call, self.vote())?;
         // A transfer is authorised by the leader whose lease the quarantine protects.
-        if self.in_vote_quarantine() && !request.leadership_transfer {
+        if self.in_vote_quarantine() && !call.leadership_transfer {
             return Err(Refusal::VoteQuarantine);
         }
         // Raft rejects a log that is shorter than this copy's own, and then campaigns with that.
@@ -196,7 +199,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let promised = link.standing().promised(link.now());
         let is_bound = self.leading().is_some()
             || promised.is_some_and(|node| node != from && node != self.inner.node);
-        let answer = match self.vote().filter(|_| is_bound && !request.leadership_transfer) {
+        let answer = match self.vote().filter(|_| is_bound && !call.leadership_transfer) {
             Some(vote) => {
                 link.standing().challenge(link.now());
                 VoteResponse::new(vote, self.last().map(raft_log_id), false)

@@ -1,8 +1,7 @@
-//! Sends and answers heartbeats without waking Raft.
+//! Sends the heartbeats of a group, and answers those of an idle group without waking Raft.
 //!
-//! openraft discards a response that takes longer than its heartbeat interval, and holds its own response until all
-//! accepted entries are durable. The heartbeats here are the same messages without those two rules. Raft sees one only
-//! if it has something to learn from it. Entries are acknowledged only on the append stream.
+//! openraft discards a response that takes longer than its heartbeat interval. The heartbeats here are the same
+//! messages without that rule. Entries are acknowledged only on the append stream.
 
 use std::sync::atomic::Ordering;
 
@@ -11,7 +10,7 @@ use dag_api::peer::v1::append_result::Result as AppendResult;
 use dag_types::NodeId;
 use dag_types::heartbeat::FollowerLog;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use openraft::{AsyncRuntime, RaftMetrics, ServerState};
 use tokio::time::Instant;
 
@@ -77,7 +76,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
     }
 
-    /// Answers a heartbeat from the log alone. None if Raft has to answer it.
+    /// Answers a heartbeat from a log that is at rest. None if Raft has to answer it.
     pub(crate) fn confirm_leader(
         &self,
         from: NodeId,
@@ -91,7 +90,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
         let acknowledged = request.prev_log_id.as_ref().map(log_id);
         let entry = acknowledged.and_then(|at| log.id_at(at.index));
-        let own = FollowerLog { vote: self.vote(), entry, durable: log.bounds().durable };
+        let bounds = log.bounds();
+        let own =
+            FollowerLog { vote: self.vote(), entry, is_durable: bounds.durable == bounds.last };
         if !own.confirms(&request.vote, acknowledged) {
             return None;
         }
@@ -120,15 +121,15 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         // The leader sends no more heartbeats while several of them wait for this copy's disk.
         self.hear(from, &vote);
         Ok(match answer.and_then(Result::ok).ok_or_else(|| self.why_stopped())? {
-            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
+            Ok(_) => {
                 self.release(heartbeat.released);
                 AppendResult::Matched(pb::Matched { last: heartbeat.prev })
             }
             // Only a position can conflict.
-            AppendEntriesResponse::Conflict => {
+            Err(AppendError::Conflict { .. }) => {
                 AppendResult::Conflict(heartbeat.prev.unwrap_or_default())
             }
-            AppendEntriesResponse::HigherVote(vote) => {
+            Err(AppendError::HigherVote(vote)) => {
                 AppendResult::HigherVote(wire::vote_to_wire(&vote))
             }
         })

@@ -35,7 +35,7 @@ pub enum MembersError {
     },
     /// The deadline passed, or leadership was lost, while the change was under way. The membership
     /// in the status says what became of it; a change that is half made is completed by the next
-    /// leader's next change.
+    /// leader's next change of voters.
     #[error("the outcome of the change is unknown: {why}")]
     OutcomeUnknown {
         /// What happened.
@@ -125,7 +125,14 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         deadline: Instant,
     ) -> Result<(), MembersError> {
         let instance = self.instance().ok_or_else(|| self.not_active())?;
-        self.ensure_may_append(self.role().1).map_err(|_| self.not_active())?;
+        let term = self.leading().ok_or_else(|| self.not_active())?;
+        // openraft rejects a change until the first entry of the leader's term is committed.
+        let mut state = self.inner.copy.watch();
+        let committed = state.wait_for(|seen| seen.applied.is_some_and(|at| at.term >= term));
+        if tokio::time::timeout_at(deadline, committed).await.is_err() {
+            return Err(self.not_active().into());
+        }
+        self.ensure_may_append(term).map_err(|_| self.not_active())?;
         let change = instance.raft.change_membership(change, retain);
         match tokio::time::timeout_at(deadline, change).await {
             Err(_) => Err(MembersError::OutcomeUnknown { why: "the deadline passed" }),

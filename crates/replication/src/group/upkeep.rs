@@ -72,33 +72,50 @@ pub(super) async fn run<R: AsyncRuntime>(group: RaftGroup<R>) {
 ///
 /// The receiver is kept from one look to the next: it remembers what it has seen, and a fresh one
 /// would find something new at once and for ever.
-struct Watched<R: AsyncRuntime>(Option<(Arc<Instance<R>>, ServerMetrics<R>)>);
+struct Watched<R: AsyncRuntime>(Option<Watch<R>>);
+
+struct Watch<R: AsyncRuntime> {
+    instance: Arc<Instance<R>>,
+    metrics: ServerMetrics<R>,
+    seen: RaftServerMetrics<Types<R>>,
+}
 
 type ServerMetrics<R> = WatchReceiverOf<Types<R>, RaftServerMetrics<Types<R>>>;
+
+/// The metrics without the time of the leader's last request, which changes with every entry.
+fn role_and_members<R: AsyncRuntime>(metrics: &ServerMetrics<R>) -> RaftServerMetrics<Types<R>> {
+    let mut metrics = metrics.borrow_watched().clone();
+    metrics.last_leader_contact = None;
+    metrics
+}
 
 impl<R: AsyncRuntime> Watched<R> {
     /// Turns to the instance that runs now.
     fn follow(&mut self, group: &RaftGroup<R>) {
         let runs = group.instance();
         let same = match (&self.0, &runs) {
-            (Some((watched, _)), Some(runs)) => Arc::ptr_eq(watched, runs),
+            (Some(watch), Some(runs)) => Arc::ptr_eq(&watch.instance, runs),
             (None, None) => true,
             _ => false,
         };
         if !same {
             self.0 = runs.map(|instance| {
                 let metrics = instance.raft.server_metrics();
-                (instance, metrics)
+                Watch { instance, seen: role_and_members(&metrics), metrics }
             });
         }
     }
 
     /// Resolves when role, term or members changed. Cancel-safe.
     async fn changed(&mut self, group: &RaftGroup<R>) {
-        if let Some((_, metrics)) = &mut self.0
-            && metrics.changed().await.is_ok()
-        {
-            return;
+        if let Some(Watch { metrics, seen, .. }) = &mut self.0 {
+            while metrics.changed().await.is_ok() {
+                let latest = role_and_members(metrics);
+                if latest != *seen {
+                    *seen = latest;
+                    return;
+                }
+            }
         }
         // There is no instance, or it ended by itself: a fault, which is noted once.
         group.note_fatal();

@@ -199,7 +199,7 @@ async fn vote<R: AsyncRuntime>(
     call: &pb::VoteCall,
     pre_vote: bool,
 ) -> Result<Answer, Refusal> {
-    let answer = group.answer_vote(from, wire::vote_call_from_wire(call)?, pre_vote).await?;
+    let answer = group.answer_vote(from, call, pre_vote).await?;
     Ok(Answer::Vote(wire::vote_answer_to_wire(&answer)))
 }
 

@@ -59,20 +59,20 @@ pub(crate) struct WitnessSender<R: AsyncRuntime> {
 }
 
 impl<R: AsyncRuntime> WitnessSender<R> {
-    /// Replaces the bodies of a request, as soon as that is allowed or needed.
+    /// Replaces the bodies of a request, as soon as that is allowed or needed. None if the leader is deposed first.
     pub async fn abridge(
         &self,
         mut request: AppendEntriesRequest<Types<R>>,
-    ) -> AppendEntriesRequest<Types<R>> {
+    ) -> Option<AppendEntriesRequest<Types<R>>> {
         let mut key = None;
         for entry in &mut request.entries {
             let EntryPayload::Normal(Payload(payload)) = &mut entry.payload else { continue };
             let at = log_id(&entry.log_id);
             *payload = loop {
-                // A deposed leader may know of another entry that is committed there.
                 let log = self.copy.store().log();
-                let is_committed = log.committed().is_some_and(|last| at.index <= last.index)
-                    && log.vote().is_some_and(|vote| vote.term == request.vote.leader_id().term);
+                let is_committed = log.committed().is_some_and(|last| at.index <= last.index);
+                // Checked second, because a deposed leader may know of another entry that is committed there.
+                log.vote().filter(|vote| vote.term == request.vote.leader_id().term)?;
                 if !is_committed && key.is_none() && self.needs_bodies() {
                     key = self.copy.seal_key();
                 }
@@ -86,7 +86,7 @@ impl<R: AsyncRuntime> WitnessSender<R> {
                 }
             };
         }
-        request
+        Some(request)
     }
 
     fn needs_bodies(&self) -> bool {

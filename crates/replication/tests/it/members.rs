@@ -79,3 +79,24 @@ async fn members_are_changed_by_the_leader_only() {
     assert!(matches!(refused, Err(MembersError::Refused { .. })), "{refused:?}");
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_waits_until_a_new_leader_has_committed_its_first_entry() {
+    let cluster = Cluster::with_database(3, 3, Ground::Simulated).await;
+    cluster.put("key", b"1").await;
+    let voters = BTreeSet::from([1, 2, 3].map(replica));
+    for _ in 0..10 {
+        let old = cluster.active(DB).await;
+        let new = cluster.group(old % 3 + 1, DB);
+        let change = async {
+            while new.status().role != Role::Leader {
+                tokio::task::yield_now().await;
+            }
+            new.change_voters(&voters, patience()).await
+        };
+        let old = cluster.group(old, DB);
+        let (moved, changed) = tokio::join!(old.transfer(new.replica(), patience()), change);
+        assert_eq!((moved, changed), (Ok(()), Ok(())));
+    }
+    cluster.stop().await;
+}

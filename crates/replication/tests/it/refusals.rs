@@ -172,6 +172,56 @@ async fn appends_of_another_group_generation_or_replica_are_refused() {
     cluster.stop().await;
 }
 
+/// Sends one request in a session of its own, and waits until the follower has accepted it.
+async fn accept(pipe: &mut Pipe, call: pb::AppendCall) {
+    let session = call.session;
+    let appends = pb::Appends { calls: vec![call], ended: vec![] };
+    pipe.sender.send(frame(Frame::Appends(appends))).await.expect("sent");
+    let ack = loop {
+        let Some(Frame::Acks(acks)) = next(pipe).await else { panic!("no ack") };
+        if let Some(ack) = acks.acks.into_iter().find(|ack| ack.session == session) {
+            break ack.result.and_then(|result| result.result);
+        }
+    };
+    assert!(matches!(ack, Some(pb::append_result::Result::Matched(_))), "{ack:?}");
+}
+
+fn blank_entry(at: pb::LogId) -> pb::Entry {
+    let header = [&at.term.to_le_bytes()[..], &at.index.to_le_bytes(), &0_u32.to_le_bytes()];
+    let crc = crc32fast::hash(&header.concat());
+    pb::Entry { term: at.term, index: at.index, crc, ..Default::default() }
+}
+
+/// A leader's old stream brings an entry that was replaced, together with the commit position of its later term.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_of_a_later_term_does_not_apply_an_old_leaders_entry() {
+    let mut cluster = Cluster::with_database(3, 3, Ground::Simulated).await;
+    cluster.put("key", b"1").await;
+    cluster.has(1, "key", b"1").await;
+    cluster.kill(2).await;
+    cluster.kill(3).await;
+    cluster.group(1, DB).demote().await.expect("a follower");
+    let last = cluster.status(1).last.expect("a log");
+    let replaced = pb::LogId { term: last.term + 10, index: last.index + 1 };
+    let committed = pb::LogId { term: last.term + 11, ..replaced };
+    let (mut pipe, _) = open(&cluster, hello(pb::StreamKind::Append)).await;
+    for (session, entry) in [(1, replaced), (2, committed)] {
+        let call = pb::AppendCall {
+            vote: Some(pb::Vote { term: entry.term, replica: replica(2).0, committed: true }),
+            prev: Some(pb::LogId { term: last.term, index: last.index }),
+            leader_commit: Some(committed),
+            ..append(session, 0, group(), vec![blank_entry(entry)])
+        };
+        accept(&mut pipe, call).await;
+        let known = cluster.status(1).committed;
+        assert_ne!(known.map(|at| at.term), Some(replaced.term));
+    }
+    let is_applied = || cluster.status(1).applied.is_some_and(|at| at.term == committed.term);
+    until("the entry of the later term is applied", is_applied).await;
+    assert_eq!(cluster.status(1).failed, None);
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_an_older_lineage_hears_nothing_until_it_adopts_the_newer() {
     let cluster = Cluster::with_database(3, 3, Ground::Simulated).await;

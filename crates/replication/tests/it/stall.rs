@@ -111,7 +111,8 @@ async fn a_held_leader_holds_up_no_other_group() {
     cluster.stop().await;
 }
 
-/// Both followers have accepted an entry that their disks cannot sync. Reads need only their heartbeats.
+/// Both followers have accepted an entry that their disks cannot sync. Reads need only their heartbeats, which
+/// Raft itself answers while entries are pending.
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_disks_of_followers_delay_no_read() {
     let mut cluster = Cluster::new(3, Ground::Simulated, crate::cluster::options()).await;

@@ -21,6 +21,7 @@ pub(super) struct Slot {
     pub(super) bytes: u32,
     /// Bytes of its record, once it is written.
     pub(super) record_bytes: u32,
+    pub(super) kind: u8,
 }
 
 /// The memory that a log needs for each entry that it keeps.
@@ -161,6 +162,7 @@ mod tests {
     #[test]
     fn a_round_counts_for_each_of_its_commands() {
         let slot = Slot {
+            kind: 0,
             term: 1,
             chain: Chain::START,
             segment: 0,

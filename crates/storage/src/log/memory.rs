@@ -73,6 +73,7 @@ impl Memory {
             session: 0,
             offset: 0,
             record_bytes: 0,
+            kind: entry.kind,
             bytes: u32::try_from(entry.payload.len()).expect("an entry under 4 GiB"),
         };
         self.index.push(slot, envelope::weight(&entry.payload));

@@ -321,6 +321,7 @@ impl Replay {
             offset: u32::try_from(position).expect("a segment under 4 GiB"),
             bytes: u32::try_from(bytes).expect("an entry under 4 GiB"),
             record_bytes: entry_record_bytes(bytes, bodies) as u32,
+            kind: entry.kind,
         };
         self.index.push(slot, envelope::weight(entry.payload));
         self.summary.last = Some((entry.id, entry.chain));
