@@ -310,7 +310,7 @@ impl Shared {
     }
 
     async fn learn_chain(&self, attempt: Attempt, subject: Subject) {
-        // The mailbox may not exist. Every node locates the directory's probe, except those of the first releases.
+        // The mailbox may not exist. Every node can locate the directory's probe.
         let probe = Subject::MailboxId(probe::mailbox(DatabaseId::DIRECTORY).to_string());
         for subject in [subject, probe] {
             let question = LocateMailboxRequest { mailbox: Some(subject), authoritative: false };

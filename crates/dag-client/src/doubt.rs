@@ -61,7 +61,7 @@ impl Shared {
         lineages.into_iter().flatten().all(|now| self.lineage.judge(now) == Standing::Newest)
     }
 
-    /// The rejections of earlier releases carry no lineage, so the node is asked afterwards. It can only have advanced since.
+    /// Asks a node for its lineage, which can only have advanced since its last response.
     async fn lineage_of(&self, node: &Node, subject: Subject) -> Option<Lineage> {
         let request = LocateMailboxRequest { mailbox: Some(subject), authoritative: false };
         let mut service = service(node);

@@ -47,6 +47,9 @@ pub enum Error {
 fn foreign(endpoint: &str, status: &Status) -> String {
     match Trouble::of(status) {
         Some(trouble) => format!("{endpoint}: {trouble}"),
+        None if status.code() == Code::Unimplemented => {
+            format!("{endpoint} does not support this call; upgrade the node, or check the port")
+        }
         None => format!("{endpoint} returned {}: {}", status.code(), status.message()),
     }
 }
@@ -60,7 +63,7 @@ impl Error {
         }
     }
 
-    /// Whether the node is of an earlier release, which does not have the call.
+    /// Whether the node does not have the call, and has to be upgraded.
     pub fn is_unimplemented(&self) -> bool {
         matches!(self, Self::Foreign { status, .. } if status.code() == Code::Unimplemented)
     }

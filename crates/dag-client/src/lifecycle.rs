@@ -51,8 +51,7 @@ changes! {
 }
 
 impl Client {
-    /// Runs the checks of a change to the mailbox `name`, and changes nothing. Fails as the change would. A node of an
-    /// earlier release responds with the gRPC status `UNIMPLEMENTED`.
+    /// Runs the checks of a change to the mailbox `name`, and changes nothing. Fails as the change would.
     pub async fn plan_mailbox_change(
         &self,
         name: &str,

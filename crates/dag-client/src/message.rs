@@ -148,7 +148,7 @@ impl Client {
     }
 
     /// Like [`Self::append_batch`], for more than fits into one frame. The response describes the first message, and
-    /// the others have the following UIDs. A node before version 0.3 causes [`Reason::TooLarge`].
+    /// the others have the following UIDs.
     pub async fn append_several(
         &self,
         name: impl Into<MailboxName>,
@@ -170,20 +170,7 @@ impl Client {
             };
             append_once(attempt, header, append.content.clone())
         };
-        // Such a node ignores the parts, and misses the folder of a single message.
-        let is_from_old_node = |problem: &Problem| {
-            problem.reason == Reason::InvalidRequest
-                && problem.facts.check.as_deref() == Some("folder_id")
-                && !append.parts.folder_id.is_empty()
-        };
-        match self.upload(&name.into(), size, call).await {
-            Err(Error::Failed(problem)) if is_from_old_node(&problem) => {
-                let text = "before version 0.3, a node appends at most 1 MiB of messages together";
-                let limit = limits::SINGLE_FRAME_BYTES_MAX as u64;
-                Err(Problem::new(Reason::TooLarge, text).limit(size as u64, limit).into())
-            }
-            result => result,
-        }
+        self.upload(&name.into(), size, call).await
     }
 
     /// One page of a folder, ascending by UID; an empty token asks for the first.

@@ -129,7 +129,7 @@ reads! {
     list_folders => list_folders(ListFoldersRequest) -> ListFoldersResponse;
     /// Subscribed names that are no folders.
     subscriptions => list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse;
-    /// A page of what an export saves besides the messages. See [`Error::is_unimplemented`].
+    /// A page of what an export saves besides the messages.
     read_manifest => read_manifest(ReadManifestRequest) -> ReadManifestResponse;
     /// Who may do what with a folder.
     folder_rights => get_folder_rights(GetFolderRightsRequest) -> GetFolderRightsResponse;
@@ -143,11 +143,11 @@ reads! {
     fetch_messages => fetch_messages(FetchMessagesRequest) -> FetchMessagesResponse;
     /// A page of UIDs whose messages meet a condition.
     query => query_messages(QueryMessagesRequest) -> QueryMessagesResponse;
-    /// A page of flags, dates, sizes and header fields, in columns. See [`Error::is_unimplemented`].
+    /// A page of flags, dates, sizes and header fields, in columns.
     scan_messages => scan_messages(ScanMessagesRequest) -> ScanMessagesResponse;
-    /// The UIDs of messages in the order of some keys. See [`Error::is_unimplemented`].
+    /// The UIDs of messages in the order of some keys.
     sort_messages => sort_messages(SortMessagesRequest) -> SortMessagesResponse;
-    /// The UIDs of messages as threads. See [`Error::is_unimplemented`].
+    /// The UIDs of messages as threads.
     thread_messages => thread_messages(ThreadMessagesRequest) -> ThreadMessagesResponse;
     /// A page of what is different since a MODSEQ.
     changes => get_changes(GetChangesRequest) -> GetChangesResponse;

@@ -51,13 +51,6 @@ pub struct Matches {
     pub damaged: Ranges,
 }
 
-/// The complete state of a folder that is being selected.
-pub struct Opened {
-    pub state: api::SyncFolderResponse,
-    /// False with an older node, which does not report the first unseen message.
-    pub has_first_unseen: bool,
-}
-
 impl Account<'_> {
     /// Every read from now on reflects everything that has been acknowledged until now.
     pub fn require_barrier(&mut self) {
@@ -97,16 +90,16 @@ impl Account<'_> {
     pub async fn read_size_limit(&mut self) {
         let request = api::GetMailboxRequest { mailbox: None, read: self.read.clone() };
         let response = self.own().client.get_mailbox(self.home.mailbox, request).await;
-        self.known_size_limit = response.ok().and_then(|it| it.mailbox).map(|mailbox| {
-            // An older node does not report its own limit.
-            let own = mailbox.settings.unwrap_or_default().append_limit_bytes;
-            let limits = [mailbox.message_bytes_max, own].into_iter().filter(|limit| *limit > 0);
-            limits.fold(MESSAGE_BYTES_MAX, u64::min)
-        });
+        self.known_size_limit =
+            response.ok().and_then(|it| it.mailbox).map(|it| it.message_bytes_max);
     }
 
     /// The folder at a path, if there is one.
-    pub async fn open_folder(&self, path: &str, with_first_unseen: bool) -> Result<Option<Opened>> {
+    pub async fn open_folder(
+        &self,
+        path: &str,
+        with_first_unseen: bool,
+    ) -> Result<Option<api::SyncFolderResponse>> {
         if path.is_empty() {
             return Ok(None);
         }
@@ -119,17 +112,9 @@ impl Account<'_> {
         match self.client.sync_folder(self.place.mailbox, request).await {
             Ok(state) => {
                 let is_named = folders::composed(&state.path) == folders::composed(path);
-                Ok(is_named.then_some(Opened { state, has_first_unseen: true }))
+                Ok(is_named.then_some(state))
             }
             Err(error) if reason(&error) == Some(Reason::FolderNotFound) => Ok(None),
-            // Nodes before version 0.3 need the folder's id.
-            Err(error) if reason(&error) == Some(Reason::InvalidRequest) => {
-                let along = self.folders_along(path).await?;
-                let Some((path, folder)) = folders::find(&along, path) else { return Ok(None) };
-                let state = self.sync(folder, 0).await?;
-                let state = api::SyncFolderResponse { path: path.clone(), ..state };
-                Ok(Some(Opened { state, has_first_unseen: false }))
-            }
             Err(error) => Err(Error::of_read(error)),
         }
     }
@@ -175,23 +160,6 @@ impl Account<'_> {
                 return Ok(all);
             }
         }
-    }
-
-    /// The unseen messages among those that one call examines, which start after this UID.
-    pub async fn some_unseen(&self, folder: &Folder, after_uid: u32) -> Result<Ranges> {
-        let seen = api::Query { condition: Some(Condition::Flags(api::SystemFlag::Seen as u32)) };
-        let request = api::QueryMessagesRequest {
-            folder_id: folder.folder_id.clone(),
-            expected_uid_validity: folder.uid_validity,
-            query: Some(api::Query {
-                condition: Some(Condition::NoneOf(api::Queries { queries: vec![seen] })),
-            }),
-            after_uid,
-            read: self.read.clone(),
-            ..Default::default()
-        };
-        let page = self.client.query(self.place.mailbox, request).await.map_err(Error::of_read)?;
-        Ok(ranges(&page.uids))
     }
 }
 

@@ -204,7 +204,7 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
     inventory.setting("patience_seconds", patience_seconds.as_secs_f64());
     inventory.setting("insecure", insecure);
     inventory.setting("drift.interval", interval);
-    // A gateway of an earlier release does not have the later listeners in its default.
+    // These listeners count only if they are configured, as in the inventories of release 0.4.
     let is_later = |it| matches!(it, Service::Pop3 | Service::Pop3s | Service::Managesieve);
     let matters =
         |it: &&Service| !is_later(**it) || settings.listen.services().any(|(set, _)| set == **it);

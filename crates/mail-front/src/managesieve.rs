@@ -66,12 +66,6 @@ impl From<dag_client::Error> for No {
                 no("QUOTA/MAXSCRIPTS", "there are too many scripts")
             }
             (Reason::LimitExceeded, _) => no("QUOTA", "the scripts are too large"),
-            (Reason::CheckFailed, _) => {
-                no("TRYLATER", "filters are not available until the mail store is upgraded")
-            }
-            _ if error.is_unimplemented() => {
-                no("TRYLATER", "filters are not available until the mail store is upgraded")
-            }
             _ => account::Error::of_read(error).into(),
         }
     }

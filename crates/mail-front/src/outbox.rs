@@ -86,7 +86,7 @@ impl Sender {
                 error = format!("{error:#}"),
                 "cannot claim from the outbox"
             );
-            let is_lasting = matches!(code, Some(Code::Unimplemented | Code::PermissionDenied));
+            let is_lasting = code == Some(Code::PermissionDenied);
             sleep(if is_lasting { LONG_PAUSE } else { PAUSE }).await;
         }
     }

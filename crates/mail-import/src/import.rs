@@ -279,7 +279,6 @@ impl<'a> Work<'a> {
         loop {
             let page =
                 client.recoverable_items(address, request.clone()).await.map_err(unreadable)?;
-            // An older node does not tell the content.
             let mut contents = page.items.iter().filter_map(|item| content(&item.blake3));
             contents.try_for_each(|content| self.known.had(content))?;
             if page.next_page_token.is_empty() {

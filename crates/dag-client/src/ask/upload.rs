@@ -12,7 +12,6 @@ use dag_api::mailbox::v1::locate_folder_request::Folder;
 use dag_api::mailbox::v1::{CommitToken, LocateFolderRequest, LocateMailboxRequest};
 use dag_api::{Problem, convert};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
-use tonic::Code;
 
 use super::{Answer, Attempt, Question, Shared, service};
 use crate::nodes::Node;
@@ -187,8 +186,6 @@ impl<'a> Upload<'a> {
                     let is_same = history(read.get_ref().token.as_ref()) == history(token);
                     return is_same.then_some(until);
                 }
-                // The oldest nodes lack this call. They could not take a message over a slow link otherwise.
-                Ok(Err(status)) if status.code() == Code::Unimplemented => return Some(until),
                 _ => sleep(self.shared.options.pause_max).await,
             }
         }

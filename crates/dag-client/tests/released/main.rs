@@ -3,11 +3,9 @@
 //! If this stops compiling, change the library and not these files. In particular, give a new cause of an error an
 //! existing `Reason` with a new `check`.
 
-// The examples as they were released. Releases 0.2 and 0.3 have the same one.
+// The example as it was released.
 #[allow(dead_code)]
-mod front_end_0_1;
-#[allow(dead_code)]
-mod front_end_0_3;
+mod front_end_0_4;
 
 use dag_api::Retry;
 use dag_client::tls::Trouble;

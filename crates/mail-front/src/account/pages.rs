@@ -86,8 +86,7 @@ impl<R: PageRequest> Pages<R> {
         }
     }
 
-    /// The next page, or the store's own error.
-    pub async fn next(
+    async fn next(
         &mut self,
         account: &Account<'_>,
     ) -> std::result::Result<Option<R::Page>, dag_client::Error> {
@@ -112,7 +111,7 @@ impl<R: PageRequest> Pages<R> {
 }
 
 impl Account<'_> {
-    pub async fn next_page(&self, pages: &mut Pages) -> Result<Option<api::FetchMessagesResponse>> {
+    pub async fn next_page<R: PageRequest>(&self, pages: &mut Pages<R>) -> Result<Option<R::Page>> {
         pages.next(self).await.map_err(Error::of_read)
     }
 

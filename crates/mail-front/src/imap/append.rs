@@ -146,7 +146,7 @@ pub async fn append_atomically(
         };
         return Ok(client.append(mailbox, message).await?);
     }
-    // Nodes before version 0.3 have only this call.
+    // Only this call accepts a folder's path, and returns the news of the selected folder.
     if content.len() <= SINGLE_FRAME_BYTES_MAX {
         let item = |message: &Message| AppendBatchItem {
             internal_date: internal_date(message),

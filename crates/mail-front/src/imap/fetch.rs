@@ -18,7 +18,7 @@ use super::session::{Selected, Session};
 use super::structure;
 use super::write::{self, Output as _};
 use crate::account::{
-    self, Download, PageRequest as _, Pages, fetch_request, header_fields, ranges, uid_set,
+    Download, PageRequest as _, Pages, fetch_request, header_fields, ranges, uid_set,
 };
 use crate::connection::OUTPUT_BYTES;
 
@@ -133,15 +133,7 @@ impl Session<'_> {
         uids: Ranges,
     ) -> Result<()> {
         let mut pages = Pages::of(request.clone(), self.selected()?.view.spans(&uids));
-        loop {
-            let page = match pages.next(&self.account).await {
-                Ok(Some(page)) => page,
-                Ok(None) => return Ok(()),
-                Err(error) if error.is_unimplemented() => {
-                    return self.fetch_pages(fetch, uids.intersection(pages.left()), false).await;
-                }
-                Err(error) => return Err(account::Error::of_read(error).into()),
-            };
+        while let Some(page) = self.account.next_page(&mut pages).await? {
             pages.prefetch(&self.account, &self.gateway.read_ahead);
             let mut listing = Listing::new(fetch, &request, &page)?;
             if fetch.items.contains(&Item::Flags) {
@@ -158,6 +150,7 @@ impl Session<'_> {
                 self.fetch_pages(fetch, [page.oversized_uid].into_iter().collect(), false).await?;
             }
         }
+        Ok(())
     }
 
     /// Saves the call for news if the folder's MODSEQ in a page shows that there are none.

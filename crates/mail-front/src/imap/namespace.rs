@@ -149,9 +149,9 @@ impl<'a> Session<'a> {
 }
 
 /// Whether a change for an [unresolved](Session::unresolved) folder has to be repeated after a lookup, because a folder
-/// is missing or the node is too old to know paths.
+/// is missing.
 pub fn needs_lookup<T>(result: &Result<T>) -> bool {
-    matches!(result, Err(Failure::No(Code::NonExistent | Code::Cannot, _)))
+    matches!(result, Err(Failure::No(Code::NonExistent, _)))
 }
 
 /// A MAILBOXID (RFC 8474 4), which no other folder that the user sees has.

@@ -1,6 +1,6 @@
 //! Selecting a folder, and telling the client what happens in it.
 
-use dag_client::v1::{Folder, MessageMeta, MessageView, SyncFolderResponse};
+use dag_client::v1::{MessageMeta, MessageView, SyncFolderResponse};
 use imap_state::{LAST, Ranges, Update};
 
 use super::code::Code;
@@ -9,10 +9,7 @@ use super::failure::{Failure, Result};
 use super::namespace::mailbox_id;
 use super::session::{Selected, Session};
 use super::write;
-use crate::account::{Opened, Pages, ranges};
-
-/// Unseen messages are usually among so many of the newest.
-const NEWEST_MESSAGES: usize = 1_000;
+use crate::account::{Pages, ranges};
 
 impl Session<'_> {
     pub async fn select(&mut self, select: Select) -> Result {
@@ -29,7 +26,7 @@ impl Session<'_> {
         let path = self.path(&select.name);
         let location = self.locate(&path).await?;
         let opened = location.account.open_folder(&location.path, !self.is_rev2).await?;
-        let Opened { state, has_first_unseen } =
+        let state =
             opened.ok_or_else(|| Failure::no(Code::NonExistent, "there is no such folder"))?;
         self.account = location.account;
         let folder = state.folder.clone().unwrap_or_default();
@@ -47,10 +44,7 @@ impl Session<'_> {
         let exists = selected.view.update(&update(&state)).unwrap_or(0);
         (self.selected, self.is_current) = (Some(selected), true);
         self.has_condstore |= select.condstore;
-        let first_unseen = match has_first_unseen {
-            true => self.selected()?.view.number(state.first_unseen_uid),
-            false => self.first_unseen(&folder).await?,
-        };
+        let first_unseen = self.selected()?.view.number(state.first_unseen_uid);
         self.follow_keywords(&state).await?;
         self.connection.line(format!("* {exists} EXISTS"));
         self.connection.line(if self.is_rev2 {
@@ -88,24 +82,6 @@ impl Session<'_> {
             self.tell_flags_of(changed, since, &[]).await?;
         }
         Ok(Some(if read_only { Code::ReadOnly } else { Code::ReadWrite }))
-    }
-
-    /// The number of the first unseen message, which only IMAP4rev1 reports (RFC 3501 6.3.1), from a node that does
-    /// not know it. To keep the cost of a SELECT bounded, only the newest and the oldest messages of a large folder are searched.
-    async fn first_unseen(&mut self, folder: &Folder) -> Result<Option<u32>> {
-        if self.is_rev2 || folder.unseen == 0 {
-            return Ok(None);
-        }
-        if folder.unseen == folder.exists {
-            return Ok(Some(1));
-        }
-        let older = self.selected()?.view.uids().iter().nth_back(NEWEST_MESSAGES);
-        let mut unseen = self.account.some_unseen(folder, older.unwrap_or(0)).await?;
-        if older.is_some() && unseen.len() < folder.unseen {
-            unseen = self.account.some_unseen(folder, 0).await?;
-        }
-        let view = &self.selected()?.view;
-        Ok(unseen.iter().next().and_then(|uid| view.number(uid)))
     }
 
     /// Narrows messages down to those that may have changed since a MODSEQ, and tells which of `known` have vanished.

@@ -1,5 +1,5 @@
-//! SORT (RFC 5256, RFC 5957). The node sorts. If it declines or is of an earlier release, the gateway reads the header
-//! fields in pages and applies the same rules.
+//! SORT (RFC 5256, RFC 5957). The node sorts. If it declines, the gateway reads the header fields in pages
+//! and applies the same rules.
 
 use dag_client::v1::query::Condition;
 use dag_client::v1::{self as api, MessageMeta, MessageView, SectionRequest, SortKey};
@@ -39,7 +39,8 @@ impl Session<'_> {
             };
             let response = self.account.client.sort_messages(self.account.place.mailbox, request);
             let response = while_connected(self.connection, Box::pin(response)).await?;
-            if let Some(sorted) = if_implemented(response)?.filter(|it| !it.declined) {
+            let sorted = response.map_err(account::Error::of_read)?;
+            if !sorted.declined {
                 self.note_damaged(sorted.damaged_uids);
                 return Ok(sorted.uids);
             }
@@ -106,16 +107,6 @@ impl Session<'_> {
         let damaged = while_connected(self.connection, read).await??;
         self.note_damaged(damaged);
         Ok(())
-    }
-}
-
-/// The response, unless the node is of a release that does not have the call.
-pub fn if_implemented<T>(
-    response: std::result::Result<T, dag_client::Error>,
-) -> account::Result<Option<T>> {
-    match response {
-        Err(error) if error.is_unimplemented() => Ok(None),
-        other => other.map(Some).map_err(account::Error::of_read),
     }
 }
 

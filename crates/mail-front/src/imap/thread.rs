@@ -10,9 +10,9 @@ use super::command::Threading;
 use super::departure::while_connected;
 use super::failure::{Failure, Result};
 use super::session::Session;
-use super::sort::{RANGES_MAX, if_implemented};
+use super::sort::RANGES_MAX;
 use super::write::Output as _;
-use crate::account::uid_set;
+use crate::account::{self, uid_set};
 
 impl Session<'_> {
     /// Threads those of the messages that meet the condition.
@@ -60,9 +60,12 @@ impl Session<'_> {
         };
         let response = self.account.client.thread_messages(self.account.place.mailbox, request);
         let response = while_connected(self.connection, Box::pin(response)).await?;
-        let response = if_implemented(response)?.filter(|it| !it.declined);
-        self.note_damaged(response.iter().flat_map(|it| &it.damaged_uids).copied());
-        Ok(response.map(|it| Threads { uids: it.uids, children: it.children }))
+        let response = response.map_err(account::Error::of_read)?;
+        if response.declined {
+            return Ok(None);
+        }
+        self.note_damaged(response.damaged_uids);
+        Ok(Some(Threads { uids: response.uids, children: response.children }))
     }
 
     async fn thread_here(

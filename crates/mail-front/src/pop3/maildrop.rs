@@ -61,7 +61,7 @@ impl<'a> Maildrop<'a> {
         let (mut pages, mut messages) =
             (Pages::of(request, Ranges::new([(1, u32::MAX)])), Vec::new());
         let mut imported_ids = HashMap::new();
-        while let Some(page) = pages.next(&account).await.map_err(account::Error::of_read)? {
+        while let Some(page) = account.next_page(&mut pages).await? {
             let message =
                 |(uid, size)| Message { uid, size, is_deleted: false, is_retrieved: false };
             messages.extend(page.uids.into_iter().zip(page.sizes).map(message));

@@ -337,9 +337,7 @@ impl Goal<'_> {
             ..AppendBatchRequest::default()
         };
         let answer = self.client.append_batch(self.address, request).await?;
-        // An older node does not tell them all.
-        let last = answer.first_uid + answer.messages.saturating_sub(1);
-        let uids = answer.uids.unwrap_or_else(|| UidSet::range(answer.first_uid, last));
+        let uids = answer.uids.unwrap_or_default();
         self.account(mails, answer.replayed, uids, sent).await
     }
 

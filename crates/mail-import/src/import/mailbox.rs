@@ -252,7 +252,7 @@ impl<'a> Target<'a> {
         };
         let keeps = match self.client.update_folder(self.address, update).await {
             Ok(_) => true,
-            // It or a folder of its name had messages before, or a node is too old.
+            // It or a folder of its name had messages before.
             Err(error) if error.problem().is_some() => false,
             Err(error) => return Err(error),
         };

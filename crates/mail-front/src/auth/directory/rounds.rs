@@ -67,14 +67,7 @@ pub async fn read(client: &Client, names: Vec<String>, stale: bool) -> Result<Ve
     Ok(found)
 }
 
-/// A node of an earlier release does not know the calls for accounts.
+/// The reason to log for a failed call to the directory.
 pub fn explain(error: &dag_client::Error) -> String {
-    match error {
-        dag_client::Error::Foreign { status, .. }
-            if status.code() == tonic::Code::Unimplemented =>
-        {
-            format!("auth.directory requires upgraded nodes and DAG version 3: {error}")
-        }
-        _ => format!("auth.directory: {error}"),
-    }
+    format!("auth.directory: {error}")
 }
