@@ -89,9 +89,9 @@ pub async fn date(context: &Context, previous: Option<ObjectName>) -> anyhow::Re
     context.checked_now_ms().await?;
     // A bucket's server has a clock of its own, which has just agreed.
     let is_local = matches!(context.settings.repository.location, Location::Directory(_));
-    context.confirmation.compare(context.own_ms(), dag.filter(|_| is_local))?;
+    context.confirmation.compare(context.own_ms(), is_local.then_some(dag))?;
     let time_ms = context.now_ms();
-    Ok(Date { time_ms, is_correction: dag.is_some_and(|dag| dag.refutes(previous_ms, time_ms)) })
+    Ok(Date { time_ms, is_correction: dag.refutes(previous_ms, time_ms) })
 }
 
 /// What was due before this time may be deleted.
@@ -99,5 +99,5 @@ pub async fn horizon_ms(context: &Context) -> anyhow::Result<u64> {
     let now_ms = context.checked_now_ms().await?;
     let dag = context.source.time().await;
     let dag = dag.context("nothing is deleted while the DAG's time is unknown")?;
-    Ok(dag.map_or(now_ms, |dag| dag.horizon_ms(now_ms)))
+    Ok(dag.horizon_ms(now_ms))
 }

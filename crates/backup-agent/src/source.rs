@@ -40,8 +40,7 @@ pub trait Source: Send + Sync {
     /// The nodes with a copy by the last overview, healthy passive copies first.
     fn copies(&self, database: DatabaseId) -> Vec<NodeId>;
     fn open(&self, node: NodeId, token: BackupToken) -> Reply<'_, Arc<dyn View>>;
-    /// Nothing if the node runs a release that does not tell it.
-    fn time(&self) -> Reply<'_, Option<DagTime>>;
+    fn time(&self) -> Reply<'_, DagTime>;
     fn describe(&self) -> Reply<'_, DescribeDagResponse>;
     fn report(&self, report: ReportBackupRequest) -> Reply<'_, ReportBackupResponse>;
 }

@@ -22,12 +22,12 @@ use dag_api::admin::v1::{
 };
 use dag_api::limits::BACKUP_RESPONSE_BYTES_MAX;
 use dag_client::tls::Tls;
-use dag_types::{DagId, DagVersion, DatabaseId, NodeId};
+use dag_types::{DagId, DatabaseId, NodeId};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use prost::Message as _;
 use tokio::time::{Instant, timeout_at};
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 use units::HostPort;
 
 use super::{Overview, Reply, Source, View};
@@ -120,9 +120,6 @@ impl Nodes {
             return Err(problem).context(address.to_owned());
         }
         lock(&self.0.members).remove(address);
-        if status.code() == Code::Unimplemented {
-            bail!("{address}: it is too old for backups, or this is not its `listen.admin` port");
-        }
         bail!("{address}: {}", admin::in_words(&status))
     }
 
@@ -233,13 +230,6 @@ impl Source for Nodes {
         async {
             let status = Arc::new(self.best_status().await?);
             *lock(&self.0.status) = status.clone();
-            let needed = DagVersion::BACKUP.0;
-            ensure!(
-                status.dag_version >= needed,
-                "backups need DAG version {needed}, and the DAG has version {}; finish the upgrade \
-                 (docs/runbooks/upgrade.md)",
-                status.dag_version
-            );
             let databases = status.databases.iter().filter_map(|database| {
                 let id = DatabaseId(database.database_id);
                 let kind = if database.holding { Kind::Holding } else { Kind::Ordinary };
@@ -305,13 +295,14 @@ impl Source for Nodes {
         .boxed()
     }
 
-    fn time(&self) -> Reply<'_, Option<DagTime>> {
+    fn time(&self) -> Reply<'_, DagTime> {
         let call =
             |mut it: Client| async move { it.describe_dag(DescribeDagRequest::default()).await };
         async move {
             self.overview().await?;
             let time = self.call(&self.best_address()?, BRIEF, call).await?.time;
-            Ok(time.map(|it| DagTime { agreed_ms: it.time_ms, steady_ms: it.expiry_time_ms }))
+            let time = time.context("the node sent no time")?;
+            Ok(DagTime { agreed_ms: time.time_ms, steady_ms: time.expiry_time_ms })
         }
         .boxed()
     }

@@ -1,10 +1,12 @@
 //! A DAG in memory. Its databases run the real state machine, have two copies, and respond in very small pages.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use backup_rules::DagTime;
 use backup_rules::Kind;
 use bytes::Bytes;
 use dag_api::admin::v1::{
@@ -50,8 +52,9 @@ pub struct State {
     pub lost: Option<&'static str>,
     /// The journal leaves out the rows of this mailbox.
     pub overlooked: Option<MailboxId>,
-    /// Nothing stands for nodes of an earlier release.
-    pub time: Option<backup_rules::DagTime>,
+    /// Unless it is set, the nodes agree with `agent_clock`.
+    pub time: Option<DagTime>,
+    pub agent_clock: Arc<AtomicU64>,
     pub report: Option<BackupProgress>,
     /// What a drill or a verification has reported, until the agent has repaired it.
     pub findings: Option<BackupFindings>,
@@ -68,7 +71,7 @@ impl Dag {
     pub fn new(number: u8) -> Self {
         let dag = Self::default();
         dag.state().overview =
-            Overview { dag: DagId([number; 16]), version: 3, ..Overview::default() };
+            Overview { dag: DagId([number; 16]), version: 4, ..Overview::default() };
         for (database, name) in [(DB1, "DB1"), (DB2, "DB2")] {
             dag.state().overview.databases.insert(database, (name.into(), Kind::Ordinary));
         }
@@ -193,8 +196,10 @@ impl Source for Dag {
         ready(Ok(Arc::new(Copy { dag: self.clone(), node, database, log, restarts }) as _)).boxed()
     }
 
-    fn time(&self) -> Reply<'_, Option<backup_rules::DagTime>> {
-        ready(Ok(self.state().time)).boxed()
+    fn time(&self) -> Reply<'_, DagTime> {
+        let state = self.state();
+        let now_ms = state.agent_clock.load(Ordering::SeqCst);
+        ready(Ok(state.time.unwrap_or(DagTime { agreed_ms: now_ms, steady_ms: now_ms }))).boxed()
     }
 
     fn describe(&self) -> Reply<'_, DescribeDagResponse> {

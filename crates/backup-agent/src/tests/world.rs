@@ -93,6 +93,7 @@ impl World {
     pub async fn start(&self, mirror: &Path) -> anyhow::Result<Started> {
         let (repository, now_ms) = (self.repository().await?, self.now_ms.clone());
         let clock = Arc::new(move || now_ms.load(Ordering::SeqCst));
+        self.dag.state().agent_clock = self.now_ms.clone();
         let source = Arc::new(self.dag.clone());
         let context =
             Context::new(self.settings.clone(), source, &repository, Arc::default(), clock);
