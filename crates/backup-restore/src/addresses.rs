@@ -9,7 +9,6 @@ use dag_admin::admin::{Admin, Client};
 use dag_admin::failure::Result;
 use dag_api::admin::v1::DeferAddressesRequest;
 use dag_client::v1::Forward;
-use dag_types::DagVersion;
 
 use crate::accounts::SavedAccounts;
 use crate::record::Record;
@@ -21,13 +20,13 @@ const ATTEMPT: Duration = Duration::from_secs(15);
 #[derive(Default)]
 pub(crate) struct LaterChanges {
     pub warnings: Vec<String>,
-    /// Addresses may be missing, and the new DAG can defer their mail.
+    /// Addresses may be missing, so the new DAG defers their mail.
     defers: bool,
 }
 
 impl LaterChanges {
-    /// Compares the point with the repository's latest one. `version` is that of the new DAG.
-    pub(crate) async fn of(record: &Record, version: DagVersion) -> Self {
+    /// Compares the point with the repository's latest one.
+    pub(crate) async fn of(record: &Record) -> Self {
         let Record { repository, source, .. } = record;
         let (mut missing, mut accounts) = (Vec::new(), Vec::new());
         if record.has_trust_limit() {
@@ -51,15 +50,13 @@ impl LaterChanges {
                 )),
             }
         }
-        let defers = !missing.is_empty() && version >= DagVersion::PROPERTIES;
+        let defers = !missing.is_empty();
         if defers {
             missing.push(format!(
                 "mail for unknown addresses stays deferred for {} hours after the restore; add the \
                  missing ones, and then run `dagctl dag deferral --end`",
                 DEFERRAL_MS / 3_600_000
             ));
-        } else if !missing.is_empty() {
-            missing.push("mail for a missing address bounces until you add it again".to_owned());
         }
         Self { warnings: [missing, accounts].concat(), defers }
     }

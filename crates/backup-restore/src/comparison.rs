@@ -113,7 +113,6 @@ async fn compare_manifests(view: &MapView, id: MailboxId, client: &Client) -> Re
     };
     let saved = Manifest::of_view(view, id).map_err(said)?;
     let restored = Manifest::read(client, id).await.map_err(said)?;
-    let restored = restored.ok_or("the drill's holdfastd is older than dagctl")?;
     // The drill's node removes what has expired since the restore point, as any other does.
     let Settings { litigation_hold, retention_ms, quota_recoverable_bytes: quota, .. } =
         restored.settings;

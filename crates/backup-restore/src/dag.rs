@@ -27,7 +27,7 @@ use dag_admin::{names, words};
 use dag_api::admin::v1::{
     CreateDatabaseRequest, GetNodeResponse, GetStatusResponse, NodeState, Survive,
 };
-use dag_types::{DagId, DagVersion};
+use dag_types::DagId;
 use futures::future::join_all;
 
 use crate::addresses::{LaterChanges, restorable_forwards};
@@ -63,7 +63,7 @@ pub async fn restore(
     let pending: Vec<&Saved> =
         record.source.restorable().filter(|mailbox| !found.has(mailbox)).collect();
     *report = restore.plan(&dag.name, &found, &pending)?;
-    let later = LaterChanges::of(&record, DagVersion(found.version())).await;
+    let later = LaterChanges::of(&record).await;
     report.warnings.extend(later.warnings.iter().cloned());
     report.warnings.extend(restorable_forwards(&record.source).1);
     if !request.start(&record, true, report).await? {
@@ -119,10 +119,7 @@ impl Found {
         }
         let id = DagId::from_slice(&status.dag_id)
             .ok_or_else(|| creation.refuse().why("a node's DAG id is not 16 bytes"))?;
-        let directory = match DagVersion(status.dag_version) >= DagVersion::BACKUP {
-            true => Service::new(admin, &status)?.directory().await.map_err(unusable)?,
-            false => Directory::new(),
-        };
+        let directory = Service::new(admin, &status)?.directory().await.map_err(unusable)?;
         Ok(Self { id, answers: Vec::new(), status: Some(status), directory })
     }
 
@@ -255,7 +252,7 @@ impl Restore<'_> {
             service.announce(Phase::Started).await?;
         }
         let has_mailboxes = pending.len() < source.restorable().count();
-        // Nodes of release 0.3 do not report the flag.
+        // No mailbox is handed over before the directory is complete.
         let is_configured = status.directory_restored || has_mailboxes;
         let holding = self.receive(&service, pending, is_configured, report).await?;
         if let Some(saved) = source.description.as_ref().ok().filter(|_| self.with_grants) {

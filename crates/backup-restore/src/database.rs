@@ -6,8 +6,7 @@ use dag_admin::check::CheckLine;
 use dag_admin::failure::Result;
 use dag_admin::names::{self, Names};
 use dag_admin::{recoveries, words};
-use dag_api::admin::v1::{CopyStatus, CreateDatabaseRequest, Database, GetStatusResponse};
-use dag_types::DagVersion;
+use dag_api::admin::v1::{CreateDatabaseRequest, Database, GetStatusResponse};
 
 use crate::holding;
 use crate::job::{Event, Task};
@@ -161,15 +160,7 @@ fn is_reachable(status: &GetStatusResponse, id: u64) -> bool {
 
 /// A database that is only between two active copies, or has lost its majority, has newer mail than the backup.
 fn no_copy_left(status: &GetStatusResponse, lost: &Database) -> CheckLine {
-    let has_failed = |node: u64| {
-        let mut own = status.copies.iter().filter(|copy| copy.database_id == lost.database_id);
-        // A node of an older release does not list the failed copies.
-        lost.failed_copy_nodes.contains(&node)
-            || own.any(|copy| {
-                copy.node_id == node
-                    && matches!(copy.status(), CopyStatus::Failed | CopyStatus::FailedAndSuspended)
-            })
-    };
+    let has_failed = |node: u64| lost.failed_copy_nodes.contains(&node);
     let nodes = lost.copy_nodes.iter().copied();
     let left: Vec<u64> =
         nodes.filter(|node| is_reachable(status, *node) && !has_failed(*node)).collect();
@@ -195,18 +186,12 @@ fn abandoned(status: &GetStatusResponse, lost: &Database) -> Option<String> {
     let nodes = lost.copy_nodes.iter().copied().filter(|node| !is_reachable(status, *node));
     let names = Names::of(status).list(&nodes.collect::<Vec<_>>()).join(", ");
     let name = &lost.name;
-    let then = match DagVersion(status.dag_version) >= DagVersion::FENCES {
-        true => format!(
-            "; the restore fences {name} for good, and if such a node returns, `dagctl status` \
-             shows how to recover that mail"
-        ),
-        false => format!(
-            ", which is abandoned; run `dagctl db remove {name}` after the restore, before those \
-             nodes start again"
-        ),
-    };
     (!names.is_empty()).then(|| {
-        format!("the copies of {name} on {names} are unreachable and may have newer mail{then}")
+        format!(
+            "the copies of {name} on {names} are unreachable and may have newer mail; the restore \
+             fences {name} for good, and if such a node returns, `dagctl status` shows how to \
+             recover that mail"
+        )
     })
 }
 

@@ -95,12 +95,9 @@ impl Source<'_> {
         }
     }
 
-    /// It is empty if the snapshot's node runs a release that has none. All folders then count as private.
     async fn manifest(self) -> Result<Manifest> {
         match self {
-            Self::Snapshot { reader, mailbox_id } => {
-                Ok(reader.manifest(mailbox_id).await?.unwrap_or_default())
-            }
+            Self::Snapshot { reader, mailbox_id } => reader.manifest(mailbox_id).await,
             Self::Backup(saved) => saved.manifest(),
         }
     }

@@ -7,7 +7,7 @@ use dag_admin::check::CheckLine;
 use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
 use dag_api::admin::v1::{Database, GetStatusResponse};
-use dag_types::{DagId, DagVersion, DatabaseId};
+use dag_types::{DagId, DatabaseId};
 
 use super::service::{Directory, PATIENCE, Service};
 use super::source::{DISPLACED, Saved, Source};
@@ -34,10 +34,6 @@ impl RunningDag {
         let Some(id) = DagId::from_slice(&status.dag_id) else {
             return Err(failure.why("a node's DAG id is not 16 bytes"));
         };
-        if DagVersion(status.dag_version) < DagVersion::BACKUP {
-            let why = format!("a restore needs DAG version {}", DagVersion::BACKUP.0);
-            return Err(failure.why(why).next("dagctl dag version"));
-        }
         let service = Service::new(admin, &status)?;
         let directory = service.directory().await?;
         admin.deadline().raise_default(PATIENCE);

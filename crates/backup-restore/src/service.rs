@@ -11,7 +11,7 @@ pub use dag_admin::member::RestoreClient as Client;
 use dag_api::admin::v1::{
     DirectoryEntry, GetStatusResponse, ListDirectoryRequest, SetRestoringRequest,
 };
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use tonic::{Request, Response, Status};
 
 /// The mailboxes that a DAG lists.
@@ -26,19 +26,12 @@ const CALL: Duration = Duration::from_secs(600);
 pub struct Service {
     admin: Admin,
     nodes: ActiveCopies,
-    dag_version: DagVersion,
 }
 
 impl Service {
     /// For the DAG that has this status.
     pub fn new(admin: &Admin, status: &GetStatusResponse) -> Result<Self> {
-        let dag_version = DagVersion(status.dag_version);
-        Ok(Self { admin: admin.clone(), nodes: ActiveCopies::new(admin, status)?, dag_version })
-    }
-
-    /// Whether the DAG is known to be too old to store a message without its content. A new one may report no version.
-    pub fn needs_all_bodies(&self) -> bool {
-        (DagVersion::BACKUP..DagVersion::GAPS).contains(&self.dag_version)
+        Ok(Self { admin: admin.clone(), nodes: ActiveCopies::new(admin, status)? })
     }
 
     /// The client for all other calls.

@@ -311,7 +311,7 @@ impl Source {
 
     /// Whether a DAG of this version can take the saved rows.
     pub fn version_check(&self, version: u32) -> CheckLine {
-        let needed = self.header.dag_version.max(DagVersion::BACKUP.0);
+        let needed = self.header.dag_version.max(DagVersion::SERVING.0);
         let limit = format!("version {needed} or later");
         CheckLine {
             advice: "install a newer release on every node, then run `dagctl dag version --raise`"

@@ -11,7 +11,7 @@ use dag_api::admin::v1::{
     AdoptRowsRequest, BeginMailboxRequest, FinishMailboxRequest, HandOverMailboxRequest,
     HeldMessage, MergeHeldMessagesRequest, RestoreStep, RestoredRow,
 };
-use dag_types::{DagVersion, Write};
+use dag_types::Write;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use jiff::Timestamp;
 use mailbox::backup::{Damage, Preparation, body_of, empty, held_messages};
@@ -304,7 +304,7 @@ impl<'a> Transfer<'a> {
         if let Some(bodies) = bodies {
             let order = bodies.in_stored_order(emails.keys().copied());
             let add = |Body { hash, content }| {
-                let full = self.unless_lost(content).map(|content| {
+                let full = Self::unless_lost(content).map(|content| {
                     let email = emails.remove(&hash).expect("each body is requested once");
                     let full = open.add(email, content.as_ref().ok().cloned());
                     if let Err(why) = content {
@@ -328,23 +328,14 @@ impl<'a> Transfer<'a> {
 
     /// A body, or why its message is stored as a damaged one. It then keeps its UID, so no client discards its own
     /// copy, and `dagctl mail repair` can put the content back. A repository that does not respond has lost nothing.
-    fn unless_lost(
-        &self,
-        content: Result<Bytes, backup::Error>,
-    ) -> Result<Result<Bytes, String>, Fault> {
-        let why = match content {
-            Ok(body) => return Ok(Ok(body)),
-            Err(backup::Error::UnknownBody(_)) => "It was lost before it could be saved.".into(),
-            Err(error) if error.is_damage() => format!("{error} ({})", error.code()),
-            Err(error) => return Err(error.into()),
-        };
-        match self.context.job.service.needs_all_bodies() {
-            true => Err(Fault::Damaged(format!(
-                "a message has no content, so the others can be restored only from DAG version {} \
-                 on; see `dagctl dag version`. {why}",
-                DagVersion::GAPS.0
-            ))),
-            false => Ok(Err(why)),
+    fn unless_lost(content: Result<Bytes, backup::Error>) -> Result<Result<Bytes, String>, Fault> {
+        match content {
+            Ok(body) => Ok(Ok(body)),
+            Err(backup::Error::UnknownBody(_)) => {
+                Ok(Err("It was lost before it could be saved.".into()))
+            }
+            Err(error) if error.is_damage() => Ok(Err(format!("{error} ({})", error.code()))),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -403,7 +394,7 @@ impl<'a> Transfer<'a> {
         };
         let (mut pairs, mut bytes) = (stream::iter(&messages).zip(bodies), 0);
         while let Some((message, Body { content, .. })) = pairs.next().await {
-            let (key, body) = (keys::email(id, message.id), self.unless_lost(content)?);
+            let (key, body) = (keys::email(id, message.id), Self::unless_lost(content)?);
             if let Err(why) = &body {
                 let sender = &message.email.sender;
                 restored.damaged.push(format!("a held message from <{sender}>: {why}"));

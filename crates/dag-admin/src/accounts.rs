@@ -9,12 +9,11 @@ use dag_client::v1::{
 };
 use dag_client::{Client, Error};
 use directory::accounts::routing::SEND_AS;
-use tonic::Code;
 use unicode_normalization::UnicodeNormalization as _;
 
 use crate::addresses::{alias_warning, folding_warning};
 use crate::admin::Admin;
-use crate::connect::{connect, failure};
+use crate::connect::{cannot, connect};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 
@@ -244,17 +243,6 @@ async fn account_pages(
             return Ok(accounts);
         }
         token = next;
-    }
-}
-
-fn cannot(what: &'static str) -> impl FnOnce(Error) -> Failure {
-    move |error| match &error {
-        Error::Foreign { status, .. } if status.code() == Code::Unimplemented => {
-            Failure::new(Exit::Refused, format!("Cannot {what}."))
-                .why("a node runs an earlier release; accounts need DAG version 3 on every node")
-                .next("dagctl dag version")
-        }
-        _ => failure(format!("Cannot {what}."), &error),
     }
 }
 

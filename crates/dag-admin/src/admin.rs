@@ -21,7 +21,7 @@ use units::HostPort;
 
 use crate::deadline::Deadline;
 use crate::exit::Exit;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, UNIMPLEMENTED};
 use crate::member::Stub;
 use crate::round::Round;
 use crate::target::{Known, Target};
@@ -518,7 +518,7 @@ pub fn in_words(status: &Status) -> String {
     match status.code() {
         Code::Unavailable => status.message().to_owned(),
         Code::Cancelled | Code::DeadlineExceeded => LATE.to_owned(),
-        Code::Unimplemented => "responds, but this port is not a node's `listen.admin`".to_owned(),
+        Code::Unimplemented => UNIMPLEMENTED.to_owned(),
         code => format!("{code}: {}", status.message()),
     }
 }

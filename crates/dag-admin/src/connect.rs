@@ -7,7 +7,6 @@ use dag_client::{Client, Options};
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::plan::explain_unsupported;
 
 static CHANGES_NOTHING: AtomicBool = AtomicBool::new(false);
 
@@ -40,15 +39,10 @@ pub fn cannot(what: impl Into<String>) -> impl FnOnce(dag_client::Error) -> Fail
     move |error| failure(format!("Cannot {}.", what.into()), &error)
 }
 
-/// For the error of a dry run, which executes nothing, and which a node of an earlier release does not know.
+/// For the error of a dry run, which executes nothing.
 pub fn rejected_plan(mailbox: &str) -> impl FnOnce(dag_client::Error) -> Failure {
     let what = format!("Mailbox {mailbox} would not be changed.");
-    move |error| match error {
-        dag_client::Error::Foreign { status, .. } => {
-            Failure::of_status(what, &explain_unsupported(*status))
-        }
-        error => describe(what, &error, true),
-    }
+    move |error| describe(what, &error, true)
 }
 
 /// What the client library says, in the words of `dagctl`.

@@ -25,7 +25,7 @@ use crate::words::{hex, node_state};
 
 const WRITE: Duration = Duration::from_secs(10);
 
-/// The newest version of DAGs that all nodes can be nodes of; 0: the first, of programs that do not say.
+/// The newest version of DAGs that all nodes can be nodes of.
 pub fn readable_by_all(answers: &[GetNodeResponse]) -> u32 {
     answers.iter().map(|answer| answer.newest_dag_version).min().unwrap_or_default()
 }

@@ -17,7 +17,7 @@ mod report;
 mod service;
 
 use dag_api::admin::v1::GetStatusResponse;
-use dag_types::{DagVersion, DatabaseId};
+use dag_types::DatabaseId;
 
 use crate::admin::Admin;
 use crate::customer::Customer;
@@ -103,7 +103,7 @@ impl Evidence {
             evidence.causes.push(STALE_DIRECTORY.into());
         }
         if let Some(traced) = evidence.traced() {
-            let databases = evidence.databases(&search, status, traced);
+            let databases = evidence.databases(&search, traced);
             let lines_max = evidence.query.lines_max;
             let found = messages::count(&search, &databases, filter, traced, lines_max).await?;
             evidence.take(found, status);
@@ -165,24 +165,14 @@ impl Evidence {
     }
 
     /// The databases whose trace is searched.
-    fn databases(
-        &mut self,
-        search: &Search<'_>,
-        status: &GetStatusResponse,
-        traced: Period,
-    ) -> Vec<DatabaseId> {
+    fn databases(&mut self, search: &Search<'_>, traced: Period) -> Vec<DatabaseId> {
         let existing = search.databases();
         let homes = self.homes.ids(traced);
         if homes.iter().any(|id| *id != homes::UNRECORDED && !existing.contains(id)) {
             self.problems.push(Remark::DATABASE_REMOVED);
             self.causes.push("A database that the mail was in has been removed.".into());
         }
-        let knows_homes =
-            status.dag_version >= DagVersion::FORMER_HOMES.0 && !homes.contains(&homes::UNRECORDED);
-        if status.dag_version < DagVersion::FORMER_HOMES.0 {
-            self.limits.push(Remark::MOVES_NOT_RECORDED);
-        }
-        if self.query.all_databases || !knows_homes {
+        if self.query.all_databases || homes.contains(&homes::UNRECORDED) {
             return existing;
         }
         self.limits.push(Remark::PRESENT_MAILBOXES);

@@ -10,6 +10,10 @@ use crate::exit::Exit;
 use crate::text;
 use crate::wording::readable;
 
+/// Why a call failed with the gRPC status `UNIMPLEMENTED`. It follows the name of the node.
+pub(crate) const UNIMPLEMENTED: &str =
+    "does not support this call; upgrade the node, or check that this port is its `listen.admin`";
+
 /// What a command comes to.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
@@ -130,11 +134,7 @@ impl Failure {
 /// A status that no node of ours made: the connection's.
 fn plain(status: &Status) -> String {
     match (status.code(), status.message()) {
-        (tonic::Code::Unimplemented, _) => {
-            "the node does not support this command: either an older program runs on it, and \
-             every node has to be upgraded first, or the port is not its `listen.admin`"
-                .to_owned()
-        }
+        (tonic::Code::Unimplemented, _) => format!("the node {UNIMPLEMENTED}"),
         (code, "") => format!("{code}"),
         (_, message) => message.to_owned(),
     }

@@ -119,15 +119,13 @@ pub struct ItemEntry {
 }
 
 impl Manifest {
-    /// That of a live mailbox. It is `None` if the node runs a release that has no manifests.
-    pub async fn read(client: &Client, name: impl Into<MailboxName>) -> Result<Option<Self>> {
+    /// That of a live mailbox.
+    pub async fn read(client: &Client, name: impl Into<MailboxName>) -> Result<Self> {
         let name = name.into();
         let page = async |page_token| {
             let request = ReadManifestRequest { page_token, ..ReadManifestRequest::default() };
-            match client.read_manifest(name.clone(), request).await {
-                Err(error) if error.is_unimplemented() => Ok(None),
-                read => Ok(read.map_err(cannot(format!("read mailbox {name}")))?.page),
-            }
+            let read = client.read_manifest(name.clone(), request).await;
+            Ok(read.map_err(cannot(format!("read mailbox {name}")))?.page)
         };
         Self::of_pages(page).await
     }
@@ -135,16 +133,16 @@ impl Manifest {
     /// Collects the pages that a node returns for each token.
     pub(crate) async fn of_pages(
         page: impl AsyncFn(Bytes) -> Result<Option<ManifestPage>>,
-    ) -> Result<Option<Self>> {
+    ) -> Result<Self> {
         let (mut rows, mut token) = (Vec::new(), Bytes::new());
         while let Some(page) = page(token).await? {
             rows.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
             token = page.next_page_token;
             if token.is_empty() {
-                return Self::of_rows(rows).map(Some);
+                return Self::of_rows(rows);
             }
         }
-        Ok(None)
+        Err(Failure::new(Exit::Failed, "Cannot read the manifest.").why("the node sent no page"))
     }
 
     /// The rights on a folder. One that the manifest lacks is private.

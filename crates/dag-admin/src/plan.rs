@@ -1,7 +1,4 @@
 //! Plans: what a change would do, as judged by the nodes that would execute it.
-//!
-//! A dry run has a method of its own, which a node of an earlier release does not know. The plan then keeps the few
-//! checks that the client can make, and reports the others as not checked.
 
 use std::time::Duration;
 
@@ -9,10 +6,8 @@ use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{
     CopyStatus, GetStatusResponse, NodeIdentity, PlanChangesRequest, PlannedChange, ProposedChange,
 };
-use dag_api::{DRY_RUN_UNSUPPORTED, Problem, Reason};
 use dag_types::DatabaseId;
 use serde::Serialize;
-use tonic::{Code, Status};
 
 use crate::admin::{Admin, Client};
 use crate::check::{CheckLine, refused};
@@ -81,10 +76,6 @@ impl Plan {
                 self.was_so = was_so;
                 self.checks.retain(|check| !check.fails());
             }
-            Err(failure) if is_unsupported(&failure) => {
-                let why = failure.why.join("; ");
-                self.checks.push(CheckLine::not_checked("dry-run", why, "the nodes' own checks"));
-            }
             Err(failure) if is_unanswered(&failure) => {
                 let what = format!("Cannot check whether {} would {}.", self.object, self.would);
                 return Err(Failure { what, gave_up: true, ..failure });
@@ -128,35 +119,17 @@ impl Plan {
 pub async fn dry_run(requests: Vec<Request>, admin: &Admin) -> Result<Vec<PlannedChange>> {
     let changes = requests.into_iter().map(|request| ProposedChange { request: Some(request) });
     let request = PlanChangesRequest { changes: changes.collect() };
-    let call = async |client: &mut Client, request: PlanChangesRequest| {
-        client.plan_changes(request).await.map_err(explain_unsupported)
-    };
-    Ok(admin.change("Cannot make a plan.", ATTEMPT, &request, call).await?.changes)
+    let planned = admin.change("Cannot make a plan.", ATTEMPT, &request, Client::plan_changes);
+    Ok(planned.await?.changes)
 }
 
-/// Fails as `what` if the control group cannot execute any change. Nodes of an earlier release cannot tell.
+/// Fails as `what` if the control group cannot execute any change.
 pub async fn expect_leader(what: &str, admin: &Admin) -> Result {
-    match dry_run(Vec::new(), admin).await {
-        Err(failure) if is_unanswered(&failure) => {
-            Err(Failure { what: what.into(), gave_up: true, ..failure })
-        }
-        Err(failure) if !is_unsupported(&failure) => Err(Failure { what: what.into(), ..failure }),
-        _ => Ok(()),
-    }
-}
-
-/// Turns the response of a node that has no dry runs into the error that [`Plan::judged`] recognises.
-pub fn explain_unsupported(status: Status) -> Status {
-    if status.code() != Code::Unimplemented {
-        return status;
-    }
-    let text = "a node runs an earlier release, which has no dry runs";
-    Problem::new(Reason::CheckFailed, text).check(DRY_RUN_UNSUPPORTED).to_status()
-}
-
-/// Whether a dry run failed only because a node runs an earlier release.
-pub fn is_unsupported(failure: &Failure) -> bool {
-    failure.check.as_deref() == Some(DRY_RUN_UNSUPPORTED)
+    dry_run(Vec::new(), admin).await.map(drop).map_err(|failure| Failure {
+        what: what.into(),
+        gave_up: is_unanswered(&failure),
+        ..failure
+    })
 }
 
 /// Whether no node has judged a dry run.
@@ -251,6 +224,8 @@ pub fn last_copy_warning(status: &GetStatusResponse, database: &str, node: u64) 
 #[cfg(test)]
 mod tests {
     use dag_api::admin::v1::DatabaseCopy;
+    use dag_api::{Problem, Reason};
+    use tonic::Status;
 
     use super::*;
 
@@ -260,7 +235,7 @@ mod tests {
     }
 
     fn error(status: Status) -> Result<bool> {
-        Err(Failure::of_status("no", &explain_unsupported(status)))
+        Err(Failure::of_status("no", &status))
     }
 
     #[test]
@@ -277,12 +252,10 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_release_cannot_check_is_reported_as_not_checked() {
-        let open = judged(true, error(Status::unimplemented(""))).unwrap_err();
-        assert_eq!(open.exit, Exit::WouldChange);
-        assert!(open.what.contains("unless") && open.why[0].starts_with("not checked"), "{open}");
-        let refused = judged(false, error(Status::unimplemented(""))).unwrap_err();
-        assert_eq!(refused.exit, Exit::Refused);
+    fn a_node_without_the_dry_run_gives_no_approval() {
+        let failure = judged(true, error(Status::unimplemented(""))).unwrap_err();
+        assert_eq!(failure.exit, Exit::Failed);
+        assert!(failure.why[0].contains("upgrade the node"), "{failure}");
     }
 
     #[test]

@@ -72,8 +72,7 @@ impl fmt::Display for Rights {
     }
 }
 
-/// All folders with their paths and shares, sorted by path, and the mailbox's sharers. A node of an earlier release
-/// leaves the paths empty.
+/// All folders with their paths and shares, sorted by path, and the mailbox's sharers.
 pub async fn with_shares(client: &Client, name: MailboxName) -> Result<ListFoldersResponse, Error> {
     let mut all = ListFoldersResponse::default();
     loop {

@@ -183,12 +183,8 @@ impl Service {
         else {
             return;
         };
-        // An earlier release does not say which of the databases lacks what.
-        let fails = |any: bool, ids: &[u64]| any && (ids.is_empty() || is_among(ids));
-        let (receiving, reading) = (
-            fails(outage.receiving, &outage.receiving_ids),
-            fails(outage.reading, &outage.reading_ids),
-        );
+        let receiving = is_among(&outage.receiving_ids);
+        let reading = is_among(&outage.reading_ids);
         let summary = match (receiving, reading) {
             _ if outage.intermittent => "Intermittent",
             (true, true) => "No service",

@@ -10,7 +10,7 @@ use dag_api::limits::{MESSAGE_BYTES_MAX, PAGE_MAX, WIRE_BYTES_MAX};
 use dag_api::mailbox::v1::{Folder, Mailbox, MessageMeta};
 use dag_client::{Fetched, PersonChannel};
 use futures::future::join_all;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::admin::Admin;
 use crate::exit::Exit;
@@ -215,21 +215,12 @@ impl Reader {
         Ok((answer.mailbox.unwrap_or_default(), answer.folders))
     }
 
-    /// The manifest of a mailbox. It is `None` if the node runs a release that has no manifests.
-    pub async fn manifest(&self, mailbox_id: &str) -> Result<Option<Manifest>> {
-        let read = async |client: &mut Client,
-                          request: Request<api::ReadSnapshotManifestRequest>| {
-            match client.read_snapshot_manifest(request).await {
-                Err(status) if status.code() == Code::Unimplemented => {
-                    Ok(Response::new(Default::default()))
-                }
-                read => read,
-            }
-        };
+    /// The manifest of a mailbox.
+    pub async fn manifest(&self, mailbox_id: &str) -> Result<Manifest> {
         let page = async |page_token| {
             let (snapshot_id, mailbox_id) = (self.id(), mailbox_id.to_owned());
             let request = api::ReadSnapshotManifestRequest { snapshot_id, mailbox_id, page_token };
-            Ok(self.ask(&request, &read).await?.page)
+            Ok(self.ask(&request, Client::read_snapshot_manifest).await?.page)
         };
         Manifest::of_pages(page).await
     }

@@ -51,7 +51,7 @@ pub struct Link {
     pub node: Known,
     /// None while it does not respond.
     pub channel: Option<Channel>,
-    /// Changes when the node's grants do. None if it does not respond, or is of a release that does not tell.
+    /// Changes when the node's grants do. None if it does not respond.
     pub access_revision: Option<u64>,
 }
 
@@ -117,7 +117,7 @@ impl Watch {
         let link = |it: &Contact| Link {
             node: it.node.clone(),
             channel: it.channel.clone(),
-            access_revision: it.answer.as_ref().and_then(|answer| answer.access_revision),
+            access_revision: it.answer.as_ref().map(|answer| answer.access_revision),
         };
         let mut links: Vec<Link> = self.0.contacts().values().map(link).collect();
         links.sort_by_key(|it| (it.channel.is_none(), Some(&it.node.admin) != source.as_ref()));

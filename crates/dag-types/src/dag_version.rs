@@ -22,6 +22,9 @@ use core::fmt;
 pub struct DagVersion(pub u32);
 
 impl DagVersion {
+    /// The lowest version at which this release serves mail. An older DAG is raised to it.
+    pub const SERVING: Self = Self(4);
+
     /// Of a DAG, a node or a disk that says nothing of it.
     pub const FIRST: Self = Self(1);
     /// From this one on whole mailboxes and databases change.

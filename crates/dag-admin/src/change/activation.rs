@@ -8,7 +8,6 @@ use dag_api::admin::v1::{
     PlanSiteActivationRequest, SiteDatabase, SiteFate,
 };
 use serde::Serialize;
-use tonic::Code;
 
 use super::{Approval, command};
 use crate::admin::{Admin, Client};
@@ -321,36 +320,16 @@ pub async fn start(
     }
 }
 
-/// The sites and nodes that an operator has to declare lost before this plan passes. A node of an earlier release
-/// lists them only in the advice of its check.
-pub fn to_declare_lost(plan: &ActivateSiteResponse) -> Option<Vec<String>> {
-    if !plan.to_declare_lost.is_empty() {
-        return Some(plan.to_declare_lost.clone());
-    }
-    let check = plan.checks.iter().find(|it| it.name == "surely-lost" && !it.passed)?;
-    let (list, _) = check.advice.split_once("`--lost ")?.1.split_once('`')?;
-    Some(list.split(',').map(str::to_owned).collect())
-}
-
 fn request(site: &str, lost: &[String]) -> ActivateSiteRequest {
     ActivateSiteRequest { site: site.to_owned(), lost: lost.to_vec(), ..Default::default() }
 }
 
-/// A node of an earlier release plans through `ActivateSite`, which only operators may call.
 async fn ask_plan(request: ActivateSiteRequest, admin: &Admin) -> Result<ActivateSiteResponse> {
-    let call = async |client: &mut Client, request: ActivateSiteRequest| {
-        let wrapped = PlanSiteActivationRequest { request: Some(request.clone()) };
-        match client.plan_site_activation(wrapped).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                client.activate_site(request).await
-            }
-            planned => Ok(planned?.map(|it| it.plan.unwrap_or_default())),
-        }
-    };
-    let request_id = super::new_request_id();
-    let request = ActivateSiteRequest { plan_only: true, request_id, ..request };
     let doing = format!("Cannot activate {}.", request.site);
-    admin.clone().changing_nothing(true).change(&doing, ATTEMPT, &request, call).await
+    let request = PlanSiteActivationRequest { request: Some(request) };
+    let admin = admin.clone().changing_nothing(true);
+    let planned = admin.change(&doing, ATTEMPT, &request, Client::plan_site_activation).await?;
+    Ok(planned.plan.unwrap_or_default())
 }
 
 /// What a site serves after an activation that did not complete.
@@ -367,25 +346,7 @@ pub fn served(status: &GetStatusResponse, site: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use dag_api::admin::v1::MoveCheck;
-
     use super::*;
-
-    #[test]
-    fn only_a_failing_check_asks_for_nodes_to_be_declared_lost() {
-        let asked = |passed| {
-            let advice =
-                "make sure that you have shut down a1, a2, w, then add `--lost alpha,w`".into();
-            let check =
-                MoveCheck { name: "surely-lost".into(), passed, advice, ..Default::default() };
-            to_declare_lost(&ActivateSiteResponse { checks: vec![check], ..Default::default() })
-        };
-        assert_eq!(asked(false).unwrap(), ["alpha", "w"]);
-        assert_eq!(asked(true), None);
-        let listed =
-            ActivateSiteResponse { to_declare_lost: vec!["w".into()], ..Default::default() };
-        assert_eq!(to_declare_lost(&listed).unwrap(), ["w"]);
-    }
 
     #[test]
     fn after_a_failure_the_headline_counts_what_the_site_serves() {

@@ -2,20 +2,18 @@
 
 use std::time::Duration;
 
-use dag_api::admin::v1::start_operation_request::What;
 use dag_api::admin::v1::{
-    DrainNodeRequest, DrainNodeResponse, EvacuateNode, GetStatusResponse, MoveDatabaseRequest,
-    PlanDrainRequest, StartOperationRequest,
+    DrainNodeRequest, DrainNodeResponse, GetStatusResponse, PlanDrainRequest,
 };
 
-use super::switchover::{MoveLine, plan_all};
+use super::switchover::MoveLine;
 use super::{Approval, command, skips};
 use crate::admin::{Admin, Client};
 use crate::check::{CheckLine, check};
 use crate::failure::Result;
 use crate::names::Names;
 use crate::operation::ATTEMPT;
-use crate::plan::{Plan, explain_unsupported, is_unsupported};
+use crate::plan::Plan;
 
 /// How long the control leader may take to plan all moves.
 const PLANNING: Duration = Duration::from_secs(20);
@@ -41,38 +39,31 @@ pub struct DrainPlan {
 }
 
 impl Drain<'_> {
-    /// Plans it. Nodes of an earlier release judge only the single moves, and give no token.
+    /// Plans it.
     pub async fn plan(self, status: &GetStatusResponse, admin: &Admin) -> Result<DrainPlan> {
-        let (names, skip) = (Names::of(status), self.skip.to_vec());
+        let names = Names::of(status);
         let node_id = names.number(self.node)?;
-        let request = PlanDrainRequest { node_id, skip: skip.clone() };
-        let call = async |client: &mut Client, request: PlanDrainRequest| {
-            client.plan_drain(request).await.map_err(explain_unsupported)
-        };
-        let admin = &admin.clone().changing_nothing(true);
+        let request = PlanDrainRequest { node_id, skip: self.skip.to_vec() };
+        let admin = admin.clone().changing_nothing(true);
         let mut whole = Plan::new(self.node, "be drained", Vec::new());
-        let failure = match admin.change("Cannot make a plan.", PLANNING, &request, call).await {
-            Ok(planned) => {
-                whole.checks = planned.checks.iter().map(check).collect();
-                whole.steps = planned.steps;
-                whole.token = Some(planned.token).filter(|token| !token.is_empty());
-                let line =
-                    |it| MoveLine { from: Some(names.name(node_id)), ..MoveLine::of(it, &names) };
-                let moves = planned.moves.iter().map(line).collect();
-                return Ok(DrainPlan { whole, moves, is_drained: planned.was_so });
+        let planned = admin.change("Cannot make a plan.", PLANNING, &request, Client::plan_drain);
+        let planned = match planned.await {
+            Ok(planned) => planned,
+            Err(failure) => {
+                let whole = whole.judged(Err(failure))?;
+                let is_drained = maintenance(status, node_id) == "drained";
+                return Ok(DrainPlan { whole, moves: Vec::new(), is_drained });
             }
-            Err(failure) => failure,
         };
-        let order = MoveDatabaseRequest { draining: true, skip, ..Default::default() };
-        let moves = match is_unsupported(&failure) {
-            true => plan_all(Some(node_id), &order, status, admin).await?,
-            false => Vec::new(),
-        };
-        let is_drained = maintenance(status, node_id) == "drained";
-        Ok(DrainPlan { whole: whole.judged(Err(failure))?, moves, is_drained })
+        whole.checks = planned.checks.iter().map(check).collect();
+        whole.steps = planned.steps;
+        whole.token = Some(planned.token).filter(|token| !token.is_empty());
+        let line = |it| MoveLine { from: Some(names.name(node_id)), ..MoveLine::of(it, &names) };
+        let moves = planned.moves.iter().map(line).collect();
+        Ok(DrainPlan { whole, moves, is_drained: planned.was_so })
     }
 
-    /// Starts it. The moves continue without the caller. Without a token, every release accepts the call.
+    /// Starts it. The moves continue without the caller.
     pub async fn start(
         self,
         approval: Approval,
@@ -80,15 +71,10 @@ impl Drain<'_> {
         admin: &Admin,
     ) -> Result<DrainNodeResponse> {
         let Approval { token, request_id, reason } = approval;
-        let (node_id, skip) = (names.number(self.node)?, self.skip.to_vec());
+        let node_id = names.number(self.node)?;
+        let request =
+            DrainNodeRequest { node_id, skip: self.skip.to_vec(), token, request_id, reason };
         let doing = format!("Cannot drain {}.", self.node);
-        if token.is_empty() {
-            let what = Some(What::Evacuate(EvacuateNode { node_id, draining: true, skip }));
-            let request = StartOperationRequest { request_id, reason, what };
-            let begun = admin.change(&doing, ATTEMPT, &request, Client::start_operation).await?;
-            return Ok(DrainNodeResponse { operation: begun.operation, was_so: begun.was_so });
-        }
-        let request = DrainNodeRequest { node_id, skip, token, request_id, reason };
         admin.change(&doing, ATTEMPT, &request, Client::drain_node).await
     }
 

@@ -11,7 +11,7 @@ use crate::admin::{Admin, Client};
 use crate::check::{CheckLine, check};
 use crate::failure::Result;
 use crate::names::{self, Names};
-use crate::plan::{Plan, explain_unsupported};
+use crate::plan::Plan;
 
 const ATTEMPT: Duration = Duration::from_secs(8);
 const VERB: &str = "be seeded";
@@ -45,22 +45,20 @@ pub struct SeedPlan {
 }
 
 impl Seed<'_> {
-    /// Plans it. With nodes of an earlier release, the plan has only the client's checks and no token.
+    /// Plans it.
     pub async fn plan(self, status: &GetStatusResponse, admin: &Admin) -> Result<SeedPlan> {
         let names = Names::of(status);
         let request = PlanSeedRequest { request: Some(self.request(&names)?) };
-        let call = async |client: &mut Client, request: PlanSeedRequest| {
-            client.plan_seed(request).await.map_err(explain_unsupported)
-        };
         let admin = admin.clone().changing_nothing(true);
-        let planned = match admin.change("Cannot make a plan.", ATTEMPT, &request, call).await {
-            Ok(planned) => planned,
-            Err(failure) => {
-                let exists = self.kind != SeedKind::Add;
-                let whole = copy_plan((self.database, self.node), VERB, exists, status)?;
-                return Ok(SeedPlan { whole: whole.judged(Err(failure))?, from: None });
-            }
-        };
+        let planned =
+            match admin.change("Cannot make a plan.", ATTEMPT, &request, Client::plan_seed).await {
+                Ok(planned) => planned,
+                Err(failure) => {
+                    let exists = self.kind != SeedKind::Add;
+                    let whole = copy_plan((self.database, self.node), VERB, exists, status)?;
+                    return Ok(SeedPlan { whole: whole.judged(Err(failure))?, from: None });
+                }
+            };
         let object = format!("{}@{}", self.database, self.node);
         let mut whole = Plan::new(object, VERB, planned.checks.iter().map(check).collect());
         whole.steps = planned.steps;
@@ -71,14 +69,11 @@ impl Seed<'_> {
         })
     }
 
-    /// Starts it, and returns its operation. Without a token, every release accepts the call.
+    /// Starts it, and returns its operation.
     pub async fn start(self, approval: Approval, names: &Names, admin: &Admin) -> Result<u64> {
         let Approval { token, request_id, reason } = approval;
         let request = SeedCopyRequest { request_id, reason, ..self.request(names)? };
         let doing = format!("Cannot seed {}@{}.", self.database, self.node);
-        if token.is_empty() {
-            return Ok(admin.change(&doing, ATTEMPT, &request, Client::seed_copy).await?.operation);
-        }
         let request = StartSeedRequest { request: Some(request), token };
         Ok(admin.change(&doing, ATTEMPT, &request, Client::start_seed).await?.operation)
     }

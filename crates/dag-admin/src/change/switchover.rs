@@ -7,7 +7,6 @@ use dag_api::admin::v1::{
 };
 use dag_types::DatabaseId;
 use serde::Serialize;
-use tonic::Code;
 
 use super::{command, skips};
 use crate::admin::{Admin, Client};
@@ -90,18 +89,12 @@ pub async fn execute(order: &MoveDatabaseRequest, admin: &Admin) -> Result<MoveD
     admin.change(&doing, MOVE, order, Client::move_database).await
 }
 
-/// A node of an earlier release plans through `MoveDatabase`, which only operators may call.
 async fn ask_plan(order: &MoveDatabaseRequest, admin: &Admin) -> Result<MoveDatabaseResponse> {
-    let call = async |client: &mut Client, order: MoveDatabaseRequest| match client
-        .plan_move(PlanMoveRequest { request: Some(order.clone()) })
-        .await
-    {
-        Err(status) if status.code() == Code::Unimplemented => client.move_database(order).await,
-        planned => Ok(planned?.map(|it| it.plan.unwrap_or_default())),
-    };
-    let order = MoveDatabaseRequest { plan_only: true, request_id: String::new(), ..order.clone() };
     let doing = format!("Cannot move {}.", order.database_name);
-    admin.clone().changing_nothing(true).change(&doing, MOVE, &order, call).await
+    let order = MoveDatabaseRequest { plan_only: true, request_id: String::new(), ..order.clone() };
+    let request = PlanMoveRequest { request: Some(order) };
+    let admin = admin.clone().changing_nothing(true);
+    Ok(admin.change(&doing, MOVE, &request, Client::plan_move).await?.plan.unwrap_or_default())
 }
 
 /// The database's name if it is active on the requested node. The control leader is asked, because a status can be a

@@ -128,31 +128,12 @@ pub async fn entries(
     loop {
         let page =
             viewer.ask("Cannot read the directory.", &request, Client::list_mailboxes).await?;
-        for entry in page.mailboxes {
-            // A delegate is told no address, and only nodes that apply the filters serve delegates.
-            let domains = if entry.address.is_empty() { &[] } else { domains };
-            let is_wanted = matches(mailbox_id, domains, &entry.mailbox_id, &entry.address);
-            if is_wanted && !entry.reserved_only {
-                visit(entry);
-            }
-        }
+        page.mailboxes.into_iter().filter(|entry| !entry.reserved_only).for_each(&mut visit);
         if page.next_page_token.is_empty() {
             return Ok(());
         }
         request.page_token = page.next_page_token;
     }
-}
-
-/// Applies the filters of a request again, because older nodes ignore them and return every customer's rows.
-pub(super) fn matches(
-    wanted_id: &str,
-    domains: &[String],
-    mailbox_id: &str,
-    address: &str,
-) -> bool {
-    let domain = address.rsplit_once('@').map_or("", |(_, domain)| domain);
-    (wanted_id.is_empty() || wanted_id == mailbox_id)
-        && (domains.is_empty() || domains.iter().any(|it| it.eq_ignore_ascii_case(domain)))
 }
 
 pub(super) fn name(status: &GetStatusResponse, id: DatabaseId) -> Option<String> {

@@ -3,16 +3,14 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use dag_api::mailbox::v1::{
-    SearchMessageTraceRequest, SearchMessageTraceResponse, TraceEvent, TraceEventKind,
-};
+use dag_api::mailbox::v1::{SearchMessageTraceRequest, SearchMessageTraceResponse, TraceEventKind};
 use dag_client::Timestamp;
 use dag_types::DatabaseId;
 use futures::{StreamExt as _, stream};
 
 use super::period::DAY;
 use super::report::{Counts, Day, Line, Messages, Outcome, Rejection};
-use super::{Period, Time, homes};
+use super::{Period, Time};
 use crate::failure::{Failure, Result};
 use crate::trace::{Search, first_page, page};
 
@@ -97,11 +95,7 @@ impl Tally {
                 self.count(seconds(count.day), outcome, count.reason, count.events);
             }
         }
-        let is_own = |event: &TraceEvent| {
-            let domains = &request.recipient_domains;
-            homes::matches(&request.mailbox_id, domains, &event.mailbox_id, &event.recipient)
-        };
-        for event in page.events.into_iter().filter(is_own) {
+        for event in page.events {
             let Some(outcome) = outcome(event.kind(), &event.reason) else { continue };
             self.count(seconds(event.time), outcome, event.reason.clone(), 1);
             if !request.count_only {
@@ -191,12 +185,12 @@ fn explanation(reason: &str) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use dag_api::mailbox::v1::TraceCount;
+    use dag_api::mailbox::v1::{TraceCount, TraceEvent};
 
     use super::*;
 
     #[test]
-    fn an_old_node_that_ignores_the_filters_adds_nothing_of_other_customers() {
+    fn counts_and_single_events_are_added_up_by_outcome() {
         let event = |kind: TraceEventKind, recipient: &str, reason: &str| TraceEvent {
             kind: kind.into(),
             recipient: recipient.into(),
@@ -205,7 +199,6 @@ mod tests {
         };
         let events = vec![
             event(TraceEventKind::Deliver, "ann@Example.org", ""),
-            event(TraceEventKind::Deliver, "bob@other.example.org", ""),
             event(TraceEventKind::Fail, "ann@example.org", "MAILBOX_MOVING"),
             event(TraceEventKind::Fail, "ann@example.org", "OVER_QUOTA"),
             event(TraceEventKind::Expunge, "", ""),
@@ -213,8 +206,7 @@ mod tests {
         let day = Some(Timestamp { seconds: DAY.cast_signed(), nanos: 0 });
         let kind = TraceEventKind::Deliver.into();
         let counts = vec![TraceCount { day, kind, reason: String::new(), events: 5 }];
-        let recipient_domains = vec!["example.org".to_owned()];
-        let request = SearchMessageTraceRequest { recipient_domains, ..Default::default() };
+        let request = SearchMessageTraceRequest::default();
         let mut tally = Tally::default();
         tally.add_page(
             SearchMessageTraceResponse { events, counts, ..Default::default() },
@@ -223,6 +215,6 @@ mod tests {
         let messages = tally.finish(Period::between(0, 2 * DAY), true);
         assert_eq!(messages.total, Counts { stored: 6, repeated: 0, rejected: 1, rerouted: 1 });
         assert_eq!((messages.days.len(), messages.rejections.len()), (2, 1));
-        assert!(messages.lines.unwrap().iter().all(|line| line.recipient.starts_with("ann@")));
+        assert_eq!(messages.lines.unwrap().len(), 3);
     }
 }

@@ -205,11 +205,6 @@ impl Remark {
         code: "trace-expired",
         text: "The period starts more than 30 days ago. Older messages are not counted.",
     };
-    pub(super) const MOVES_NOT_RECORDED: Self = Self {
-        code: "moves-not-recorded",
-        text: "This system does not record when mailboxes move between servers. Interruptions and \
-               losses are those of their present place.",
-    };
     pub(super) const PRESENT_MAILBOXES: Self = Self {
         code: "present-mailboxes",
         text: "The report follows the mailboxes that exist today, through their recorded moves. Mail \

@@ -169,7 +169,7 @@ impl Cause {
     }
 }
 
-/// What a finding says, and what it advises. Not every finding, and no older node, reports them separately.
+/// What a finding says, and what it advises. Not every finding reports them separately.
 fn split(warning: &Warning) -> (&str, Action) {
     let message = &*warning.message;
     let before = message.strip_suffix(&*warning.advice).and_then(|it| it.strip_suffix("; "));
@@ -182,7 +182,8 @@ fn split(warning: &Warning) -> (&str, Action) {
         _ => Action {
             advice: advice.to_owned(),
             command: Some(warning.command.clone()).filter(|command| !command.is_empty()),
-            site_to_activate: sites::site_to_activate(warning).map(str::to_owned),
+            site_to_activate: Some(warning.site_to_activate.clone())
+                .filter(|site| !site.is_empty()),
             wait: CODES
                 .iter()
                 .any(|(code, name, _)| *name == warning.code && code.ends_by_itself()),

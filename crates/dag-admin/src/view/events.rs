@@ -22,7 +22,7 @@ pub struct EventLine {
     pub change: String,
     pub outcome_unknown: bool,
     /// Of the operation or step that the event starts or ends: Running, Cancelling, Done, Failed, Cancelled or
-    /// Unknown. Null: it belongs to none, or the node does not say.
+    /// Unknown. Null: it belongs to none.
     pub operation_state: Option<String>,
 }
 

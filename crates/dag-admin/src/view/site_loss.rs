@@ -92,8 +92,7 @@ impl Loss {
         let named =
             if lost.holds_control_majority { format!(" --lost {site}") } else { String::new() };
         // During an outage, the node knows which nodes have to be declared lost.
-        let advised =
-            status.warnings.iter().find(|warning| sites::site_to_activate(warning) == Some(to));
+        let advised = status.warnings.iter().find(|warning| warning.site_to_activate == to);
         let command = match advised {
             Some(warning) => warning.command.clone(),
             None => format!("dagctl site activate {to}{named}"),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dag_api::admin::v1::{
     CopyStatus, DatabaseCopy, GateState, GetStatusResponse, KeptOldCopy, MergeStatus, NodeStatus,
-    OpenLoss, SiteStatus, Warning,
+    OpenLoss, SiteStatus,
 };
 use serde::Serialize;
 
@@ -213,12 +213,4 @@ pub(crate) fn data_nodes<'a>(
 ) -> impl Iterator<Item = &'a NodeStatus> + Clone {
     let is_there = move |it: &&NodeStatus| it.node.as_ref().is_some_and(|node| node.site == site);
     status.nodes.iter().filter(|node| !node.witness).filter(is_there)
-}
-
-/// The site whose activation a finding advises. A node of an earlier release names it only in the command.
-pub fn site_to_activate(warning: &Warning) -> Option<&str> {
-    match warning.site_to_activate.as_str() {
-        "" => warning.command.strip_prefix("dagctl site activate ")?.split(' ').next(),
-        site => Some(site),
-    }
 }

@@ -107,19 +107,9 @@ pub struct InterruptionLine {
     pub since_ms: u64,
 }
 
-/// The leader of the control group. A node of an older release reports the last one that it knew, so one that it
-/// hears neither as a node nor in that group is none.
+/// The leader of the control group.
 fn control_leader(status: &GetStatusResponse) -> Option<u64> {
-    use CopyStatus::{DisconnectedAndHealthy, DisconnectedAndResynchronizing};
-    let leader = status.control.as_ref().map(|it| it.leader_node).filter(|node| *node != 0)?;
-    let own = status.answered_by.as_ref().map(|node| node.node_id);
-    let is_disconnected = status.copies.iter().any(|copy| {
-        (copy.database_id, Some(copy.node_id)) == (DatabaseId::CONTROL.0, own)
-            && matches!(copy.status(), DisconnectedAndHealthy | DisconnectedAndResynchronizing)
-    });
-    let mut silent = status.nodes.iter().filter(|node| !node.reachable).flat_map(|it| &it.node);
-    let is_lost = is_disconnected && silent.any(|node| node.node_id == leader);
-    (!is_lost).then_some(leader)
+    status.control.as_ref().map(|it| it.leader_node).filter(|node| *node != 0)
 }
 
 /// Whether the responding node knows which databases exist. The directory always does.
@@ -295,27 +285,6 @@ mod tests {
         status.copies[2].set_status(CopyStatus::Failed);
         assert_eq!(failure_tolerance(&status), Some(0));
         assert_eq!(failure_tolerance(&GetStatusResponse::default()), None);
-    }
-
-    #[test]
-    fn a_control_leader_that_is_only_remembered_is_none() {
-        use CopyStatus::{DisconnectedAndHealthy, Healthy};
-        use dag_api::admin::v1::{ControlGroupStatus, NodeIdentity, NodeStatus};
-        let node = |node_id| Some(NodeIdentity { node_id, ..NodeIdentity::default() });
-        for (own, reachable, leader) in [
-            (DisconnectedAndHealthy, false, None),
-            (DisconnectedAndHealthy, true, Some(1)),
-            (Healthy, false, Some(1)),
-        ] {
-            let status = GetStatusResponse {
-                answered_by: node(2),
-                control: Some(ControlGroupStatus { leader_node: 1, ..Default::default() }),
-                nodes: vec![NodeStatus { node: node(1), reachable, ..NodeStatus::default() }],
-                copies: vec![DatabaseCopy { database_id: DatabaseId::CONTROL.0, ..copy(2, own) }],
-                ..GetStatusResponse::default()
-            };
-            assert_eq!(control_leader(&status), leader, "{own:?}, {reachable}");
-        }
     }
 
     #[test]

@@ -43,7 +43,6 @@ impl Meter {
         status: Option<&GetStatusResponse>,
         now: u64,
     ) -> Step {
-        counters.retain(|it| it.counts_databases);
         // The settings may list one node under two addresses.
         counters.sort_by_key(|it| it.node_id);
         counters.dedup_by_key(|it| it.node_id);
@@ -108,7 +107,6 @@ mod tests {
         GetCountersResponse {
             node_id,
             start_time_ms,
-            counts_databases: true,
             databases: [(16, DatabaseTraffic { deliveries: count, expunged: count })].into(),
             ..Default::default()
         }
@@ -139,7 +137,5 @@ mod tests {
         let out = GetStatusResponse { probe_outage: Some(outage), ..active_on(2) };
         assert_eq!(step(restarted(), out, 170).0, None, "a known outage");
         assert_eq!(step(restarted(), active_on(2), 50), (None, None), "the clock was set back");
-        let old = || vec![GetCountersResponse { node_id: 2, ..Default::default() }];
-        assert_eq!(step(old(), active_on(2), 60), (None, None), "an older version");
     }
 }

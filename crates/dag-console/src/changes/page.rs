@@ -50,7 +50,6 @@ struct Page<'a> {
     /// A plan with something to do has steps, checks and a command.
     is_needed: bool,
     is_rejected: bool,
-    is_unsupported: bool,
     /// The page of the operation that executes it already.
     running: Option<String>,
     steps: Vec<Markup>,
@@ -149,7 +148,6 @@ pub fn show(visit: &Visit, preview: &Preview, occasion: Occasion<'_>) -> Outcome
         rows: preview.rows.split_at(preview.rows.len().min(UNFOLDED)),
         is_needed: !matches!(preview.standing, Standing::Needless | Standing::Running(_)),
         is_rejected: preview.standing == Standing::Rejected,
-        is_unsupported: preview.standing == Standing::Unsupported,
         running: match preview.standing {
             Standing::Running(operation) => Some(link(&links::operation(operation))),
             _ => None,
@@ -243,7 +241,6 @@ fn mark(preview: &Preview) -> Mark {
         Standing::Rejected => Icon::STOP.with("Not possible now"),
         Standing::Needless => Icon::OK.with("Nothing to do"),
         Standing::Running(_) => Icon::CLOCK.with("In progress"),
-        Standing::Unsupported => Icon::UNKNOWN.with("Not fully checked"),
         Standing::Ready if preview.may_lack_mail => {
             Icon::WARN.with("Possible, but mail may be missing")
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dag_admin::admin::Admin;
-use dag_admin::change::activation::{self, Activated, DatabaseLine, to_declare_lost};
+use dag_admin::change::activation::{self, Activated, DatabaseLine};
 use dag_admin::change::drain::{Drain, DrainPlan};
 use dag_admin::change::seed::SeedPlan;
 use dag_admin::change::switchover::{self, MoveLine};
@@ -24,14 +24,12 @@ const SETTLING: Duration = Duration::from_secs(6);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
     Ready,
-    /// A check fails.
+    /// A check fails, or the nodes gave no token.
     Rejected,
     /// The requested state is in effect.
     Needless,
     /// This operation is executing it already.
     Running(u64),
-    /// The nodes run a release that gives no token for it.
-    Unsupported,
 }
 
 #[derive(Debug)]
@@ -100,7 +98,7 @@ impl Preview {
             Wish::Activation { site, .. } => {
                 // Only what the nodes require is declared lost, whatever a link says.
                 let mut plan = activation::plan((site, &[]), SETTLING, admin, drop).await?;
-                let lost = to_declare_lost(&plan).unwrap_or_default();
+                let lost = plan.to_declare_lost.clone();
                 if !lost.is_empty() {
                     plan = activation::plan((site, &lost), Duration::ZERO, admin, drop).await?;
                 }
@@ -127,11 +125,8 @@ impl Preview {
     }
 
     fn new(wish: Wish, checks: Vec<CheckLine>, token: Option<String>, command: String) -> Self {
-        let standing = match token {
-            _ if checks.iter().any(CheckLine::fails) => Standing::Rejected,
-            Some(_) => Standing::Ready,
-            None => Standing::Unsupported,
-        };
+        let is_ready = token.is_some() && !checks.iter().any(CheckLine::fails);
+        let standing = if is_ready { Standing::Ready } else { Standing::Rejected };
         Self {
             wish,
             standing,
@@ -458,6 +453,6 @@ mod tests {
         assert_eq!(partial.rows[0].fate.word, "Stays: redundancy");
         assert_eq!(preview(&[false], Some("d1")).standing, Standing::Rejected);
         assert_eq!(preview(&[], Some("d1")).standing, Standing::Ready);
-        assert_eq!(preview(&[true], None).standing, Standing::Unsupported);
+        assert_eq!(preview(&[true], None).standing, Standing::Rejected);
     }
 }

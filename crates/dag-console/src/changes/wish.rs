@@ -166,7 +166,7 @@ impl Wish {
             Self::Reseed(it) => (Some(&it.database), [Some(&it.node), it.from.as_ref()]),
             Self::Activation { site, .. } => {
                 let sites: Vec<&str> = status.sites.iter().map(|it| it.name.as_str()).collect();
-                // The earliest release lists no sites, and its nodes judge the name.
+                // A node that is starting lists no sites. The plan then judges the name.
                 if sites.is_empty() || sites.iter().any(|it| it.eq_ignore_ascii_case(site)) {
                     return Ok(());
                 }

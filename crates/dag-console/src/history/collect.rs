@@ -104,9 +104,9 @@ async fn read_node(link: &Link) -> Result<GetCountersResponse, String> {
     let response = timeout(PATIENCE, client.get_counters(GetCountersRequest {})).await;
     let response = response.map_err(|_| silent())?.map(tonic::Response::into_inner);
     response.map_err(|status| match status.code() {
-        Code::Unimplemented => "runs an older release; upgrade it to see its graphs".to_owned(),
         Code::PermissionDenied => format!("denies this console its counters: {}", status.message()),
-        _ => silent(),
+        Code::Unavailable => silent(),
+        _ => dag_admin::admin::in_words(&status),
     })
 }
 

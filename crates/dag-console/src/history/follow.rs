@@ -23,8 +23,6 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from
 const PATIENCE: Duration = Duration::from_secs(3);
 /// How long a node is left alone after it has denied the call.
 const DENIED: Duration = Duration::from_secs(30);
-/// The pause for a node of an older release, which reads its whole log for every call.
-const COSTLY: Duration = Duration::from_secs(2);
 /// How often events are read again while their operation is running.
 const REVISITED: Duration = Duration::from_secs(30);
 /// The events that a node retains.
@@ -125,16 +123,13 @@ async fn read(console: &Console, link: &Link, cursors: &mut BTreeMap<HostPort, C
         }
         _ => return,
     };
-    // A node of an older release does not name its lineage.
-    let shown = || console.watch.current().best().and_then(|best| best.lineage.clone());
-    let lineage = response.lineage.clone().or_else(shown).unwrap_or_default();
+    let lineage = response.lineage.clone().unwrap_or_default();
     let lineage = format!(
         "{}.{}",
         lineage.epoch,
         hex(&lineage.activation_id[..lineage.activation_id.len().min(4)])
     );
     let mut events = cursor.advance(after_index, lineage, &response);
-    cursor.not_before = response.lineage.is_none().then(|| Instant::now() + COSTLY);
 
     let history = &console.history;
     history.followed_ms.store(calendar::now_ms(), Ordering::Relaxed);

@@ -105,8 +105,7 @@ fn unfitness(name: &str, enforced: bool, grant: Grant) -> Option<String> {
         ))
     } else if !grant.roles().contains(Role::Delegate) {
         Some(format!(
-            "The console's name, {name}, does not have the role `delegate`. Run {command}. That \
-             needs DAG version 3; until all nodes are upgraded, use `dagctl console`."
+            "The console's name, {name}, does not have the role `delegate`. Run {command}."
         ))
     } else {
         None
@@ -267,7 +266,7 @@ async fn poll(console: Arc<Console>) {
     }
 }
 
-/// The node whose status is shown, with the number of its latest change of grants. Released nodes tell none.
+/// The node whose status is shown, with the number of its latest change of grants.
 fn revision(console: &Console) -> Option<(HostPort, u64)> {
     let link = console.watch.links().into_iter().next().filter(|link| link.channel.is_some())?;
     Some((link.node.admin, link.access_revision?))
@@ -277,11 +276,8 @@ async fn read_own(console: &Console) -> bool {
     let link = console.watch.links().into_iter().next();
     let Some(channel) = link.and_then(|link| link.channel) else { return false };
     let mut client = IdentityServiceClient::new(channel);
-    let own = match console.way().answer(CALL, client.who_am_i(WhoAmIRequest {})).await {
-        Ok(own) => own,
-        // A release without roles.
-        Err(status) if status.code() == tonic::Code::Unimplemented => WhoAmIResponse::default(),
-        Err(_) => return false,
+    let Ok(own) = console.way().answer(CALL, client.who_am_i(WhoAmIRequest {})).await else {
+        return false;
     };
     let mut knowledge = lock(&console.grants.knowledge);
     (knowledge.own, knowledge.heard) = (Some(own), Some(Instant::now()));

@@ -7,19 +7,17 @@ use dag_admin::admin::{Client, client, in_words};
 use dag_admin::target::Known;
 use dag_admin::verdict::State;
 use dag_admin::way::Way;
-use dag_api::admin::v1::{
-    GetStatusRequest, GetStatusResponse, LintDagRequest, LintFinding, PollStatusRequest,
-};
+use dag_api::admin::v1::{GetStatusResponse, LintDagRequest, LintFinding, PollStatusRequest};
 use tokio::time::{sleep, sleep_until};
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 use units::HostPort;
 
 use super::{Link, Watch};
 
 /// How often a node is asked whether anything has changed.
 const EVERY: Duration = Duration::from_millis(500);
-/// How often a node is asked that can only send everything, and how often a lost node is tried again.
+/// How often a lost node is tried again.
 const SLOWLY: Duration = Duration::from_secs(1);
 /// How long a node may take to connect or respond.
 const LIMIT: Duration = Duration::from_secs(3);
@@ -61,14 +59,14 @@ pub(super) struct Answer {
     pub leader_age_ms: u64,
     /// 0 if the whole status is needed next time.
     pub digest: u64,
-    pub access_revision: Option<u64>,
+    pub access_revision: u64,
 }
 
 impl Answer {
     pub fn whole(status: GetStatusResponse, now: Instant) -> Self {
         let (leader_age_ms, status) = (leader_age_ms(&status), Arc::new(status));
         let (fetched, confirmed) = (now, now);
-        Self { status, fetched, confirmed, leader_age_ms, digest: 0, access_revision: None }
+        Self { status, fetched, confirmed, leader_age_ms, digest: 0, access_revision: 0 }
     }
 }
 
@@ -106,13 +104,10 @@ fn update(watch: &Watch, address: &HostPort, change: impl FnOnce(&mut Contact) -
 /// Asks over one connection until a call fails.
 async fn follow(watch: &Watch, address: &HostPort, way: &Way, channel: Channel) -> Status {
     let mut client = client(way, channel.clone());
-    let (mut last, mut is_released) = (None::<Answer>, false);
+    let mut last = None::<Answer>;
     loop {
         let begun = tokio::time::Instant::now();
-        let answer = if is_released {
-            let status = way.answer(LIMIT, client.get_status(GetStatusRequest {})).await;
-            status.map(|status| Answer::whole(status, Instant::now()))
-        } else {
+        let answer = {
             let snapshot = watch.current();
             let is_shown = snapshot.source.as_ref() == Some(address);
             let lasts = |it: &Answer| {
@@ -122,10 +117,6 @@ async fn follow(watch: &Watch, address: &HostPort, way: &Way, channel: Channel) 
         };
         let answer = match answer {
             Ok(answer) => answer,
-            Err(failure) if failure.code() == Code::Unimplemented && !is_released => {
-                is_released = true;
-                continue;
-            }
             Err(failure) => return failure,
         };
         update(watch, address, |contact| {
@@ -139,7 +130,7 @@ async fn follow(watch: &Watch, address: &HostPort, way: &Way, channel: Channel) 
             contact.answer.replace(answer.clone()).is_none_or(|old| old.digest != answer.digest)
         });
         last = Some(answer);
-        sleep_until(begun + if is_released { SLOWLY } else { EVERY }).await;
+        sleep_until(begun + EVERY).await;
     }
 }
 
@@ -149,7 +140,7 @@ async fn poll(way: &Way, client: &mut Client, last: Option<Answer>) -> Result<An
     let request = PollStatusRequest { known_digest, summary_only: false };
     let response = way.answer(LIMIT, client.poll_status(request)).await?;
     let (status, now) = (response.status.unwrap_or_default(), Instant::now());
-    let access_revision = Some(response.access_revision);
+    let access_revision = response.access_revision;
     match last {
         _ if response.whole => {
             Ok(Answer { digest: response.digest, access_revision, ..Answer::whole(status, now) })
@@ -184,7 +175,7 @@ fn lifetime(status: &GetStatusResponse, is_shown: bool, state: State) -> Duratio
 pub struct Lint {
     /// The most serious first.
     pub findings: Arc<[LintFinding]>,
-    /// None if that node's release does not compare machines.
+    /// None until a node has responded.
     pub drift: Option<Arc<dag_api::admin::v1::DriftReport>>,
     /// Which node said so, and when. None if none has yet.
     pub source: Option<(String, Instant)>,

@@ -261,28 +261,7 @@ async fn change_settings(
     let answer = admin
         .change("Cannot change the settings.", WRITE, &request, Client::change_settings)
         .await?;
-    let settings = answer.settings.unwrap_or_default();
-    form.print(&line(&settings), show_settings)?;
-    // A node of an earlier release ignores the field.
-    let ignored = [
-        ("default quota", request.quota_bytes > Some(0) && settings.quota_bytes.is_none()),
-        ("retention period", request.retention_ms > Some(0) && settings.retention_ms.is_none()),
-        (
-            "interval of the rehearsal check",
-            request.rehearsal_check_ms.is_some() && settings.rehearsal_check_ms.is_none(),
-        ),
-        (
-            "age limit of Junk and Trash",
-            request.expunge_junk_ms.max(request.expunge_trash_ms) > Some(0)
-                && settings.expunge_junk_ms.is_none(),
-        ),
-    ];
-    if let Some((setting, _)) = ignored.iter().find(|(_, is_ignored)| *is_ignored) {
-        return Err(Failure::new(Exit::Failed, format!("The {setting} was not set."))
-            .why("the control leader runs an earlier release; finish the upgrade first")
-            .next("dagctl dag version"));
-    }
-    Ok(())
+    form.print(&line(&answer.settings.unwrap_or_default()), show_settings)
 }
 
 fn line(settings: &DagSettings) -> SettingsLine {

@@ -21,7 +21,7 @@ use std::time::Duration;
 use dag_admin::databases::{
     await_mounted, create_one, creation, creation_warning, is_away, votes_alone,
 };
-use dag_admin::plan::{dry_run, is_unanswered, is_unsupported, unreachable_warning};
+use dag_admin::plan::{dry_run, is_unanswered, unreachable_warning};
 use dag_admin::view::databases::{DatabaseLine, line};
 use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{Database, GetStatusResponse, RemoveDatabaseRequest};
@@ -131,7 +131,7 @@ pub enum Db {
     /// Compress the message bodies that are stored uncompressed
     ///
     /// New messages are compressed when they arrive. This command compresses older ones while their
-    /// databases stay online, and needs DAG version 3. If it is interrupted, run it again to resume.
+    /// databases stay online. If it is interrupted, run it again to resume.
     Compress(CompressArgs),
     /// Erase removed mail from the files of every node now, instead of by the erasure deadline
     ///
@@ -234,7 +234,7 @@ async fn create(
             CheckLine::new("name-free", name, "an unused name", is_free)
         };
         let mut checks: Vec<CheckLine> = names.iter().map(check).collect();
-        if survive == Some(Survive::Site) && planned.as_ref().err().is_none_or(is_unsupported) {
+        if survive == Some(Survive::Site) && planned.is_ok() {
             let (more, cost) = survive::plan_new(admin).await?;
             checks.extend(more);
             details.push_str(&format!("; a request would wait {cost} for the other site"));
@@ -283,7 +283,7 @@ async fn placement(
             Err(failure) if is_unanswered(&failure) => {
                 return Err(Failure { what: format!("Cannot place database {name}."), ..failure });
             }
-            // The creation reports a rejection itself, and works on nodes that have no dry runs.
+            // The creation reports a rejection itself.
             Err(_) => {}
         }
     }

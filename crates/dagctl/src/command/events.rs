@@ -124,16 +124,11 @@ fn one(line: &EventLine) -> [String; 7] {
     };
     [
         line.time.clone().unwrap_or_default(),
-        with(named(&line.who_named, &line.who), " as ", &line.role),
+        with(line.who_named.clone(), " as ", &line.role),
         line.from.clone(),
         readable(&line.action),
-        with(named(&line.object_named, &line.object), ": ", &readable(&line.change)),
+        with(line.object_named.clone(), ": ", &readable(&line.change)),
         line.outcome().to_owned(),
         line.reason.clone(),
     ]
-}
-
-/// An older node names nothing.
-fn named(named: &str, plain: &str) -> String {
-    if named.is_empty() { plain } else { named }.to_owned()
 }

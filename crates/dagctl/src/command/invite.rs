@@ -314,10 +314,7 @@ pub fn check_servers(
     layout
         .nodes
         .extend(servers.iter().map(|it| Machine { kind: Kind::Server.into(), ..it.clone() }));
-    let mut why = layout.problems(None);
-    if status.dag_version < dag_types::DagVersion::GROWTH.0 {
-        why.push("this needs DAG version 4; see `dagctl dag version`".into());
-    }
+    let why = layout.problems(None);
     if why.is_empty() { Ok(()) } else { Err(Failure { why, ..Failure::new(Exit::Usage, "") }) }
 }
 

@@ -38,14 +38,15 @@ enum LintCommand {
     Forget(change::ForgetArgs),
 }
 
+const CANNOT_COMPARE: &str = "Cannot compare the machines.";
+
 /// The whole answer.
 #[derive(Debug, Serialize)]
 struct Shown {
     answered_by: String,
     age_ms: Option<u64>,
     findings: Vec<FindingLine>,
-    /// Null if the node runs a release that does not compare machines.
-    drift: Option<Drift>,
+    drift: Drift,
     /// Null if the addresses, forwards and domains were checked. Otherwise it says why they were not.
     addresses_unchecked: Option<String>,
 }
@@ -85,13 +86,11 @@ pub async fn run(args: LintArgs, admin: &Admin, form: Form) -> Result {
 /// Asks the node that knows the DAG best.
 async fn report(admin: &Admin) -> Result<DriftReport> {
     admin.get_status().await?;
-    let what = "Cannot compare the machines.";
-    let answer = admin.ask(what, &LintDagRequest {}, Client::lint_dag).await?;
-    answer.drift.ok_or_else(|| {
-        Failure::new(Exit::Failed, what)
-            .why("The node that responded runs an earlier release; upgrade the nodes first.")
-            .next("dagctl dag version")
-    })
+    compared(admin.ask(CANNOT_COMPARE, &LintDagRequest {}, Client::lint_dag).await?.drift)
+}
+
+fn compared(drift: Option<DriftReport>) -> Result<DriftReport> {
+    drift.ok_or_else(|| Failure::new(Exit::Failed, CANNOT_COMPARE).why("the node sent no report"))
 }
 
 /// Shows the findings; ends with code 3 where one is not allowed.
@@ -109,7 +108,7 @@ async fn check(allow: &[String], admin: &Admin, form: Form) -> Result {
         answered_by: names.name(answer.node_id),
         age_ms: answer.age.as_ref().map(|age| age.age_ms),
         findings: answer.findings.into_iter().map(|found| line(found, allow)).collect(),
-        drift: answer.drift.map(Drift::from),
+        drift: compared(answer.drift)?.into(),
         addresses_unchecked,
     };
     form.print(&shown, show)?;
@@ -173,9 +172,7 @@ fn show(shown: &Shown) -> String {
             text.push_str(&format!("\n  or:  `dagctl lint accept {id} --until DATE`"));
         }
     }
-    let unsupported =
-        || Some("This node's release does not compare nodes and gateways.".to_owned());
-    if let Some(note) = shown.drift.as_ref().map_or_else(unsupported, Drift::pending_note) {
+    if let Some(note) = shown.drift.pending_note() {
         text.push_str(&format!("\n\n{note}"));
     }
     if let Some(why) = &shown.addresses_unchecked {
@@ -212,7 +209,7 @@ mod tests {
             answered_by: "n1".into(),
             age_ms: Some(5),
             findings,
-            drift: None,
+            drift: DriftReport::default().into(),
             addresses_unchecked: None,
         });
         for part in ["2 findings", "EVEN_VOTERS  DB1: 2 voters", "EVEN_VOTERS (allowed)", "do:"] {

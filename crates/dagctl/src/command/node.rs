@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use dag_admin::change::Approval;
 use dag_admin::change::change_activation;
-use dag_admin::change::drain::{Drain, maintenance};
+use dag_admin::change::drain::Drain;
 use dag_api::admin::v1::change_activation_request::Change;
 use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{
@@ -177,7 +177,7 @@ pub async fn run(command: Node, admin: &Admin, form: Form) -> Result {
         Node::Allow(args) => (args.clone(), blocked(names.number(&args.node)?, false)),
     };
     if how.plan {
-        return plan(node, change, &status, admin, form).await;
+        return plan(node, change, admin, form).await;
     }
     let was_so = change_activation(change, how.reason, admin).await?.was_so;
     form.print(&Changed { object: node, was_so, operations: Vec::new() }, words)
@@ -189,24 +189,16 @@ fn words(changed: &Changed) -> String {
 }
 
 /// Shows what a change of a node's policy would do.
-async fn plan(
-    node: String,
-    change: Change,
-    status: &GetStatusResponse,
-    admin: &Admin,
-    form: Form,
-) -> Result {
-    let now = maintenance(status, Names::of(status).number(&node)?);
-    let (verb, seems_so) = match change {
-        Change::UndrainNode(_) => ("leave maintenance", now != "drained"),
-        Change::Node(NodeActivation { blocked: true, .. }) => ("be blocked", now == "blocked"),
-        Change::Node(_) => ("be allowed to serve again", now.is_empty()),
-        _ => ("have these limits", false),
+async fn plan(node: String, change: Change, admin: &Admin, form: Form) -> Result {
+    let verb = match change {
+        Change::UndrainNode(_) => "leave maintenance",
+        Change::Node(NodeActivation { blocked: true, .. }) => "be blocked",
+        Change::Node(_) => "be allowed to serve again",
+        _ => "have these limits",
     };
     let is_limit = matches!(change, Change::Limits(_));
     let plan = Plan::new(&node, verb, Vec::new()).ask_leader(proposed(change), admin).await?;
-    let is_unjudged = plan.checks.iter().any(|check| check.not_checked);
-    match (plan.was_so && !is_limit) || (is_unjudged && seems_so) {
+    match plan.was_so && !is_limit {
         true => form.print(&Changed { object: node, was_so: true, operations: Vec::new() }, words),
         false => show_plan(&plan, form),
     }

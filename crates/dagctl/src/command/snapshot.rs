@@ -5,7 +5,6 @@ use std::time::Instant;
 use dag_admin::admin::{get_node, members};
 use dag_admin::folders::path;
 use dag_admin::member::Member;
-use dag_admin::plan::explain_unsupported;
 use dag_admin::reader::named;
 use dag_admin::snapshots::{CALL, Client, Listed, Reader, find, holders, insist, list, millis};
 use dag_api::admin::v1 as api;
@@ -349,11 +348,9 @@ async fn delete(
 /// Has the snapshot's node run the checks of a change. No such change is ever in effect already.
 async fn dry_run(holder: &Member, request: Request) -> Result<bool> {
     let request = api::PlanSnapshotChangeRequest { request: Some(request) };
-    let call = async |client: &mut Client,
-                      request: tonic::Request<api::PlanSnapshotChangeRequest>| {
-        client.plan_snapshot_change(request).await.map_err(explain_unsupported)
-    };
-    insist(holder, "Cannot make a plan.", &request, call).await.map(|_| false)
+    insist(holder, "Cannot make a plan.", &request, Client::plan_snapshot_change)
+        .await
+        .map(|_| false)
 }
 
 async fn verify(snapshot: &str, admin: &Admin, form: Form) -> Result {

@@ -41,7 +41,7 @@ impl Scene {
 
     async fn manifest(&self, address: &str) -> anyhow::Result<Manifest> {
         let read = Manifest::read(&self.client, address).await;
-        read.map_err(|failure| anyhow::anyhow!("{failure}"))?.context("a manifest")
+        read.map_err(|failure| anyhow::anyhow!("{failure}"))
     }
 
     async fn folder(&self, address: &str, path: &str) -> anyhow::Result<FolderEntry> {

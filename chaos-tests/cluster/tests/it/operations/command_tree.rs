@@ -76,7 +76,7 @@ const NEVER_TRUE: [&str; 15] = [
     "may have been executed",
     "may still be applied",
     "continues in the background",
-    "an older program",
+    "upgrade the node",
     "panicked",
 ];
 /// These are false while no database is served.

@@ -58,7 +58,7 @@ async fn a_silent_port_and_half_a_handshake_are_named_and_passed_over() -> anyho
         expect(cluster.command_as("operator", &at(&half)), 6, &unfinished)?;
     }
     let wrong_port = format!("status --nodes {}", cluster.node("n1")?.clients);
-    expect(cluster.command_as("operator", &wrong_port), 6, &["not a node's `listen.admin`"])?;
+    expect(cluster.command_as("operator", &wrong_port), 6, &["this port is its `listen.admin`"])?;
     // Every member has responded, so the silent address belongs to none.
     let unanswered = ["WELL: ", &format!("No status from {mute}")];
     expect(

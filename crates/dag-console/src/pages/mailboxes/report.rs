@@ -305,17 +305,13 @@ fn folder_rows(folders: &[Folder]) -> Vec<FolderRow> {
     folders.sort_by(|(one, _), (other, _)| {
         (one[0] != "INBOX", one).cmp(&(other[0] != "INBOX", other))
     });
+    let shares = |folder: &Folder| {
+        let shares = folder.shares.iter().map(|it| format!("{} ({})", it.grantee, it.rights));
+        Vec::from_iter(shares).join(", ")
+    };
     let row = |(path, folder): (Vec<String>, &Folder)| FolderRow {
         path: UserText::new(path.join("/")),
-        shares: UserText::new(match folder.path.is_empty() {
-            // An earlier release does not say.
-            true => "unknown".into(),
-            false => {
-                let shares =
-                    folder.shares.iter().map(|it| format!("{} ({})", it.grantee, it.rights));
-                Vec::from_iter(shares).join(", ")
-            }
-        }),
+        shares: UserText::new(shares(folder)),
         messages: words::count(folder.exists),
         unread: words::count(folder.unseen),
         size: bytes(folder.size_bytes),
@@ -365,7 +361,7 @@ impl MessageRow {
 
 /// What an event did to `count` messages.
 fn step(event: &TraceEvent, count: u64) -> String {
-    // The path is empty if the folder has been deleted, or if the node is of an earlier release.
+    // The path is empty if the folder has been deleted.
     let folder = |path: &str| if path.is_empty() { "a folder".to_owned() } else { path.to_owned() };
     let (here, there) = (folder(&event.folder_path), folder(&event.to_folder_path));
     let text = match event.kind() {

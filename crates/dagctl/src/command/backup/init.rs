@@ -375,8 +375,7 @@ async fn connect(settings: &mut Settings, admin: Option<&Admin>, tls: &TlsArgs) 
         }
     }
     let mut dag = Dag { id: DagId::from_slice(&status.dag_id), ..Dag::default() };
-    // A node of an earlier release cannot tell, and cannot be backed up either, which the agent reports.
-    let caller = who_am_i(admin).await.unwrap_or_default();
+    let caller = who_am_i(admin).await?;
     if caller.certificate_end_ms == 0 {
         return Ok(dag);
     }

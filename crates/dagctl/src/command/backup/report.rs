@@ -81,16 +81,6 @@ impl Reporter<'_> {
         for node in admin.nodes() {
             let member = Member::at(admin.way(), &node.admin);
             match member.call(REPORT, &request, BackupClient::report_drill).await {
-                Ok(response)
-                    if needs_repair
-                        && !response.backup.as_ref().is_some_and(|it| it.awaits_repair) =>
-                {
-                    crate::output::warn(
-                        "The agent will not learn of this damage, because the DAG is below version 4. \
-                         Raise its version, and run this command again.",
-                    );
-                    return Ok(true);
-                }
                 Ok(_) => return Ok(true),
                 Err(status) => failure = failure.why(format!("{node}: {}", status.message())),
             }

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use dag_api::admin::v1::{CompressBodiesRequest, CompressBodiesResponse};
-use dag_api::{Problem, Reason};
 use serde::Serialize;
 use tokio::time::Instant;
-use tonic::{Code, Status};
 use units::Rate;
 use units::show::span_in_hours;
 
@@ -104,14 +102,12 @@ impl Run<'_> {
             max_bytes: rate.0.div_ceil(BATCHES_PER_SECOND),
             ..CompressBodiesRequest::default()
         };
-        let call = async |client: &mut Client, request: CompressBodiesRequest| {
-            client.compress_bodies(request).await.map_err(explain_old_node)
-        };
         let mut damaged = 0;
         loop {
             tokio::time::sleep_until(self.next_batch).await;
             let begun = Instant::now();
-            let batch = self.admin.change(&what, ATTEMPT, &request, call).await?;
+            let batch =
+                self.admin.change(&what, ATTEMPT, &request, Client::compress_bodies).await?;
             self.next_batch = begun + time_for(batch.read_bytes, *rate);
             line.counts.add(&batch);
             self.total.add(&batch);
@@ -132,17 +128,6 @@ impl Run<'_> {
             request.cursor = batch.cursor;
         }
     }
-}
-
-/// A node that does not know the method also keeps the DAG at an earlier version.
-fn explain_old_node(status: Status) -> Status {
-    if status.code() != Code::Unimplemented {
-        return status;
-    }
-    let text = "dag-version: a node runs an earlier release, which cannot read compressed bodies; \
-                upgrade every node, and then raise the DAG version";
-    let problem = Problem::new(Reason::CheckFailed, text).check("dag-version");
-    problem.next("dagctl dag version").to_status()
 }
 
 /// Compresses the databases one after the other. A database that fails does not stop the others.

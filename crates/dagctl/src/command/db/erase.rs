@@ -12,14 +12,11 @@ use std::time::Duration;
 
 use dag_admin::snapshots;
 use dag_api::admin::v1::erase_copy_request::Target;
-use dag_api::admin::v1::{
-    CopyStatus, DatabaseCopy, GetStatusResponse, PrepareErasureRequest, PrepareErasureResponse,
-};
+use dag_api::admin::v1::{PrepareErasureRequest, PrepareErasureResponse};
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
-use tonic::{Code, Status};
 
-use self::node::{EARLIER_RELEASE, ErasingNode};
+use self::node::ErasingNode;
 use self::queue::Outcome;
 use self::report::Report;
 use super::bulk::{self, OutageGuard};
@@ -58,7 +55,7 @@ pub async fn run(args: EraseArgs, admin: &Admin, form: Form) -> Result {
     let names = bulk::chosen(&status, &args.databases, &[DIRECTORY])?;
     let nodes: Vec<_> = status.nodes.iter().map(|node| ErasingNode::new(node, admin)).collect();
     let progress = ProgressLine::new(form);
-    let prepared = prepare_all(&names, &args, (&status, &nodes), &progress, admin).await?;
+    let prepared = prepare_all(&names, &args, &progress, admin).await?;
     let points = prepared.iter().flatten().filter_map(|it| it.point).map(Target::Point);
     let mut targets: Vec<Target> = points.collect();
     if targets.is_empty() && !args.apply {
@@ -88,27 +85,11 @@ pub async fn run(args: EraseArgs, admin: &Admin, form: Form) -> Result {
 async fn prepare_all(
     names: &[String],
     args: &EraseArgs,
-    (status, nodes): (&GetStatusResponse, &[ErasingNode<'_>]),
     progress: &ProgressLine,
     admin: &Admin,
 ) -> Result<Vec<Result<PrepareErasureResponse>>> {
-    let are_old = join_all(nodes.iter().map(ErasingNode::is_old)).await;
-    let old_active = |name: &str| {
-        let is_active =
-            |it: &&DatabaseCopy| it.database_name == name && it.status() == CopyStatus::Mounted;
-        let active = status.copies.iter().find(is_active)?.node_id;
-        let (node, _) = nodes
-            .iter()
-            .zip(&are_old)
-            .find(|(node, is_old)| **is_old && node.member.id == active)?;
-        let why = format!("it is active on {}, which {EARLIER_RELEASE}", node.member.name);
-        Some(Failure::new(Exit::Failed, cannot(name)).why(why))
-    };
     let guard = OutageGuard::new(admin);
-    let one = async |name: &String| match old_active(name) {
-        Some(failure) => Err(failure),
-        None => guard.run(name, prepare(name, args, admin)).await,
-    };
+    let one = async |name: &String| guard.run(name, prepare(name, args, admin)).await;
     let mut results = stream::iter(names).map(|name| one(name)).buffered(PREPARED_AT_ONCE);
     let mut prepared = Vec::new();
     loop {
@@ -131,15 +112,9 @@ async fn prepare(name: &str, args: &EraseArgs, admin: &Admin) -> Result<PrepareE
         plan_only: !args.apply,
         reason: args.how.reason.clone(),
     };
-    // A node of an earlier release must not end the search for the active copy.
-    let call = async |client: &mut Client, request: PrepareErasureRequest| {
-        client.prepare_erasure(request).await.map_err(|status| match status.code() {
-            Code::Unimplemented => Status::unavailable(EARLIER_RELEASE),
-            _ => status,
-        })
-    };
     loop {
-        let response = admin.change(&cannot(name), ATTEMPT, &request, call).await?;
+        let response =
+            admin.change(&cannot(name), ATTEMPT, &request, Client::prepare_erasure).await?;
         if response.more && args.apply {
             continue;
         }

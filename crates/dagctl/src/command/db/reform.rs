@@ -16,8 +16,7 @@ use crate::change::{Change, ChangeArgs, Object};
 use crate::command::db::arrivals::{self, Arrival};
 use crate::command::db::reform_all;
 use crate::command::db::reform_source::SourceFindings;
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::names::Names;
 use crate::operation::ATTEMPT;
 use crate::output::Form;
@@ -163,17 +162,8 @@ pub async fn run(args: ReformArgs, admin: &Admin, form: Form) -> Result {
 pub async fn salvage(args: SalvageArgs, admin: &Admin, form: Form) -> Result {
     let database_name = args.database;
     let request = ReformDatabaseRequest { database_name, salvage: true, ..Default::default() };
-    // An older control leader ignores the flag, and would reform the database instead.
     let plan =
         ask(ReformDatabaseRequest { plan_only: true, ..request.clone() }, admin, form).await?;
-    if !plan.checks.iter().any(|check| check.name == "no-copy-left") {
-        return Err(Failure::new(
-            Exit::Refused,
-            format!("Cannot salvage {}.", request.database_name),
-        )
-        .why("the control leader runs a release without this command; upgrade every node")
-        .next("dagctl dag version"));
-    }
     // The plan names the better sources by the status, whose node hears of the findings a moment later.
     let end = Instant::now() + HEARD;
     while plan.source.is_some()

@@ -16,7 +16,7 @@ use dag_api::admin::v1::{
 use dag_api::{Problem, Reason};
 use futures::future::join_all;
 use serde::Serialize;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::bulk::{self};
 use crate::admin::{Admin, Client};
@@ -234,18 +234,15 @@ fn not_running(found: String) -> CheckLine {
 
 /// The check that a node's error stands for.
 fn failed_check(node: &str, error: &Status) -> CheckLine {
-    let failed = |name, found: &str, needed, advice: &str| CheckLine {
-        advice: format!("{advice}, or choose another copy with --node"),
-        ..CheckLine::new(name, format!("that {node} {found}"), needed, false)
-    };
     match Problem::from_status(error) {
-        None if error.code() == Code::Unimplemented => {
-            let needed = "a release that has an index";
-            failed("node-release", "runs an earlier release", needed, "upgrade the node")
-        }
         Some(problem) if problem.reason == Reason::CheckFailed => {
-            let advice = "turn it on in the node's configuration and restart the node";
-            failed("index-enabled", "has the word index turned off", "a word index", advice)
+            let found = format!("that {node} has the word index turned off");
+            let advice = "turn it on in the node's configuration and restart the node, or choose \
+                          another copy with --node";
+            CheckLine {
+                advice: advice.to_owned(),
+                ..CheckLine::new("index-enabled", found, "a word index", false)
+            }
         }
         _ => not_running(format!("that {node} is not ready ({})", cause(error))),
     }
@@ -325,7 +322,7 @@ mod tests {
     fn each_refusal_of_a_node_has_its_own_check() {
         let off = Problem::new(Reason::CheckFailed, "off").check("index-enabled").to_status();
         for (error, name, found) in [
-            (Status::unimplemented(""), "node-release", "n2 runs an earlier release"),
+            (Status::unimplemented(""), RUNNING, "upgrade the node"),
             (off, "index-enabled", "n2 has the word index turned off"),
             (Status::unavailable("is not responding"), RUNNING, "is not responding"),
         ] {

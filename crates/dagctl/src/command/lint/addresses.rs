@@ -8,7 +8,7 @@ use dag_admin::accounts::{Accounts, key};
 use dag_admin::addresses::{AddressSet, domain_key, folded_by_postfix, unforwarded_aliases};
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse, LintFinding};
 use dag_client::v1::{Forward, ListAccountsRequest, ListForwardsRequest};
-use dag_types::{DagVersion, DatabaseId};
+use dag_types::DatabaseId;
 
 use crate::admin::Admin;
 use crate::command::mailbox::entries;
@@ -33,9 +33,6 @@ struct Contents {
 
 /// The findings, or why the directory cannot be read.
 pub async fn check(status: &GetStatusResponse, admin: &Admin) -> Result<Vec<LintFinding>, String> {
-    if DagVersion(status.dag_version) < DagVersion::ACCOUNTS {
-        return Ok(Vec::new());
-    }
     let mut directory = status.copies.iter().filter(|it| it.database_id == DatabaseId::DIRECTORY.0);
     if !directory.any(|it| it.status() == CopyStatus::Mounted) {
         return Err("the directory is not mounted".into());

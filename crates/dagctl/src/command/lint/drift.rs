@@ -125,7 +125,7 @@ impl Drift {
         });
         let mut text = table(["MACHINE", "KIND", "SITE/GROUP", "VERSION", "INVENTORY"], rows);
         if self.machines.iter().all(|it| it.kind != "gateway") {
-            text += "\nNo gateway has reported. Gateways of earlier releases do not report.";
+            text += "\nNo gateway has reported.";
         }
         if self.differences.is_empty() {
             text += "\n\nThese machines do not differ. `dagctl status` compares their Postfix.";

@@ -11,7 +11,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dag_admin::connect::failure;
-use dag_admin::plan::is_unsupported;
 use dag_api::Reason;
 use dag_client::Client;
 use mail_import::import::exclusions::Exclusions;
@@ -149,7 +148,7 @@ async fn create_if_missing(
     if args.plan {
         let exists = Some(Reason::MailboxExists.as_str());
         return match plan::dry_run(client, address, create::request(address, database)).await {
-            Err(failure) if failure.reason != exists && !is_unsupported(&failure) => Err(failure),
+            Err(failure) if failure.reason != exists => Err(failure),
             _ => Ok(()),
         };
     }

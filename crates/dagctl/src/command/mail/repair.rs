@@ -2,7 +2,6 @@
 
 use backup_restore::repair::{MessageLine, Repair, Repairs, State};
 use dag_admin::{text, words};
-use dag_types::DagVersion;
 use serde::Serialize;
 
 use crate::admin::Admin;
@@ -73,22 +72,16 @@ pub async fn run(args: &RepairArgs, admin: &Admin, form: Form) -> Result {
         let what = "Cannot finish with every database. Run the command again to resume.".into();
         return Err(Failure { what, why: summary.problems, ..failure });
     }
-    conclude(&summary, args.from_backup, status.dag_version)
+    conclude(&summary, args.from_backup)
 }
 
-fn conclude(summary: &Summary, has_backup: bool, dag_version: u32) -> Result {
+fn conclude(summary: &Summary, has_backup: bool) -> Result {
     let count =
         |state| summary.repairs.messages.iter().filter(|it| it.state == state).count() as u64;
     let (awaited, in_backup) = (count(State::Awaited), count(State::InBackup));
     let damaged = awaited + in_backup + count(State::Lost);
     if damaged == 0 {
         return Ok(());
-    }
-    if in_backup > 0 && dag_version < DagVersion::GAPS.0 {
-        let why = format!("dag-version: found version {dag_version}; needed {}", DagVersion::GAPS);
-        return Err(Failure::new(Exit::Refused, "No message would be put back.")
-            .why(why)
-            .next("dagctl dag version"));
     }
     if !summary.applied {
         let what = match has_backup {
@@ -160,7 +153,7 @@ mod tests {
 
     #[test]
     fn it_exits_with_0_only_if_no_message_stays_damaged() {
-        let exit = |applied, states: &[State], version| {
+        let exit = |applied, states: &[State]| {
             let line = |state: &State| MessageLine {
                 database: "DB1".into(),
                 address: "ann@example.org".into(),
@@ -175,14 +168,13 @@ mod tests {
             };
             let repairs = Repairs { from_copies: 0, messages: states.iter().map(line).collect() };
             let summary = Summary { applied, repairs, problems: Vec::new() };
-            conclude(&summary, true, version).err().map(|failure| failure.exit)
+            conclude(&summary, true).err().map(|failure| failure.exit)
         };
-        assert_eq!(exit(false, &[], 4), None);
-        assert_eq!(exit(false, &[State::InBackup], 4), Some(Exit::WouldChange));
-        assert_eq!(exit(false, &[State::InBackup], 3), Some(Exit::Refused));
-        assert_eq!(exit(true, &[State::Repaired], 4), None);
+        assert_eq!(exit(false, &[]), None);
+        assert_eq!(exit(false, &[State::InBackup]), Some(Exit::WouldChange));
+        assert_eq!(exit(true, &[State::Repaired]), None);
         for left in [State::Lost, State::Awaited] {
-            assert_eq!(exit(true, &[State::Repaired, left], 4), Some(Exit::Failed));
+            assert_eq!(exit(true, &[State::Repaired, left]), Some(Exit::Failed));
         }
     }
 }

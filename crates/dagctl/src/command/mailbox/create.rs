@@ -1,12 +1,11 @@
 //! `dagctl mailbox create`: a few addresses one after the other, or those of a file concurrently.
 
-use std::cell::Cell;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use dag_admin::connect::{cannot, connect, failure};
-use dag_admin::plan::{Plan, is_unsupported};
+use dag_admin::plan::Plan;
 use dag_api::Reason;
 use dag_api::admin::v1::GetStatusResponse;
 use dag_api::mailbox::v1::CreateMailboxRequest;
@@ -335,7 +334,6 @@ async fn create_all(
 }
 
 async fn plan_all(wanted: &[Wanted], client: &Client, form: Form) -> Result {
-    let unsupported = Cell::new(None);
     let tally =
         for_all(
             wanted,
@@ -348,10 +346,6 @@ async fn plan_all(wanted: &[Wanted], client: &Client, form: Form) -> Result {
             .await
             {
                 Ok(_) => Ok(false),
-                Err(failure) if is_unsupported(&failure) => {
-                    unsupported.set(Some(failure));
-                    Ok(client.locate(address.as_str()).await.is_ok())
-                }
                 Err(rejection) => existing(client, address, rejection).await.map(|_| true),
             },
         );
@@ -361,7 +355,7 @@ async fn plan_all(wanted: &[Wanted], client: &Client, form: Form) -> Result {
     let (object, dry_run) = match tally.failure(String::new()) {
         Some(failure) => (count(wanted.len() - tally.done.len()), Err(failure)),
         None if new == 0 => (count(existed), Ok(true)),
-        None => (count(new), unsupported.take().map_or(Ok(false), Err)),
+        None => (count(new), Ok(false)),
     };
     if existed > 0 {
         form.say(format!("{existed} of the {} addresses already have a mailbox.", wanted.len()));

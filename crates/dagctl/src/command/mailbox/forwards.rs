@@ -6,10 +6,8 @@ use std::time::Duration;
 use dag_admin::accounts::{Accounts, key};
 use dag_admin::addresses::{self, AddressSet, described, domain_key};
 use dag_client::v1::{Forward, ListAccountsRequest, ListForwardsRequest};
-use dag_types::DagVersion;
 
 use crate::admin::Admin;
-use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::items::first_few;
 use crate::output::warn;
@@ -22,11 +20,10 @@ pub fn show(warnings: Vec<String>) {
     first_few(warnings).iter().for_each(|warning| warn(&format!("warning: {warning}")));
 }
 
-/// The warnings, or one that says that they are unknown. Nodes of a release without forwards have none.
+/// The warnings, or one that says that they are unknown.
 async fn advice(warnings: impl Future<Output = Result<Vec<String>>>) -> Vec<String> {
     match tokio::time::timeout(PATIENCE, Box::pin(warnings)).await {
         Ok(Ok(warnings)) => warnings,
-        Ok(Err(failure)) if failure.exit == Exit::Refused => Vec::new(),
         _ => vec!["the forwards could not be checked; see `dagctl forward list`".to_owned()],
     }
 }
@@ -103,12 +100,10 @@ impl Departure {
     pub async fn plan(addresses: &[String], purged: Option<&str>, admin: &Admin) -> Vec<String> {
         advice(async {
             let Self { addresses, before } = Self::read(addresses, purged, admin).await?;
-            let fate = match DagVersion(admin.get_status().await?.dag_version) {
-                version if version >= DagVersion::PROPERTIES => "would be changed or removed",
-                _ => "would stay, and apply to the address's next owner",
-            };
             let named = before.iter().filter(|forward| addresses.is_named_by(forward));
-            Ok(first_few(named.map(|it| format!("{} {fate}", described(it))).collect()))
+            Ok(first_few(
+                named.map(|it| format!("{} would be changed or removed", described(it))).collect(),
+            ))
         })
         .await
     }

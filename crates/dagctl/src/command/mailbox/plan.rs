@@ -1,7 +1,7 @@
 //! `--plan` for the commands that change mailboxes: a dry run of the requests that the command would send.
 
-use dag_admin::connect::{cannot, connect, rejected_plan};
-use dag_admin::plan::{Plan, is_unsupported};
+use dag_admin::connect::{connect, rejected_plan};
+use dag_admin::plan::Plan;
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
 use dag_client::{Client, Error, Reason};
 
@@ -30,23 +30,14 @@ pub async fn dry_run(client: &Client, mailbox: &str, request: Request) -> Result
 pub async fn judge(changes: Vec<(&str, Request)>, verb: &str, admin: &Admin) -> Result<Plan> {
     let client = connect(admin).await?;
     let all = changes.iter().map(|(mailbox, _)| *mailbox).collect::<Vec<_>>().join(", ");
-    let mut so_far = Ok(true);
+    let mut all_were_so = true;
     for (mailbox, request) in changes {
-        let is_live =
-            !matches!(request, Request::Create(_) | Request::Undelete(_) | Request::Purge(_));
         match dry_run(&client, mailbox, request).await {
-            Ok(was_so) => so_far = so_far.map(|all_were_so| all_were_so && was_so),
-            Err(failure) if is_unsupported(&failure) => {
-                if is_live {
-                    let found = client.locate(mailbox).await;
-                    found.map_err(cannot(format!("find mailbox {mailbox}")))?;
-                }
-                so_far = Err(failure);
-            }
+            Ok(was_so) => all_were_so &= was_so,
             Err(failure) => return Plan::new(mailbox, verb, Vec::new()).judged(Err(failure)),
         }
     }
-    Plan::new(all, verb, Vec::new()).judged(so_far)
+    Plan::new(all, verb, Vec::new()).judged(Ok(all_were_so))
 }
 
 /// Shows the plan of a change to one mailbox.

@@ -122,12 +122,7 @@ pub async fn run(args: ShareArgs, admin: &Admin, form: Form) -> Result {
 /// All folders with their shares, and the mailbox's sharers.
 async fn list(client: &Client, name: MailboxName) -> Result<ListFoldersResponse> {
     let all = dag_admin::rights::with_shares(client, name.clone()).await;
-    let all = all.map_err(cannot(format!("read the folders of {name}")))?;
-    if all.folders.iter().any(|it| it.path.is_empty()) {
-        return Err(Failure::new(Exit::Refused, "A node of an earlier release has this mailbox.")
-            .next("dagctl dag version"));
-    }
-    Ok(all)
+    all.map_err(cannot(format!("read the folders of {name}")))
 }
 
 /// What this mailbox shares, and what its user can use in others.

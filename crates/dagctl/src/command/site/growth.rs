@@ -191,9 +191,7 @@ fn check_removal(status: &GetStatusResponse, site: &str, accepts_loss: bool) -> 
         !it.reachable && it.node.as_ref().is_some_and(|it| is_here(&it.node_id))
     };
     let needed = status.databases.iter().find(|it| it.active_node == 0 || is_here(&it.active_node));
-    if status.dag_version < dag_types::DagVersion::GROWTH.0 {
-        Err(refused.why("this needs DAG version 4").next("dagctl dag version"))
-    } else if found.primary {
+    if found.primary {
         Err(refused.why("it is the active site").next("dagctl site activate OTHER-SITE"))
     } else if let Some(database) = needed {
         Err(refused.why(format!("{} is not served in another site", database.name)).next(

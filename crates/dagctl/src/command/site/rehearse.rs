@@ -7,10 +7,8 @@ use dag_api::admin::v1::{
     ListRehearsalsRequest, PlanRehearsalRequest, RehearsalLevel, RehearsalReport,
     RehearseSiteRequest,
 };
-use dag_api::{Problem, Reason};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
-use tonic::{Code, Status};
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, typed_command};
@@ -99,11 +97,9 @@ pub async fn run(args: RehearseArgs, admin: &Admin, form: Form) -> Result {
     if is_plan {
         return plan(request, admin, form).await;
     }
-    let call = async |client: &mut Client, request: RehearseSiteRequest| {
-        client.rehearse_site(request).await.map_err(explain_unsupported)
-    };
     let what = format!("Cannot rehearse {}.", request.site);
-    let mut report = admin.change(&what, ATTEMPT, &request, call).await?.report.unwrap_or_default();
+    let response = admin.change(&what, ATTEMPT, &request, Client::rehearse_site).await?;
+    let mut report = response.report.unwrap_or_default();
     if report.end_ms == 0 && !args.detach {
         let operation = report.operation;
         form.say(format!("To return early, run `dagctl ops cancel {operation}`."));
@@ -129,12 +125,9 @@ pub async fn run(args: RehearseArgs, admin: &Admin, form: Form) -> Result {
 async fn plan(request: RehearseSiteRequest, admin: &Admin, form: Form) -> Result {
     let is_check = request.level() == RehearsalLevel::Check;
     let what = format!("Cannot plan a rehearsal of {}.", request.site);
-    let call = async |client: &mut Client, request: PlanRehearsalRequest| {
-        client.plan_rehearsal(request).await.map_err(explain_unsupported)
-    };
     let request = PlanRehearsalRequest { request: Some(request) };
     let admin = admin.clone().changing_nothing(true);
-    let response = admin.change(&what, ATTEMPT, &request, call).await?;
+    let response = admin.change(&what, ATTEMPT, &request, Client::plan_rehearsal).await?;
     let report = RehearsalLine::of(&response.report.unwrap_or_default());
     let report = RehearsalLine { result: "PLANNED", began: None, ..report };
     let planned = Planned { report, steps: response.steps, token: response.token };
@@ -202,22 +195,11 @@ fn with_open_checks(failure: Failure, line: &RehearsalLine) -> Failure {
     })
 }
 
-fn explain_unsupported(status: Status) -> Status {
-    if status.code() != Code::Unimplemented {
-        return status;
-    }
-    let text =
-        "the node runs an earlier release, which has no rehearsals; finish the upgrade first";
-    Problem::new(Reason::CheckFailed, text).check("newer-program").to_status()
-}
-
 /// Lists the reports, or shows one.
 pub async fn list(args: RehearsalsArgs, admin: &Admin, form: Form) -> Result {
     let request = ListRehearsalsRequest { site: args.site.unwrap_or_default() };
-    let call = async |client: &mut Client, request: ListRehearsalsRequest| {
-        client.list_rehearsals(request).await.map_err(explain_unsupported)
-    };
-    let reports = admin.ask("Cannot read the rehearsals.", &request, call).await?.reports;
+    let reports =
+        admin.ask("Cannot read the rehearsals.", &request, Client::list_rehearsals).await?.reports;
     let lines: Vec<RehearsalLine> = reports.iter().map(RehearsalLine::of).collect();
     let Some(number) = args.show else { return form.print(&lines, |lines| overview(lines)) };
     let line = lines.iter().find(|line| line.number == Some(number)).ok_or_else(|| {

@@ -86,7 +86,7 @@ async fn lines(changes: &[UnmergedChange], admin: &Admin, form: Form) -> Result<
         if let (Some(reader), Ok(id)) = (&client, changes[0].mailbox_id.parse::<MailboxId>())
             && changes.iter().any(needs_manifest)
         {
-            present.mailbox = Manifest::read(reader, id).await.ok().flatten();
+            present.mailbox = Manifest::read(reader, id).await.ok();
             if present.mailbox.is_none() {
                 form.say(format!(
                     "Mailbox {id} cannot be read. From there on, the list has no folder names, \

@@ -2,7 +2,6 @@
 
 use dag_admin::accounts::{Accounts, Mode, key};
 use dag_client::v1::ForwardChange;
-use dag_types::DagVersion;
 use directory::accounts::routing::grants_of;
 use serde::Serialize;
 
@@ -63,10 +62,6 @@ pub async fn run(command: SendAsCommand, admin: &Admin, form: Form) -> Result {
 
 async fn change(args: GrantArgs, is_granted: bool, admin: &Admin, form: Form) -> Result {
     let what = "Cannot change the grant.";
-    if DagVersion(admin.get_status().await?.dag_version) < DagVersion::GROWTH {
-        let failure = Failure::new(Exit::Refused, what).why("this needs DAG version 4");
-        return Err(failure.next("dagctl dag version"));
-    }
     let accounts = Accounts::connect(&admin.clone().because(args.how.reason)).await?;
     let found = accounts.resolve(&args.address).await?;
     let primary = found.mailbox_address;

@@ -2,17 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use dag_admin::admin::in_words;
 use dag_admin::member::{Member, is_transient, retry};
 use dag_api::admin::v1::erase_copy_request::Target;
 use dag_api::admin::v1::{DatabaseCopy, EraseCopyRequest, EraseCopyResponse, NodeStatus};
 use dag_api::{Problem, Reason};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::queue::{Outcome, Queue, State};
 use crate::admin::{Admin, Client};
-
-/// What is said of a node that does not know the methods.
-pub const EARLIER_RELEASE: &str = "runs an earlier release and has to be upgraded first";
 
 /// How long one call may take. The node responds without waiting for the erasure.
 const CALL: Duration = Duration::from_secs(10);
@@ -51,14 +49,6 @@ impl<'a> ErasingNode<'a> {
     /// A node as the status lists it.
     pub fn new(status: &NodeStatus, admin: &'a Admin) -> Self {
         Self { member: Member::new(admin, status), admin }
-    }
-
-    /// Whether it is known to run a release without erasure.
-    pub async fn is_old(&self) -> bool {
-        let target = Some(Target::RemovedDatabases(true));
-        let request = EraseCopyRequest { target, plan_only: true, reason: String::new() };
-        self.member.is_reachable
-            && self.call(&request).await.is_err_and(|status| status.code() == Code::Unimplemented)
     }
 
     /// Erases or plans the targets, and returns their outcomes in the same order. `tell` gets the number of those
@@ -136,9 +126,5 @@ impl<'a> ErasingNode<'a> {
 }
 
 fn outcome(state: State, status: &Status) -> Outcome {
-    let detail = match status.code() {
-        Code::Unimplemented => EARLIER_RELEASE,
-        _ => status.message(),
-    };
-    Outcome::without_response(state, detail)
+    Outcome::without_response(state, &in_words(status))
 }

@@ -6,8 +6,8 @@ use std::fs;
 use std::path::Path;
 
 use dag_admin::connect::cannot;
+use dag_admin::manifest::Manifest;
 use dag_admin::pop3::{self, ListedMessage};
-use dag_client::Client;
 use dag_client::v1::{Folder, Share};
 
 use super::{Count, Source};
@@ -18,15 +18,16 @@ use crate::output::warn;
 
 impl Source<'_> {
     pub(super) async fn export_home(&self, address: &str, home: &Path) -> Result<Count> {
-        let refused = || {
-            Failure::new(Exit::Usage, "--form dovecot needs a live mailbox in a DAG of version 4.")
-                .next("restore the mailbox first, or use --form maildir")
+        let Self::Mailbox { client, problems } = self else {
+            return Err(Failure::new(Exit::Usage, "--form dovecot needs a live mailbox.")
+                .next("restore the mailbox first, or use --form maildir"));
         };
-        let Self::Mailbox { client, problems } = self else { return Err(refused()) };
-        let manifest = self.manifest(address).await?.ok_or_else(refused)?;
-        let (maildir, mut all) = (home.join("Maildir"), Count::default());
-        let (folders, mut modseqs) =
-            (with_shares(client, address).await?.ok_or_else(refused)?, String::new());
+        let manifest = Manifest::read(client, address).await?;
+        let listed = dag_admin::rights::with_shares(client, address.into()).await;
+        let folders = listed.map_err(cannot(format!("read mailbox {address}")))?.folders;
+        let maildir = home.join("Maildir");
+        let mut all = Count::default();
+        let mut modseqs = String::new();
         let mut subscribed = manifest.subscribed_names;
         for folder in &folders {
             // As Dovecot's plugin listescape writes a dot.
@@ -77,13 +78,6 @@ impl Source<'_> {
         }
         Ok(all)
     }
-}
-
-/// None from a node that does not name the grantees.
-async fn with_shares(client: &Client, address: &str) -> Result<Option<Vec<Folder>>> {
-    let listed = dag_admin::rights::with_shares(client, address.into()).await;
-    let folders = listed.map_err(cannot(format!("read mailbox {address}")))?.folders;
-    Ok(folders.iter().all(|it| !it.path.is_empty()).then_some(folders))
 }
 
 /// The name of each file starts with its UID.

@@ -10,26 +10,20 @@ use futures::{StreamExt as _, stream};
 
 use super::Source;
 use crate::failure::Result;
-use crate::output::warn;
 
 /// The items that are read concurrently.
 const READS: usize = 8;
 
 impl Source<'_> {
     pub(super) async fn manifest(&self, address: &str) -> Result<Option<Manifest>> {
-        let manifest = match self {
-            Self::Mailbox { client, .. } => Manifest::read(client, address).await?,
-            Self::Snapshot { reader, mailbox_id, .. } => reader.manifest(mailbox_id).await?,
-            Self::Stopped { node, mailbox } => return node.manifest(mailbox),
-            Self::Backup { saved, .. } => Some(saved.manifest()?),
-        };
-        if manifest.is_none() {
-            warn(
-                "Warning: the node runs an earlier release, so the export has no addresses, \
-                 settings, rights or recoverable items.",
-            );
+        match self {
+            Self::Mailbox { client, .. } => Manifest::read(client, address).await.map(Some),
+            Self::Snapshot { reader, mailbox_id, .. } => {
+                reader.manifest(mailbox_id).await.map(Some)
+            }
+            Self::Stopped { node, mailbox } => node.manifest(mailbox),
+            Self::Backup { saved, .. } => saved.manifest().map(Some),
         }
-        Ok(manifest)
     }
 
     /// Writes both files. Returns the number of recoverable items whose content was exported.
