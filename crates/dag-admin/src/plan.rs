@@ -29,7 +29,7 @@ pub struct Plan {
     pub object: String,
     /// What would happen to it, such as `be removed`, and any details.
     pub would: String,
-    /// The client's own checks, and the one that a node rejected or could not make.
+    /// The checks that were reported, including the one that a node rejected.
     pub checks: Vec<CheckLine>,
     /// The requested state is already in effect.
     pub was_so: bool,
@@ -53,14 +53,15 @@ impl Plan {
         self.rejection.is_none()
     }
 
-    /// A plan with the checks that the client can make.
-    pub fn new(
-        object: impl Into<String>,
-        would: impl Into<String>,
-        checks: Vec<CheckLine>,
-    ) -> Self {
+    /// A plan that no node has judged yet.
+    pub fn new(object: impl Into<String>, would: impl Into<String>) -> Self {
         let verb = would.into();
-        Self { object: object.into(), would: verb.clone(), verb, checks, ..Self::default() }
+        Self { object: object.into(), would: verb.clone(), verb, ..Self::default() }
+    }
+
+    /// Adds checks that the dry run does not make.
+    pub fn checked(self, checks: Vec<CheckLine>) -> Self {
+        Self { checks, ..self }
     }
 
     /// Adds details to what would happen, such as `all its mail`.
@@ -68,26 +69,19 @@ impl Plan {
         Self { would: format!("{}, with {details}", self.verb), ..self }
     }
 
-    /// Adds the result of a dry run: whether the requested state is already in effect, or the error. The nodes
-    /// overrule the client's checks. Fails if no node could judge the change.
+    /// Adds the result of a dry run: whether the requested state is already in effect, or the error. Fails if
+    /// no node could judge the change.
     pub fn judged(mut self, dry_run: Result<bool>) -> Result<Self> {
         match dry_run {
-            Ok(was_so) => {
-                self.was_so = was_so;
-                self.checks.retain(|check| !check.fails());
-            }
+            Ok(was_so) => self.was_so = was_so,
             Err(failure) if is_unanswered(&failure) => {
                 let what = format!("Cannot check whether {} would {}.", self.object, self.would);
                 return Err(Failure { what, gave_up: true, ..failure });
             }
-            Err(mut failure) => {
-                if self.checks.iter().any(CheckLine::fails) {
-                    failure.exit = Exit::Refused;
-                } else {
-                    let name = failure.check.as_deref().unwrap_or("dry-run");
-                    let found = failure.why.join("; ");
-                    self.checks.push(CheckLine::new(name, found, "the nodes' consent", false));
-                }
+            Err(failure) => {
+                let name = failure.check.as_deref().unwrap_or("dry-run");
+                let found = failure.why.join("; ");
+                self.checks.push(CheckLine::new(name, found, "the nodes' consent", false));
                 self.rejection = Some(failure);
             }
         }
@@ -229,9 +223,8 @@ mod tests {
 
     use super::*;
 
-    fn judged(passed: bool, dry_run: Result<bool>) -> Result {
-        let checks = vec![CheckLine::new("name-free", "DB1", "an unused name", passed)];
-        Plan::new("DB1", "be created", checks).judged(dry_run)?.outcome("again")
+    fn judged(dry_run: Result<bool>) -> Result {
+        Plan::new("DB1", "be created").judged(dry_run)?.outcome("again")
     }
 
     fn error(status: Status) -> Result<bool> {
@@ -239,28 +232,29 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_overrule_the_client() {
-        assert_eq!(judged(false, Ok(false)).unwrap_err().exit, Exit::WouldChange);
-        let in_effect = judged(true, Ok(true)).unwrap_err();
+    fn the_dry_run_decides_the_exit_code() {
+        assert_eq!(judged(Ok(false)).unwrap_err().exit, Exit::WouldChange);
+        let in_effect = judged(Ok(true)).unwrap_err();
         assert_eq!((in_effect.exit, in_effect.next.as_deref()), (Exit::WouldChange, Some("again")));
         assert!(in_effect.what.contains("no change needed"), "{in_effect}");
         let exists = || error(Problem::new(Reason::DatabaseExists, "it exists").to_status());
-        let rejected = judged(true, exists()).unwrap_err();
+        let rejected = judged(exists()).unwrap_err();
         assert_eq!(rejected.to_string(), "DB1 would not be created.\n  it exists");
         assert_eq!((rejected.exit, rejected.reason), (Exit::Failed, Some("DATABASE_EXISTS")));
-        assert_eq!(judged(false, exists()).unwrap_err().exit, Exit::Refused);
+        let check = Problem::new(Reason::CheckFailed, "it is active").check("not-active");
+        assert_eq!(judged(error(check.to_status())).unwrap_err().exit, Exit::Refused);
     }
 
     #[test]
     fn a_node_without_the_dry_run_gives_no_approval() {
-        let failure = judged(true, error(Status::unimplemented(""))).unwrap_err();
+        let failure = judged(error(Status::unimplemented(""))).unwrap_err();
         assert_eq!(failure.exit, Exit::Failed);
         assert!(failure.why[0].contains("upgrade the node"), "{failure}");
     }
 
     #[test]
     fn a_dry_run_without_a_response_is_no_approval() {
-        let failure = judged(true, error(Status::deadline_exceeded("late"))).unwrap_err();
+        let failure = judged(error(Status::deadline_exceeded("late"))).unwrap_err();
         assert_eq!(failure.exit, Exit::Unknown);
         assert_eq!(failure.what, "Cannot check whether DB1 would be created.");
     }

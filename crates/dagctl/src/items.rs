@@ -62,7 +62,7 @@ impl Outcome<'_> {
         let rejected = items.filter(|(_, it)| it.failure.is_some()).map(|(name, _)| name.clone());
         let rejected: Vec<String> = rejected.collect();
         let names = if rejected.is_empty() { self.names.to_vec() } else { rejected };
-        Plan::new(first_few(names).join(", "), format!("be {}", self.participle), Vec::new())
+        Plan::new(first_few(names).join(", "), format!("be {}", self.participle))
             .judged(self.failure().map_or(Ok(was_so), Err))
     }
 

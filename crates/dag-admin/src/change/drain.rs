@@ -45,7 +45,7 @@ impl Drain<'_> {
         let node_id = names.number(self.node)?;
         let request = PlanDrainRequest { node_id, skip: self.skip.to_vec() };
         let admin = admin.clone().changing_nothing(true);
-        let mut whole = Plan::new(self.node, "be drained", Vec::new());
+        let mut whole = Plan::new(self.node, "be drained");
         let planned = admin.change("Cannot make a plan.", PLANNING, &request, Client::plan_drain);
         let planned = match planned.await {
             Ok(planned) => planned,

@@ -8,13 +8,12 @@ use dag_api::admin::v1::{
 
 use super::{Approval, command};
 use crate::admin::{Admin, Client};
-use crate::check::{CheckLine, check};
+use crate::check::check;
 use crate::failure::Result;
-use crate::names::{self, Names};
+use crate::names::Names;
 use crate::plan::Plan;
 
 const ATTEMPT: Duration = Duration::from_secs(8);
-const VERB: &str = "be seeded";
 
 /// Which copy is seeded, and how.
 #[derive(Debug, Clone, Copy)]
@@ -50,17 +49,13 @@ impl Seed<'_> {
         let names = Names::of(status);
         let request = PlanSeedRequest { request: Some(self.request(&names)?) };
         let admin = admin.clone().changing_nothing(true);
-        let planned =
-            match admin.change("Cannot make a plan.", ATTEMPT, &request, Client::plan_seed).await {
-                Ok(planned) => planned,
-                Err(failure) => {
-                    let exists = self.kind != SeedKind::Add;
-                    let whole = copy_plan((self.database, self.node), VERB, exists, status)?;
-                    return Ok(SeedPlan { whole: whole.judged(Err(failure))?, from: None });
-                }
-            };
-        let object = format!("{}@{}", self.database, self.node);
-        let mut whole = Plan::new(object, VERB, planned.checks.iter().map(check).collect());
+        let mut whole = Plan::new(format!("{}@{}", self.database, self.node), "be seeded");
+        let planned = admin.change("Cannot make a plan.", ATTEMPT, &request, Client::plan_seed);
+        let planned = match planned.await {
+            Ok(planned) => planned,
+            Err(failure) => return Ok(SeedPlan { whole: whole.judged(Err(failure))?, from: None }),
+        };
+        whole.checks = planned.checks.iter().map(check).collect();
         whole.steps = planned.steps;
         whole.token = Some(planned.token).filter(|token| !token.is_empty());
         Ok(SeedPlan {
@@ -110,27 +105,4 @@ impl Seed<'_> {
             ..SeedCopyRequest::default()
         })
     }
-}
-
-/// Starts the plan for a database's copy on a node, which `exists` beforehand or not, with the checks that need no
-/// dry run.
-pub fn copy_plan(
-    (database, node): (&str, &str),
-    verb: &str,
-    exists: bool,
-    status: &GetStatusResponse,
-) -> Result<Plan> {
-    let object = format!("{database}@{node}");
-    let node = Names::of(status).number(node)?;
-    let database = names::database(status, database)?;
-    let (has, is_active) = (database.copy_nodes.contains(&node), database.active_node == node);
-    let (found, place) =
-        (if has { "one" } else { "none" }, if is_active { "active" } else { "passive" });
-    let there = match exists {
-        true => CheckLine::new("copy-exists", found, "an existing copy", has),
-        false => CheckLine::new("copy-absent", found, "no existing copy", !has),
-    };
-    let limit = "another copy is the active one";
-    let active = CheckLine::new("not-active", place, limit, !is_active);
-    Ok(Plan::new(object, verb, vec![there, active]))
 }

@@ -438,7 +438,7 @@ mod tests {
                 checks: vec![CheckLine::new("redundancy", "1", "2", *passed)],
                 ..MoveLine::default()
             };
-            let mut whole = Plan::new("n1", "be drained", Vec::new());
+            let mut whole = Plan::new("n1", "be drained");
             whole.token = token.map(str::to_owned);
             let moves = can_move.iter().enumerate().map(line).collect();
             Preview::drain(

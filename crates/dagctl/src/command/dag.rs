@@ -253,7 +253,7 @@ async fn change_settings(
     form: Form,
 ) -> Result {
     if how.plan {
-        let plan = Plan::new("The settings of the DAG", "be changed", Vec::new());
+        let plan = Plan::new("The settings of the DAG", "be changed");
         let plan = plan.ask_leader(vec![Request::ChangeSettings(request)], admin).await?;
         return show_plan(&plan, form);
     }
@@ -379,7 +379,7 @@ pub async fn create(file: &Path, way: &Way, plan: bool, patience: Duration, form
     let fresh = answers.iter().any(|answer| answer.state() != NodeState::Member);
     if plan && fresh {
         let verb = format!("be created with {} nodes", creation.members.len());
-        return show_plan(&Plan::new(format!("DAG {}", dag.name), verb, Vec::new()), form);
+        return show_plan(&Plan::new(format!("DAG {}", dag.name), verb), form);
     }
     let changed = creation.found(&definition, &dag_id, &answers).await?;
     let control_leader = creation.await_leader(patience, fresh).await?;

@@ -23,12 +23,12 @@ use dag_admin::databases::{
 };
 use dag_admin::plan::{dry_run, is_unanswered, unreachable_warning};
 use dag_admin::view::databases::{DatabaseLine, line};
+use dag_api::Reason;
 use dag_api::admin::v1::proposed_change::Request;
-use dag_api::admin::v1::{Database, GetStatusResponse, RemoveDatabaseRequest};
+use dag_api::admin::v1::{GetStatusResponse, RemoveDatabaseRequest};
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, Plan, show_plan};
-use crate::checks::CheckLine;
 use crate::command::db::compress::CompressArgs;
 use crate::command::db::erase::EraseArgs;
 use crate::command::db::moves::MoveArgs;
@@ -39,7 +39,7 @@ use crate::command::db::restore_db::RestoreArgs;
 use crate::command::db::survive::{SetArgs, Survive};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::names::{self, Names};
+use crate::names::Names;
 use crate::output::{Form, table, warn};
 
 /// What can be done with databases.
@@ -165,15 +165,8 @@ async fn remove(
         skip: skip.to_vec(),
     };
     if how.plan {
-        let status = admin.get_status().await?;
-        let known = wanted.iter().map(|name| names::database(&status, name));
-        let check = |known: &Database| {
-            let value = format!("{} in {}", known.mailboxes, known.name);
-            CheckLine::new("mailboxes", value, "none", known.mailboxes == 0)
-        };
-        let checks: Vec<_> = known.map(|it| it.map(check)).collect::<Result<_, _>>()?;
         let requests = wanted.iter().map(request).map(Request::RemoveDatabase).collect();
-        let plan = Plan::new(wanted.join(", "), "be removed", checks);
+        let plan = Plan::new(wanted.join(", "), "be removed");
         return show_plan(&plan.ask_leader(requests, admin).await?, form);
     }
     for name in wanted {
@@ -229,23 +222,20 @@ async fn create(
             "" => "copies placed automatically".to_owned(),
             nodes => format!("copies on {nodes}"),
         };
-        let check = |name: &String| {
-            let is_free = names::database(&status, name).is_err();
-            CheckLine::new("name-free", name, "an unused name", is_free)
-        };
-        let mut checks: Vec<CheckLine> = names.iter().map(check).collect();
+        let mut checks = Vec::new();
         if survive == Some(Survive::Site) && planned.is_ok() {
             let (more, cost) = survive::plan_new(admin).await?;
-            checks.extend(more);
+            // The dry run has accepted the database, whatever fails for the directory.
+            checks.extend(more.into_iter().filter(|check| !check.fails()));
             details.push_str(&format!("; a request would wait {cost} for the other site"));
         }
-        let mut plan = Plan::new(names.join(", "), "be created", checks).with(&details);
+        let mut plan = Plan::new(names.join(", "), "be created").checked(checks).with(&details);
         let hosts: Vec<u64> =
             planned.iter().flatten().flat_map(|it| it.copy_nodes.clone()).collect();
         plan.warnings.extend(unreachable_warning(&status, |node| hosts.contains(&node.node_id)));
         let mut each = planned.iter().flatten();
         plan.warnings.extend(each.find_map(|it| creation_warning(&status, &it.copy_nodes)));
-        return show_plan(&plan.judged(planned.map(|_| false))?, form);
+        return show_plan(&plan.judged(planned.map(|_| false).map_err(as_named_check))?, form);
     }
     for name in names {
         // Each copy that is made counts for where the next one goes.
@@ -264,6 +254,14 @@ async fn create(
     }
     form.say("\nNext: dagctl mailbox create somebody@example.org");
     Ok(())
+}
+
+/// A plan reports a name that is in use as the failed check `name-free`, with exit code 4.
+fn as_named_check(failure: Failure) -> Failure {
+    match failure.is(Reason::DatabaseExists) {
+        true => Failure { exit: Exit::Refused, check: Some("name-free".into()), ..failure },
+        false => failure,
+    }
 }
 
 /// Like [`places`], but unreachable nodes come last unless the nodes were named: only the first copy can form a new

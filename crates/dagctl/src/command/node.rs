@@ -197,7 +197,7 @@ async fn plan(node: String, change: Change, admin: &Admin, form: Form) -> Result
         _ => "have these limits",
     };
     let is_limit = matches!(change, Change::Limits(_));
-    let plan = Plan::new(&node, verb, Vec::new()).ask_leader(proposed(change), admin).await?;
+    let plan = Plan::new(&node, verb).ask_leader(proposed(change), admin).await?;
     match plan.was_so && !is_limit {
         true => form.print(&Changed { object: node, was_so: true, operations: Vec::new() }, words),
         false => show_plan(&plan, form),
@@ -273,7 +273,7 @@ pub async fn run_copy(command: Copy, admin: &Admin, form: Form) -> Result {
     let copied = CopyActivation { database_name, node_id, suspended, whole: !activation_only };
     if how.plan {
         let verb = if suspended { "be suspended" } else { "be resumed" };
-        let plan = copy.plan(verb, true, &status)?;
+        let plan = Plan::new(copy.to_string(), verb);
         return show_plan(&plan.ask_leader(proposed(Change::Copy(copied)), admin).await?, form);
     }
     let was_so = change_activation(Change::Copy(copied), how.reason, admin).await?.was_so;

@@ -5,7 +5,6 @@ use dag_api::admin::v1::{CancelOperationRequest, Operation};
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, Plan, show_plan};
-use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::operation::{ATTEMPT, OperationLine, follow, list};
@@ -59,10 +58,8 @@ pub async fn run(ops: Ops, admin: &Admin, form: Form) -> Result {
             let request = CancelOperationRequest { operation, reason: how.reason };
             if how.plan {
                 let known = one(operation, admin).await?;
-                let check =
-                    CheckLine::new("operation-running", known.state, "Running", known.end_ms == 0);
                 let verb = format!("be cancelled: {}", known.plan);
-                let plan = Plan::new(format!("Operation {operation}"), verb, vec![check]);
+                let plan = Plan::new(format!("Operation {operation}"), verb);
                 let plan = plan.ask_leader(vec![Request::CancelOperation(request)], admin).await?;
                 return show_plan(&plan, form);
             }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dag_admin::change::Approval;
-use dag_admin::change::seed::{Seed, SeedPlan, copy_plan};
+use dag_admin::change::seed::{Seed, SeedPlan};
 use dag_admin::plan::last_copy_warning;
 use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{GetStatusResponse, RemoveCopyRequest, SeedKind};
@@ -98,13 +98,6 @@ impl std::str::FromStr for CopyName {
         let parts = text.split_once('@').filter(|(db, node)| !db.is_empty() && !node.is_empty());
         let (database, node) = parts.ok_or("specify a copy as DATABASE@NODE, such as DB1@n2")?;
         Ok(Self { database: database.to_owned(), node: node.to_owned() })
-    }
-}
-
-impl CopyName {
-    /// Starts the plan for a copy that `exists` beforehand or not, with the checks that need no dry run.
-    pub fn plan(&self, verb: &str, exists: bool, status: &GetStatusResponse) -> Result<Plan> {
-        copy_plan((&self.database, &self.node), verb, exists, status)
     }
 }
 
@@ -202,7 +195,7 @@ async fn remove(
     let warnings = Vec::from_iter(last_copy_warning(status, &database_name, node_id));
     let request = RemoveCopyRequest { database_name, node_id, reason: how.reason, skip };
     if how.plan {
-        let mut plan = copy.plan("be removed", true, status)?;
+        let mut plan = Plan::new(copy.to_string(), "be removed");
         plan.warnings = warnings;
         return show_plan(&plan.ask_leader(vec![Request::RemoveCopy(request)], admin).await?, form);
     }

@@ -230,7 +230,7 @@ async fn change(
     };
     result.map_err(cannot(format!("change the scripts of {owner}")))?;
     if dry_run {
-        return show_plan(&Plan::new(object, format!("be {done}"), Vec::new()), form);
+        return show_plan(&Plan::new(object, format!("be {done}")), form);
     }
     form.print(&json!({"owner": owner, "name": name, "change": done}), |_| {
         format!("{object} is {done}.")

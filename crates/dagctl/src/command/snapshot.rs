@@ -14,7 +14,6 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, Plan, show_plan};
-use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::{flag_names, internal_date};
@@ -298,7 +297,7 @@ async fn create(
     })?;
     if plan {
         let verb = format!("be saved as a snapshot on {}", holder.name);
-        let plan = Plan::new(&request.database_name, verb, Vec::new());
+        let plan = Plan::new(&request.database_name, verb);
         let dry_run = dry_run(&holder, Request::Create(request)).await;
         return show_plan(&plan.judged(dry_run)?, form);
     }
@@ -325,10 +324,7 @@ async fn delete(
         reason: how.reason,
     };
     if how.plan {
-        let passed = !found.protected || skip_protection;
-        let value = if found.protected { "protected" } else { "not protected" };
-        let check = CheckLine::new("snapshot-protected", value, "not protected", passed);
-        let plan = Plan::new(format!("Snapshot {}", found.snapshot_id), "be deleted", vec![check]);
+        let plan = Plan::new(format!("Snapshot {}", found.snapshot_id), "be deleted");
         let dry_run = dry_run(&holder, Request::Delete(request)).await;
         return show_plan(&plan.judged(dry_run)?, form);
     }

@@ -41,7 +41,7 @@ pub async fn run(args: ForgetArgs, admin: &Admin, form: Form) -> Result {
     let what = format!("Repository {id} was not forgotten.");
     let answer = admin.change(&what, ATTEMPT, &request, Client::forget_backup).await;
     if args.how.plan {
-        let plan = Plan::new(format!("Repository {id}"), "be forgotten", Vec::new());
+        let plan = Plan::new(format!("Repository {id}"), "be forgotten");
         return show_plan(&plan.judged(answer.map(|it| it.backup.is_none()))?, form);
     }
     answer?;

@@ -136,7 +136,7 @@ fn choose<'a>(
 fn plan(database: &str, copies: &[ChosenCopy<'_>], checks: Vec<CheckLine>) -> Plan {
     let nodes: Vec<&str> = copies.iter().map(|copy| copy.member.name.as_str()).collect();
     let would = format!("be rebuilt on {}", nodes.join(", "));
-    let mut plan = Plan::new(format!("The index of {database}"), would, checks);
+    let mut plan = Plan::new(format!("The index of {database}"), would).checked(checks);
     let active = copies.iter().find(|chosen| chosen.copy.status() == CopyStatus::Mounted);
     plan.warnings.extend(active.map(|ChosenCopy { member: Member { name, .. }, .. }| {
         format!("searching, sorting and listing are slower until the copy on {name} has finished")

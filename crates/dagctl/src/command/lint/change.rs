@@ -110,7 +110,7 @@ async fn run(
         acceptance: it.acceptance.map(AcceptanceLine::from),
     });
     if how.plan {
-        let mut plan = Plan::new(object, format!("be {done}"), Vec::new());
+        let mut plan = Plan::new(object, format!("be {done}"));
         plan.steps.extend(changed.iter().filter_map(|it| it.acceptance.as_ref()).map(described));
         for step in &plan.steps {
             form.say(step);

@@ -184,7 +184,7 @@ pub async fn recover(args: &RecoverArgs, admin: &Admin, form: Form) -> Result {
     }
     if args.plan {
         let judged = dry_run(&client, address, routes).await;
-        let plan = Plan::new(whose, would, checks).judged(judged.map(|()| false))?;
+        let plan = Plan::new(whose, would).checked(checks).judged(judged.map(|()| false))?;
         return plan.outcome(&typed_command());
     }
     let restored = restore(&client, routes, &mut recovery).await;

@@ -360,7 +360,7 @@ async fn plan_all(wanted: &[Wanted], client: &Client, form: Form) -> Result {
     if existed > 0 {
         form.say(format!("{existed} of the {} addresses already have a mailbox.", wanted.len()));
     }
-    show_plan(&Plan::new(object, "be created", Vec::new()).judged(dry_run)?, form)
+    show_plan(&Plan::new(object, "be created").judged(dry_run)?, form)
 }
 
 fn count(mailboxes: usize) -> String {

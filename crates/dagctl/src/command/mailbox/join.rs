@@ -54,7 +54,7 @@ pub async fn run(args: JoinArgs, admin: &Admin, form: Form) -> Result {
     let request = JoinMailboxesRequest { source, target, cursor: 0, plan_only: true };
     let planned = call(&request).await;
     if plan {
-        let mut plan = Plan::new(&mailbox, format!("be added to {into} and deleted"), Vec::new());
+        let mut plan = Plan::new(&mailbox, format!("be added to {into} and deleted"));
         if let Ok(planned) = &planned {
             plan = plan.with(&words::messages(planned.messages));
             plan.warnings = vec![format!("whoever can read {into} can then read this mail")];

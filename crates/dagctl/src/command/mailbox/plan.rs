@@ -34,10 +34,10 @@ pub async fn judge(changes: Vec<(&str, Request)>, verb: &str, admin: &Admin) -> 
     for (mailbox, request) in changes {
         match dry_run(&client, mailbox, request).await {
             Ok(was_so) => all_were_so &= was_so,
-            Err(failure) => return Plan::new(mailbox, verb, Vec::new()).judged(Err(failure)),
+            Err(failure) => return Plan::new(mailbox, verb).judged(Err(failure)),
         }
     }
-    Plan::new(all, verb, Vec::new()).judged(Ok(all_were_so))
+    Plan::new(all, verb).judged(Ok(all_were_so))
 }
 
 /// Shows the plan of a change to one mailbox.

@@ -109,7 +109,7 @@ pub async fn run(args: ShareArgs, admin: &Admin, form: Form) -> Result {
         units::show::counted(chosen.len() as u64, "folder", "folders")
     );
     if how.plan {
-        return show_plan(&Plan::new(&grantee, format!("have {what}"), Vec::new()), form);
+        return show_plan(&Plan::new(&grantee, format!("have {what}")), form);
     }
     for folder in &chosen {
         set(folder, false).await?;

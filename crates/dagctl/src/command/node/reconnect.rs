@@ -66,7 +66,7 @@ pub async fn reconnect(plan: bool, admin: &Admin, form: Form) -> Result {
             ..CheckLine::new("nodes-answer", silent.join("; "), "a response from every node", false)
         });
         let object = if silent.is_empty() { named.join(", ") } else { "Some nodes".into() };
-        return show_plan(&Plan::new(object, verb, Vec::from_iter(unanswered)), form);
+        return show_plan(&Plan::new(object, verb).checked(Vec::from_iter(unanswered)), form);
     }
     for (at, said) in known.values() {
         let request = ListCopiesRequest {

@@ -142,7 +142,7 @@ pub async fn release(args: ReleaseArgs, admin: &Admin, form: Form) -> Result {
         .collect();
     let answer = admin.change(what, ATTEMPT, &request, Client::release_old_copies).await;
     if !args.apply {
-        let mut plan = Plan::new("The list of unmerged changes", "be dismissed", Vec::new());
+        let mut plan = Plan::new("The list of unmerged changes", "be dismissed");
         let warning =
             |kept: &KeptLine| format!("this old copy goes to the trash: {}", kept.words());
         plan.warnings = released_copies.iter().map(warning).chain(held).collect();

@@ -85,8 +85,7 @@ pub async fn recover(database: &str, args: &RecoverArgs, admin: &Admin, form: Fo
     }
     if args.plan && selected > 0 {
         let would = format!("get {} back", messages(selected as u64));
-        return Plan::new(format!("Database {database}"), would, Vec::new())
-            .outcome(&typed_command());
+        return Plan::new(format!("Database {database}"), would).outcome(&typed_command());
     }
     Ok(())
 }
