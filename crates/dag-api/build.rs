@@ -28,6 +28,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("methods.rs"), methods(&compiler.descriptor_pool())?)?;
     tonic_prost_build::configure()
         .bytes(".")
+        .extern_path(".holdfast.admin.v1.CopyStatus", "::dag_types::CopyStatus")
         .codec_path("crate::codec::SizedCodec")
         .compile_fds(descriptors)?;
     Ok(())

@@ -91,11 +91,7 @@ pub struct SalvageSummary {
 impl CopyReport {
     /// Whether its node says that it has failed.
     pub fn has_failed(&self) -> bool {
-        match self.status {
-            CopyStatus::Failed | CopyStatus::FailedAndSuspended => true,
-            CopyStatus::Seeding => self.failed_before_seed,
-            _ => false,
-        }
+        self.status.is_failed() || (self.status == CopyStatus::Seeding && self.failed_before_seed)
     }
 }
 
@@ -165,9 +161,8 @@ impl CopyReport {
         match self.status {
             S::Mounted | S::Dismounted | S::Mounting | S::Dismounting => true,
             S::Healthy | S::Resynchronizing | S::SeedingSource => true,
-            S::Initializing | S::Seeding | S::Suspended | S::Failed | S::FailedAndSuspended => {
-                false
-            }
+            S::Unspecified | S::Initializing | S::Seeding | S::Suspended => false,
+            S::Failed | S::FailedAndSuspended => false,
             S::DisconnectedAndHealthy | S::DisconnectedAndResynchronizing | S::ServiceDown => false,
         }
     }

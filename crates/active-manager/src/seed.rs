@@ -367,13 +367,10 @@ fn is_source(
     database: &DatabaseRecord,
     node: NodeId,
 ) -> bool {
-    use CopyStatus as S;
     let heard = reports.node(node);
     let same_lineage = heard.is_some_and(|node| node.lineage == state.last_lineage());
     let copy = reports.copy(database.id(), node);
-    let sound = copy.is_some_and(|copy| {
-        matches!(copy.status, S::Healthy | S::SeedingSource | S::Mounted) && copy.digest_equal
-    });
+    let sound = copy.is_some_and(|copy| copy.status.is_well() && copy.digest_equal);
     let fit = database.replica_on(node).is_some_and(|copy| copy.unfit.is_empty());
     let joins = state.seed(database.id(), node);
     let joins = joins.is_some_and(|seed| seed.phase() == SeedPhase::Joining);

@@ -24,7 +24,7 @@ use units::show::span_in_hours as span;
 
 use crate::admin::{Survey, Unanswered};
 use crate::names::Names;
-use crate::view::{copies, gates, sites, status};
+use crate::view::{gates, sites, status};
 use causes::Cause;
 use outlook::Outlook;
 
@@ -325,12 +325,12 @@ fn served(best: &GetStatusResponse, causes: &[Cause], action: Action) -> (State,
     }
     if !status::is_healthy(best) {
         let names = Names::of(best);
-        let copy = best.copies.iter().find(|copy| !copies::is_well(copy.status()));
+        let copy = best.copies.iter().find(|copy| !copy.status().is_well());
         let why = copy.map_or_else(
             || "not every voter is ready".to_owned(),
             |copy| {
-                let (node, status) = (names.name(copy.node_id), copies::status_name(copy.status()));
-                format!("{} on {node} is {status}", copy.database_name)
+                let node = names.name(copy.node_id);
+                format!("{} on {node} is {}", copy.database_name, copy.status())
             },
         );
         let action = Action::wait("`dagctl copies` shows the progress");

@@ -4,8 +4,7 @@
 //! [`BadMessage`] names it.
 
 use dag_types::{
-    ActivationId, CopyStatus, DagId, DatabaseId, Generation, Lineage, LogId, MailboxId, Millis,
-    StoreId,
+    ActivationId, DagId, DatabaseId, Generation, Lineage, LogId, MailboxId, Millis, StoreId,
 };
 
 use crate::admin::v1 as admin;
@@ -144,56 +143,6 @@ pub fn millis(at: &prost_types::Timestamp) -> Result<Millis, BadMessage> {
     Ok(Millis(at.seconds as u64 * 1_000 + at.nanos as u64 / 1_000_000))
 }
 
-impl From<CopyStatus> for admin::CopyStatus {
-    fn from(status: CopyStatus) -> Self {
-        match status {
-            CopyStatus::Mounted => Self::Mounted,
-            CopyStatus::Dismounted => Self::Dismounted,
-            CopyStatus::Mounting => Self::Mounting,
-            CopyStatus::Dismounting => Self::Dismounting,
-            CopyStatus::Healthy => Self::Healthy,
-            CopyStatus::Initializing => Self::Initializing,
-            CopyStatus::Resynchronizing => Self::Resynchronizing,
-            CopyStatus::Seeding => Self::Seeding,
-            CopyStatus::SeedingSource => Self::SeedingSource,
-            CopyStatus::Suspended => Self::Suspended,
-            CopyStatus::Failed => Self::Failed,
-            CopyStatus::FailedAndSuspended => Self::FailedAndSuspended,
-            CopyStatus::DisconnectedAndHealthy => Self::DisconnectedAndHealthy,
-            CopyStatus::DisconnectedAndResynchronizing => Self::DisconnectedAndResynchronizing,
-            CopyStatus::ServiceDown => Self::ServiceDown,
-        }
-    }
-}
-
-impl TryFrom<admin::CopyStatus> for CopyStatus {
-    type Error = BadMessage;
-    fn try_from(status: admin::CopyStatus) -> Result<Self, BadMessage> {
-        Ok(match status {
-            admin::CopyStatus::Unspecified => {
-                return Err(BadMessage { field: "status", wanted: "a copy's status" });
-            }
-            admin::CopyStatus::Mounted => Self::Mounted,
-            admin::CopyStatus::Dismounted => Self::Dismounted,
-            admin::CopyStatus::Mounting => Self::Mounting,
-            admin::CopyStatus::Dismounting => Self::Dismounting,
-            admin::CopyStatus::Healthy => Self::Healthy,
-            admin::CopyStatus::Initializing => Self::Initializing,
-            admin::CopyStatus::Resynchronizing => Self::Resynchronizing,
-            admin::CopyStatus::Seeding => Self::Seeding,
-            admin::CopyStatus::SeedingSource => Self::SeedingSource,
-            admin::CopyStatus::Suspended => Self::Suspended,
-            admin::CopyStatus::Failed => Self::Failed,
-            admin::CopyStatus::FailedAndSuspended => Self::FailedAndSuspended,
-            admin::CopyStatus::DisconnectedAndHealthy => Self::DisconnectedAndHealthy,
-            admin::CopyStatus::DisconnectedAndResynchronizing => {
-                Self::DisconnectedAndResynchronizing
-            }
-            admin::CopyStatus::ServiceDown => Self::ServiceDown,
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -241,15 +190,16 @@ mod tests {
     }
 
     #[test]
-    fn every_copy_status_has_its_own_value_on_the_wire() {
-        let mut statuses = 0;
-        for number in 1..=i32::MAX {
-            let Ok(wire) = admin::CopyStatus::try_from(number) else { break };
-            let status = CopyStatus::try_from(wire).unwrap();
-            assert_eq!(admin::CopyStatus::from(status), wire);
-            statuses += 1;
+    fn every_copy_status_has_the_number_that_the_api_defines() {
+        let descriptors = include_bytes!(concat!(env!("OUT_DIR"), "/holdfast.bin"));
+        let set: prost_types::FileDescriptorSet = prost::Message::decode(&descriptors[..]).unwrap();
+        let mut enums = set.file.iter().flat_map(|file| &file.enum_type);
+        let values = &enums.find(|it| it.name() == "CopyStatus").unwrap().value;
+        for value in values {
+            let status = admin::CopyStatus::try_from(value.number()).unwrap();
+            let name = format!("CopyStatus{status:?}").to_uppercase();
+            assert_eq!(name, value.name().replace('_', ""));
         }
-        assert_eq!(statuses, 15);
-        assert!(CopyStatus::try_from(admin::CopyStatus::Unspecified).is_err());
+        assert!(admin::CopyStatus::try_from(values.len() as i32).is_err());
     }
 }

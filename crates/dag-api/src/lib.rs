@@ -50,6 +50,8 @@ pub mod admin {
     #[allow(clippy::all)]
     /// `holdfast.admin.v1`, generated.
     pub mod v1 {
+        pub use dag_types::CopyStatus;
+
         tonic::include_proto!("holdfast.admin.v1");
     }
 }

@@ -2,44 +2,62 @@
 
 use core::fmt;
 
-/// What a database copy is doing, in the words of `Get-MailboxDatabaseCopyStatus`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// What a database copy is doing, in the words of `Get-MailboxDatabaseCopyStatus`. It is also the Rust type of
+/// `holdfast.admin.v1.CopyStatus`, whose numbers it has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
+#[repr(i32)]
 pub enum CopyStatus {
+    /// The status is missing, or this program does not know it.
+    Unspecified = 0,
     /// The active copy, and it serves clients.
-    Mounted,
+    Mounted = 1,
     /// The active copy, and it serves nobody.
-    Dismounted,
+    Dismounted = 2,
     /// The active copy is about to serve.
-    Mounting,
+    Mounting = 3,
     /// The active copy is about to stop serving.
-    Dismounting,
+    Dismounting = 4,
     /// A passive copy that receives and applies the log.
-    Healthy,
+    Healthy = 5,
     /// It just started and does not know yet how it stands.
-    #[default]
-    Initializing,
+    Initializing = 6,
     /// It compares its log with the active copy's, or catches up.
-    Resynchronizing,
+    Resynchronizing = 7,
     /// It is being filled from another copy.
-    Seeding,
+    Seeding = 8,
     /// Another copy is being filled from it.
-    SeedingSource,
+    SeedingSource = 9,
     /// An operator stopped its log.
-    Suspended,
+    Suspended = 10,
     /// A fault stopped it; it counts for nothing until it is reseeded.
-    Failed,
+    Failed = 11,
     /// A fault stopped it, and an operator holds it.
-    FailedAndSuspended,
+    FailedAndSuspended = 12,
     /// Healthy, but cut off from the active copy.
-    DisconnectedAndHealthy,
+    DisconnectedAndHealthy = 13,
     /// It was catching up when it was cut off.
-    DisconnectedAndResynchronizing,
+    DisconnectedAndResynchronizing = 14,
     /// Its node does not answer.
-    ServiceDown,
+    ServiceDown = 15,
+}
+
+impl CopyStatus {
+    /// Whether the copy serves or is up to date, and therefore needs no attention.
+    pub fn is_well(self) -> bool {
+        matches!(self, Self::Mounted | Self::Healthy | Self::SeedingSource)
+    }
+
+    /// Whether a fault has stopped the copy.
+    pub fn is_failed(self) -> bool {
+        matches!(self, Self::Failed | Self::FailedAndSuspended)
+    }
 }
 
 impl fmt::Display for CopyStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
+        match self {
+            Self::Unspecified => f.write_str("Unknown"),
+            known => fmt::Debug::fmt(known, f),
+        }
     }
 }

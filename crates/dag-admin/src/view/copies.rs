@@ -1,7 +1,7 @@
 //! The copies of databases, with their two queues.
 
 use dag_api::admin::v1::{CopyStatus, DatabaseCopy, SeedProgress, SeedWay};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::indexes::IndexLine;
 use crate::names::Names;
@@ -11,11 +11,9 @@ use crate::names::Names;
 pub struct CopyLine {
     pub database: String,
     pub node: String,
-    /// One of Exchange's words: Mounted, Healthy, ...
-    pub status: String,
-    /// That status needs no attention.
-    #[serde(skip)]
-    pub is_well: bool,
+    /// It is written as one of Exchange's words: Mounted, Healthy, ...
+    #[serde(serialize_with = "as_word")]
+    pub status: CopyStatus,
     /// Whether it votes.
     pub voter: bool,
     /// 1 is preferred.
@@ -99,8 +97,7 @@ pub fn line(copy: &DatabaseCopy, names: &Names) -> CopyLine {
     CopyLine {
         database: copy.database_name.clone(),
         node: names.name(copy.node_id),
-        status: status_name(copy.status()),
-        is_well: is_well(copy.status()),
+        status: copy.status(),
         voter: copy.voter,
         activation_preference: copy.activation_preference,
         copy_queue_length: queue(copy.copy_queue_length),
@@ -137,17 +134,8 @@ pub fn line(copy: &DatabaseCopy, names: &Names) -> CopyLine {
     }
 }
 
-/// Whether a copy with this status needs no attention.
-pub fn is_well(status: CopyStatus) -> bool {
-    matches!(status, CopyStatus::Mounted | CopyStatus::Healthy | CopyStatus::SeedingSource)
-}
-
-/// Exchange's word for a copy's state, which the API has too.
-pub fn status_name(status: CopyStatus) -> String {
-    match status {
-        CopyStatus::Unspecified => "Unknown".to_owned(),
-        known => format!("{known:?}"),
-    }
+fn as_word<S: Serializer>(status: &CopyStatus, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(status)
 }
 
 /// A copy that is being built.

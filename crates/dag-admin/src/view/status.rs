@@ -128,7 +128,7 @@ pub fn is_healthy(status: &GetStatusResponse) -> bool {
         && control_leader(status).is_some()
         && status.nodes.iter().all(|node| node.reachable)
         && status.databases.iter().all(|database| database.active_node != 0)
-        && status.copies.iter().all(|copy| copies::is_well(copy.status()))
+        && status.copies.iter().all(|copy| copy.status().is_well())
         && status.witness_logs.iter().all(|log| log.running && log.voter)
         && errors(status).next().is_none()
 }

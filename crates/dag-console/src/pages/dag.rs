@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use dag_admin::served::{Service, State};
-use dag_admin::view::{copies, gates};
+use dag_admin::view::gates;
 use dag_api::admin::v1::{
     CopyAilment, CopyStatus, DatabaseCopy, GateState, GateStatus, GetStatusResponse, NodeStatus,
     Severity, Warning,
@@ -259,7 +259,7 @@ impl Group<'_> {
             || self.findings.iter().any(|it| it.code == "WRITES_STALLED")
         {
             Health::Stalled
-        } else if self.copies.iter().any(|it| !copies::is_well(it.status()))
+        } else if self.copies.iter().any(|it| !it.status().is_well())
             || self.findings.iter().any(|it| it.severity() == Severity::Error)
         {
             Health::Weakened
@@ -303,7 +303,7 @@ fn groups<'a>(snapshot: &'a Snapshot, status: &'a GetStatusResponse) -> Vec<Grou
             let Some(group) = groups.get_mut(&database.database_id) else { continue };
             let is_whole = |it: &&DatabaseCopy| {
                 let is_waiting = it.status() == CopyStatus::DisconnectedAndHealthy;
-                it.node_id == own && (is_waiting || copies::is_well(it.status()))
+                it.node_id == own && (is_waiting || it.status().is_well())
             };
             if database.mailboxes > 0 || group.copies.iter().any(is_whole) {
                 group.mailboxes.get_or_insert(database.mailboxes);

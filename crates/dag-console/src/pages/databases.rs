@@ -1,7 +1,6 @@
 //! All databases, the worst first, and the page of one.
 
 use askama::Template;
-use dag_admin::view::copies::status_name;
 use dag_admin::view::indexes::IndexLine;
 use dag_api::admin::v1::{CopyStatus, DatabaseCopy, Survive};
 use serde::Deserialize;
@@ -339,7 +338,7 @@ impl CopyRow {
             site: node.map_or("", |node| node.site).to_owned(),
             node: name,
             state: dag.copy(group, copy),
-            status: status_name(copy.status()),
+            status: copy.status().to_string(),
             role: format!("{}, {votes}", copy.activation_preference),
             copy_queue: queue(copy.copy_queue_length, copy.copy_queue_ms),
             replay_queue: queue(copy.replay_queue_length, copy.replay_queue_ms),

@@ -66,7 +66,7 @@ pub fn of(dag: &Dag, groups: &[&Group]) -> askama::Result<Markup> {
         });
         let is_hidden = group.health > Health::Stalled
             && !group.findings.is_empty()
-            && group.copies.iter().all(|it| dag_admin::view::copies::is_well(it.status()));
+            && group.copies.iter().all(|it| it.status().is_well());
         let findings = words::counted(group.findings.len() as u64, "finding", "findings");
         Row {
             id: group.id,

@@ -92,7 +92,7 @@ fn cells(line: &CopyLine) -> [String; 9] {
     };
     [
         format!("{}\\{}", line.database, line.node),
-        line.status.clone(),
+        line.status.to_string(),
         if line.voter { "voter" } else { "learner" }.to_owned(),
         line.activation_preference.to_string(),
         queue(line.copy_queue_length, line.copy_queue_ms),

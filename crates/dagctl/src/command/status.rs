@@ -145,7 +145,7 @@ fn reasons(shown: &Shown) -> Failure {
         failure = failure.why(format!("database {} is not mounted on any node", database.name));
     }
     for copy in &shown.copies {
-        if !copy.is_well {
+        if !copy.status.is_well() {
             failure = failure.why(format!("{}\\{} is {}", copy.database, copy.node, copy.status));
         }
     }

@@ -174,10 +174,13 @@ fn differing(copies: &[api::DatabaseCopy]) -> BTreeSet<u64> {
 }
 
 fn copy_report(copy: &api::DatabaseCopy, newest: &BTreeMap<u64, (u32, u64)>) -> CopyReport {
-    let mounted = copy.status() == api::CopyStatus::Mounted;
     let replaced = newest.get(&copy.database_id) > Some(&(copy.generation, copy.term));
-    let status =
-        if mounted && replaced { CopyStatus::ServiceDown } else { copy_status(copy.status()) };
+    let status = match copy.status() {
+        CopyStatus::Mounted if replaced => CopyStatus::ServiceDown,
+        // An unknown status must not count as a working copy.
+        CopyStatus::Unspecified => CopyStatus::Initializing,
+        status => status,
+    };
     CopyReport {
         database: DatabaseId(copy.database_id),
         node: NodeId(copy.node_id),
@@ -241,28 +244,6 @@ fn seed_report(seed: &api::SeedProgress) -> SeedReport {
         _ => SeedProgress::Working,
     };
     SeedReport { replica: ReplicaId(seed.replica_id), progress }
-}
-
-fn copy_status(status: api::CopyStatus) -> CopyStatus {
-    use api::CopyStatus as S;
-    match status {
-        S::Mounted => CopyStatus::Mounted,
-        S::Dismounted => CopyStatus::Dismounted,
-        S::Mounting => CopyStatus::Mounting,
-        S::Dismounting => CopyStatus::Dismounting,
-        S::Healthy => CopyStatus::Healthy,
-        // Of what nobody knows nothing is hoped.
-        S::Initializing | S::Unspecified => CopyStatus::Initializing,
-        S::Resynchronizing => CopyStatus::Resynchronizing,
-        S::Seeding => CopyStatus::Seeding,
-        S::SeedingSource => CopyStatus::SeedingSource,
-        S::Suspended => CopyStatus::Suspended,
-        S::Failed => CopyStatus::Failed,
-        S::FailedAndSuspended => CopyStatus::FailedAndSuspended,
-        S::DisconnectedAndHealthy => CopyStatus::DisconnectedAndHealthy,
-        S::DisconnectedAndResynchronizing => CopyStatus::DisconnectedAndResynchronizing,
-        S::ServiceDown => CopyStatus::ServiceDown,
-    }
 }
 
 #[cfg(test)]

@@ -350,7 +350,7 @@ pub(super) fn with_status(
     status: CopyStatus,
     message: String,
 ) -> api::DatabaseCopy {
-    copy.status = api::CopyStatus::from(status).into();
+    copy.status = status.into();
     copy.message = message;
     copy
 }

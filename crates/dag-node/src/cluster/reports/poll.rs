@@ -78,7 +78,7 @@ fn hash_own_copies(member: &Member, hasher: &mut impl Hasher) {
     let state = |group: replication::GroupStatus| {
         let (status, _) = judge(&group, group.database == DatabaseId::CONTROL);
         let leader = group.leader.map(|leader| leader.node.0);
-        (group.replica.0, api::CopyStatus::from(status), group.term, leader)
+        (group.replica.0, status, group.term, leader)
     };
     let mut states: Vec<_> = member.registry.status().into_iter().map(state).collect();
     states.sort_unstable();

@@ -534,8 +534,7 @@ pub struct Survey {
 
 /// A copy that has failed, with its own words.
 fn failure(copy: &api::DatabaseCopy, name: impl Fn(NodeId) -> String) -> Option<api::Warning> {
-    let failed = [api::CopyStatus::Failed, api::CopyStatus::FailedAndSuspended];
-    if !failed.contains(&copy.status()) {
+    if !copy.status().is_failed() {
         return None;
     }
     let (node, database) = (copy.node_id, copy.database_id);

@@ -184,10 +184,7 @@ fn candidates(node: &Arc<Node>, record: &DatabaseRecord) -> Vec<Candidate> {
     let active = node.active_node(record.id());
     let candidate = |copy: &active_manager::report::CopyReport| {
         let reachable = reports.nodes.iter().any(|n| n.node == copy.node && n.reachable);
-        let well = matches!(
-            copy.status,
-            CopyStatus::Healthy | CopyStatus::Mounted | CopyStatus::SeedingSource
-        );
+        let well = copy.status.is_well();
         let active = active == Some(copy.node) || copy.status == CopyStatus::Mounted;
         Candidate { node: copy.node, sound: reachable && well, active }
     };

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use dag_admin::check::refused;
 use dag_admin::member::{Member, is_transient, retry};
-use dag_admin::view::copies::status_name;
 use dag_admin::view::indexes::IndexLine;
 use dag_api::admin::v1::{
     CopyStatus, DatabaseCopy, GetStatusResponse, IndexStatus, RebuildIndexRequest,
@@ -168,7 +167,7 @@ impl ChosenCopy<'_> {
         use CopyStatus::{Failed, FailedAndSuspended, Seeding, ServiceDown, Suspended};
         let (node, status) = (&self.member.name, self.copy.status());
         if matches!(status, Failed | FailedAndSuspended | Seeding | ServiceDown | Suspended) {
-            return Ok(not_running(format!("that the copy on {node} is {}", status_name(status))));
+            return Ok(not_running(format!("that the copy on {node} is {status}")));
         }
         let error = match self.insist(true, "").await {
             Ok(_) => return Ok(CheckLine::new(RUNNING, node, "a running copy", true)),

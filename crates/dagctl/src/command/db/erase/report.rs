@@ -2,7 +2,6 @@
 
 use dag_admin::plan::warned;
 use dag_admin::snapshots::millis;
-use dag_admin::view::copies::is_well;
 use dag_api::admin::v1::{GetStatusResponse, PrepareErasureResponse, Snapshot};
 use serde::Serialize;
 
@@ -189,8 +188,10 @@ impl Report {
         }
         let names = Names::of(status);
         let is_chosen = |name: &str| self.databases.iter().any(|it| it.database == name);
-        let behind =
-            status.copies.iter().filter(|it| !is_well(it.status()) && is_chosen(&it.database_name));
+        let behind = status
+            .copies
+            .iter()
+            .filter(|it| !it.status().is_well() && is_chosen(&it.database_name));
         let behind: Vec<String> =
             behind.map(|it| format!("{}@{}", it.database_name, names.name(it.node_id))).collect();
         if !behind.is_empty() {
