@@ -16,6 +16,7 @@
 //! | [`accounts`], [`addresses`] | calls for accounts, domains and forwards; what an address's owner should know about them |
 //! | [`manifest`], [`rights`] | what a mailbox has besides its messages; the rights on one folder |
 //! | [`snapshots`] | databases as they were, asked of every node |
+//! | [`stopped_node`] | the mail in a stopped node's data directory |
 //! | [`databases`] | creating databases, and waiting until they are mounted |
 //! | [`operation`] | long operations, and following them |
 //! | [`verdict`] | the conclusion from a status: how the DAG is, why, and what to do |
@@ -68,6 +69,7 @@ pub mod rights;
 mod round;
 pub mod served;
 pub mod snapshots;
+pub mod stopped_node;
 pub mod target;
 pub mod text;
 pub mod time;

@@ -4,4 +4,3 @@ pub mod deliver;
 pub mod export;
 pub mod headline;
 pub mod places;
-pub mod stopped_node;

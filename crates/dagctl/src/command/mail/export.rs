@@ -16,6 +16,7 @@ use dag_admin::connect::{cannot, connect};
 use dag_admin::folders::path;
 use dag_admin::reader;
 use dag_admin::snapshots::Reader;
+use dag_admin::stopped_node::StoppedNode;
 use dag_client::v1::{Folder, Mailbox};
 use dag_client::{Client, Fetched};
 use futures::TryStreamExt as _;
@@ -26,7 +27,6 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::{ExportForm, Target};
 use crate::mail::places;
-use crate::mail::stopped_node::StoppedNode;
 use crate::output::{Form, bytes};
 use crate::repository::FromBackupArgs;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use dag_admin::stopped_node::{StoppedNode, name_of};
 use dag_api::Reason;
 use dag_api::admin::v1::OfflineDatabase;
 use dag_client::v1::Mailbox;
@@ -15,7 +16,6 @@ use crate::command::local::own_folder;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::places::mailbox_place;
-use crate::mail::stopped_node::{StoppedNode, name_of};
 use crate::output::{Form, bytes, table};
 use crate::time::moment;
 

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use bytes::Bytes;
-use dag_admin::manifest::Manifest;
 use dag_api::admin::v1::offline_response::Item;
 use dag_api::admin::v1::{OfflineInventory, OfflineRefusal, OfflineRequest, OfflineResponse};
 use dag_api::{Reason, pipe};
@@ -17,6 +16,7 @@ use dag_client::v1::{Folder, Mailbox};
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::manifest::Manifest;
 
 /// A data directory that is open for reading.
 pub struct StoppedNode {
