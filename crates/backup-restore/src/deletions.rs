@@ -13,8 +13,9 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use serde::Serialize;
 
+use crate::reader::MailboxReader;
 use crate::repository::cannot_use;
-use crate::restore::{self, FolderPlan, Restore, Scope, Source, Wish};
+use crate::restore::{self, FolderPlan, Restore, Scope, Wish};
 use crate::saved::replay::{Replayed, replay};
 use crate::saved::selection::{Chosen, Whose};
 use crate::saved::timeline::Census;
@@ -178,7 +179,9 @@ impl Undoing<'_> {
             line.problems.extend(gaps.is_empty().then(|| "the backup does not have it".to_owned()));
             return Ok(line);
         };
-        if let Err(failure) = self.restore(id, Source::Backup(&saved), census, &mut line).await {
+        if let Err(failure) =
+            self.restore(id, MailboxReader::Backup(&saved), census, &mut line).await
+        {
             if failure.gave_up {
                 self.unavailable.borrow_mut().insert(database);
             }
@@ -190,7 +193,7 @@ impl Undoing<'_> {
     async fn restore(
         &self,
         id: MailboxId,
-        source: Source<'_>,
+        source: MailboxReader<'_>,
         census: Census,
         line: &mut MailboxLine,
     ) -> Result {

@@ -28,6 +28,7 @@
 //! | Module | Responsibility |
 //! | --- | --- |
 //! | [`saved`] | mail as a repository has it, and its history |
+//! | [`reader`] | one read-only view of a mailbox: live, in a snapshot, on a stopped node or in a backup |
 //! | [`restore`] | messages from a backup or a snapshot |
 //! | [`deletions`] | every message that has disappeared since some time |
 //!
@@ -52,6 +53,7 @@ pub mod job;
 pub mod mailboxes;
 mod outgoing;
 mod queue;
+pub mod reader;
 mod record;
 pub mod repair;
 pub mod report;

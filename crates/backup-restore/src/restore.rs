@@ -22,7 +22,6 @@ use dag_admin::connect::failure;
 use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
 use dag_admin::folders::{Folders, path};
-use dag_admin::manifest::Manifest;
 use dag_admin::reader::named;
 use dag_admin::rights::Rights;
 use dag_admin::snapshots::Reader;
@@ -31,7 +30,7 @@ use dag_client::{Append, Client, Reason};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 
-use crate::saved::Saved;
+use crate::reader::{MailboxReader, unless_lost};
 
 /// Messages that are on their way at the same time.
 const IN_FLIGHT: usize = 8;
@@ -58,20 +57,6 @@ pub struct Wish {
     pub again: bool,
 }
 
-/// Where the messages are read from.
-#[derive(Clone, Copy)]
-pub enum Source<'a> {
-    /// One mailbox of a snapshot.
-    Snapshot {
-        /// The snapshot.
-        reader: &'a Reader,
-        /// The id that the mailbox has in it.
-        mailbox_id: &'a str,
-    },
-    /// One mailbox of a backup.
-    Backup(&'a Saved<'a>),
-}
-
 /// A folder of the source with the messages that are wanted from it.
 #[derive(Debug, Default)]
 pub struct Original {
@@ -87,111 +72,66 @@ pub struct Original {
     pub is_parent: bool,
 }
 
-impl Source<'_> {
-    fn mailbox_id(self) -> String {
-        match self {
-            Self::Snapshot { mailbox_id, .. } => mailbox_id.to_owned(),
-            Self::Backup(saved) => saved.id().to_string(),
-        }
-    }
-
-    async fn manifest(self) -> Result<Manifest> {
-        match self {
-            Self::Snapshot { reader, mailbox_id } => reader.manifest(mailbox_id).await,
-            Self::Backup(saved) => saved.manifest(),
-        }
-    }
-
-    /// The folders and messages that a wish selects among these folders of the source.
-    pub async fn select(self, folders: &[Folder], wish: &Wish) -> Result<Vec<Original>> {
-        let (kind, listing) = match self {
-            Self::Snapshot { reader, .. } => {
-                let id = &reader.snapshot.snapshot_id;
-                ("snapshot", format!("dagctl snapshot folders {id} {}", wish.address))
+/// The folders and messages that a wish selects among these folders of the source.
+pub async fn select(
+    source: MailboxReader<'_>,
+    folders: &[Folder],
+    wish: &Wish,
+) -> Result<Vec<Original>> {
+    let title = source.title(&wish.address);
+    let chosen: Vec<&Folder> = match &wish.folder {
+        Some(name) => vec![named(folders, name, &title)?],
+        None => folders.iter().collect(),
+    };
+    let manifest = source.manifest().await?;
+    let mut originals = Vec::new();
+    let original = |folder: &Folder, messages, is_parent| Original {
+        folder: folder.clone(),
+        path: path(folder, folders),
+        rights: manifest.rights_on(&folder.folder_id),
+        messages,
+        is_parent,
+    };
+    for folder in chosen {
+        let mut messages = source.messages(folder).await?;
+        if let Some(email_id) = &wish.message {
+            messages.retain(|message| message.email_id == *email_id);
+            if messages.is_empty() {
+                continue;
             }
-            Self::Backup(_) => {
-                ("restore point", format!("dagctl backup history {} --removed", wish.address))
+        }
+        originals.push(original(folder, messages, false));
+    }
+    if let (Some(email_id), true) = (&wish.message, originals.is_empty()) {
+        let listing = match source {
+            MailboxReader::Snapshot { reader, .. } => {
+                format!("dagctl snapshot folders {} {}", reader.snapshot.snapshot_id, wish.address)
             }
+            _ => format!("dagctl backup history {} --removed", wish.address),
         };
-        let chosen: Vec<&Folder> = match &wish.folder {
-            Some(name) => vec![named(folders, name, &format!("The mailbox, in the {kind},"))?],
-            None => folders.iter().collect(),
-        };
-        let (manifest, mut originals) = (self.manifest().await?, Vec::new());
-        let original = |folder: &Folder, messages, is_parent| Original {
-            folder: folder.clone(),
-            path: path(folder, folders),
-            rights: manifest.rights_on(&folder.folder_id),
-            messages,
-            is_parent,
-        };
-        for folder in chosen {
-            let mut messages = match self {
-                Self::Snapshot { reader, mailbox_id } => {
-                    reader.messages(mailbox_id, &folder.folder_id).await?
-                }
-                Self::Backup(saved) => saved.messages(folder)?,
-            };
-            if let Some(email_id) = &wish.message {
-                messages.retain(|message| message.email_id == *email_id);
-                if messages.is_empty() {
-                    continue;
-                }
-            }
-            originals.push(original(folder, messages, false));
-        }
-        if let (Some(email_id), true) = (&wish.message, originals.is_empty()) {
-            let what = format!("The {kind} has no message {email_id} in that mailbox.");
-            return Err(Failure::new(Exit::Failed, what).next(listing));
-        }
-        if wish.to.is_none() && originals.len() < folders.len() {
-            for parent in folders.iter().map(|folder| original(folder, Vec::new(), true)) {
-                let paths = || originals.iter().map(|it| it.path.as_str());
-                if paths().any(|it| is_below(it, &parent.path))
-                    && paths().all(|it| it != parent.path)
-                {
-                    originals.push(parent);
-                }
-            }
-        }
-        Ok(originals)
+        let what = format!("{title} has no message {email_id}.");
+        return Err(Failure::new(Exit::Failed, what).next(listing));
     }
+    if wish.to.is_none() && originals.len() < folders.len() {
+        for parent in folders.iter().map(|folder| original(folder, Vec::new(), true)) {
+            let paths = || originals.iter().map(|it| it.path.as_str());
+            if paths().any(|it| is_below(it, &parent.path)) && paths().all(|it| it != parent.path) {
+                originals.push(parent);
+            }
+        }
+    }
+    Ok(originals)
+}
 
-    /// The content of each message, or why its source has lost it.
-    async fn contents(
-        self,
-        folder: &Folder,
-        messages: &[MessageMeta],
-    ) -> Result<Vec<Result<Bytes, String>>> {
-        match self {
-            Self::Snapshot { reader, mailbox_id } => {
-                let fetch = async |message: &MessageMeta| {
-                    let fetched = reader.fetch(mailbox_id, &folder.folder_id, message.uid).await;
-                    match fetched {
-                        Err(failure) if failure.is_damaged_message() => {
-                            Ok(Err(failure.why.join("; ")))
-                        }
-                        fetched => fetched.map(|fetched| Ok(fetched.content)),
-                    }
-                };
-                stream::iter(messages).map(fetch).buffered(IN_FLIGHT).try_collect().await
-            }
-            Self::Backup(saved) => saved.contents(messages).try_collect().await,
-        }
+/// The part of a request ID that says where a message is from. For a backup it does not depend on the restore point,
+/// because a rerun usually finds a newer one.
+fn tag(source: MailboxReader<'_>, message: &MessageMeta) -> String {
+    if let MailboxReader::Snapshot { reader, .. } = source {
+        return reader.snapshot.snapshot_id.clone();
     }
-
-    /// The part of a request id that says where a message is from. For a backup it does not depend on the restore
-    /// point, because a rerun usually finds a newer one.
-    fn tag(self, message: &MessageMeta) -> String {
-        match self {
-            Self::Snapshot { reader, .. } => reader.snapshot.snapshot_id.clone(),
-            Self::Backup(_) => {
-                let marks = (message.system_flags, message.keywords_as_spelled());
-                let all = format!("{} {:?} {marks:?}", message.email_id, content(message));
-                blake3::hash(all.as_bytes()).to_hex()[..32].to_owned()
-            }
-        }
-    }
+    let marks = (message.system_flags, message.keywords_as_spelled());
+    let all = format!("{} {:?} {marks:?}", message.email_id, content(message));
+    blake3::hash(all.as_bytes()).to_hex()[..32].to_owned()
 }
 
 /// What would come back to one folder.
@@ -268,7 +208,7 @@ impl Plan {
     /// Adds the scripts that are missing, if a whole mailbox is restored into itself.
     pub async fn add_scripts(
         &mut self,
-        source: Source<'_>,
+        source: MailboxReader<'_>,
         client: &Client,
         wish: &Wish,
     ) -> Result {
@@ -353,7 +293,7 @@ pub enum Scope {
 
 /// Compares folders of the source with the mailbox as it is now. Nothing is changed.
 pub async fn plan(
-    source: Source<'_>,
+    source: MailboxReader<'_>,
     originals: Vec<Original>,
     scope: Scope,
     client: &Client,
@@ -362,7 +302,7 @@ pub async fn plan(
     let into = wish.into.as_str();
     let unreadable = |error| cannot_restore(into, &error);
     let place = client.locate_cached(into).await.map_err(unreadable)?;
-    let same_mailbox = source.mailbox_id() == place.mailbox.to_string();
+    let same_mailbox = source.id() == Some(place.mailbox.to_string());
     let mut live = Folders::read(client, into).await.map_err(unreadable)?;
     live.guard_rights().await.map_err(unreadable)?;
     let ours = live.all().to_vec();
@@ -573,7 +513,7 @@ fn batches(messages: &[MessageMeta]) -> impl Iterator<Item = &[MessageMeta]> {
 /// A restore on its way.
 pub struct Restore<'a> {
     /// Out of which snapshot or backup.
-    pub source: Source<'a>,
+    pub source: MailboxReader<'a>,
     /// Connected to the DAG.
     pub client: &'a Client,
     /// Whose mailbox.
@@ -603,11 +543,10 @@ impl Restore<'_> {
             restored.folders_made = folders.made;
             for batch in batches(&folder.wanted) {
                 let mut readable = Vec::new();
-                for (message, content) in
-                    batch.iter().zip(self.source.contents(&folder.source, batch).await?)
-                {
-                    match content {
-                        Ok(content) => readable.push((message, content)),
+                let fetched = self.source.fetch(&folder.source, batch).map(unless_lost);
+                for (message, fetched) in batch.iter().zip(fetched.try_collect::<Vec<_>>().await?) {
+                    match fetched {
+                        Ok(fetched) => readable.push((message, fetched.content)),
                         Err(why) => restored
                             .problems
                             .push(format!("folder {}, UID {}: {why}", folder.from, message.uid)),
@@ -698,7 +637,7 @@ impl Restore<'_> {
         let again = if plan.again { "again" } else { "" };
         format!(
             "restore{again}-{}-{}-{}-{}-{turn}",
-            self.source.tag(message),
+            tag(self.source, message),
             source.folder_id,
             message.uid,
             target.folder_id

@@ -53,13 +53,13 @@ impl<'a> Saved<'a> {
         Manifest::of_view(&self.mailbox.view, self.id())
     }
 
-    /// The verified content of a recoverable item, or why the repository has lost it.
-    pub async fn item(&self, number: u64) -> Result<Result<Bytes, String>> {
+    /// The verified content of a recoverable item.
+    pub async fn item(&self, number: u64) -> Result<Bytes> {
         let item =
             self.rows().item(&keys::item(self.id(), number)).map_err(inconsistent(self.id()))?;
         let messages: Vec<MessageMeta> = item.into_iter().map(|(.., message)| message).collect();
         let content = std::pin::pin!(self.contents(&messages)).next().await;
-        content.unwrap_or_else(|| Ok(Err("the backup does not have it".to_owned())))
+        content.unwrap_or_else(|| Err(Failure::damaged("the backup does not have it")))
     }
 
     /// The messages of one of its folders, ascending by UID.
@@ -67,17 +67,13 @@ impl<'a> Saved<'a> {
         self.rows().messages(rows::number(folder)).map_err(inconsistent(self.id()))
     }
 
-    /// The verified content of each message in turn, or why the repository has lost it. The outer error is for a
-    /// repository that cannot be reached.
-    pub fn contents(
-        &self,
-        messages: &[MessageMeta],
-    ) -> impl Stream<Item = Result<Result<Bytes, String>>> + use<> {
+    /// The verified content of each message in turn. One that the repository has lost is [`Failure::damaged`].
+    pub fn contents(&self, messages: &[MessageMeta]) -> impl Stream<Item = Result<Bytes>> + use<> {
         let bodies =
             self.repository.bodies(&self.mailbox.bodies, messages.iter().map(rows::digest));
         bodies.map(|body| match body.content {
-            Ok(content) => Ok(Ok(content)),
-            Err(error) if error.is_damage() => Ok(Err(error.to_string())),
+            Ok(content) => Ok(content),
+            Err(error) if error.is_damage() => Err(Failure::damaged(error)),
             Err(error) => Err(cannot_use("read messages from the backup")(error)),
         })
     }

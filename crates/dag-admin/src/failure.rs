@@ -108,6 +108,12 @@ impl Failure {
         self.reason == Some(reason.as_str())
     }
 
+    /// The failure for stored content that is lost. See [`Self::is_damaged_message`].
+    pub fn damaged(why: impl ToString) -> Self {
+        let failure = Self::new(Exit::Failed, "Cannot read stored mail.").why(why);
+        Self { check: Some(Problem::BODY_DAMAGED.to_owned()), ..failure }
+    }
+
     /// Whether the content of one stored message cannot be read, so that a command can continue with the others.
     pub fn is_damaged_message(&self) -> bool {
         self.check.as_deref() == Some(Problem::BODY_DAMAGED)

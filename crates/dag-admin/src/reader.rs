@@ -2,7 +2,7 @@
 
 use dag_client::v1::{Folder, ListMessagesRequest, MessageMeta, MessageView};
 use dag_client::{Client, Fetched};
-use futures::stream::StreamExt as _;
+use futures::stream::{self, Stream, StreamExt as _};
 
 use crate::connect::cannot;
 use crate::exit::Exit;
@@ -66,22 +66,16 @@ pub async fn list_with_headers(
     }
 }
 
-/// Fetches these messages and hands each over with its UID, or why it cannot be fetched, ascending by UID.
-pub async fn fetch_all(
+/// Each of these messages with its content, in the same order.
+pub fn fetch_all(
     client: &Client,
     address: &str,
     folder: &Folder,
     messages: &[MessageMeta],
-    mut take: impl FnMut(u32, Result<Fetched>) -> Result,
-) -> Result {
-    let fetch = |uid| async move {
+) -> impl Stream<Item = Result<Fetched>> {
+    let fetch = move |uid| async move {
         let fetched = client.fetch(address, &folder.folder_id, uid).await;
-        (uid, fetched.map_err(cannot(format!("fetch message {uid} of mailbox {address}"))))
+        fetched.map_err(cannot(format!("fetch message {uid} of mailbox {address}")))
     };
-    let uids: Vec<u32> = messages.iter().map(|message| message.uid).collect();
-    let mut fetched = futures::stream::iter(uids).map(fetch).buffered(FETCHES);
-    while let Some((uid, message)) = fetched.next().await {
-        take(uid, message)?;
-    }
-    Ok(())
+    stream::iter(messages).map(move |message| fetch(message.uid)).buffered(FETCHES)
 }

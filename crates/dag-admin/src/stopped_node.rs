@@ -7,12 +7,11 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use bytes::Bytes;
 use dag_api::admin::v1::offline_response::Item;
 use dag_api::admin::v1::{OfflineInventory, OfflineRefusal, OfflineRequest, OfflineResponse};
 use dag_api::{Reason, pipe};
 use dag_client::Fetched;
-use dag_client::v1::{Folder, Mailbox};
+use dag_client::v1::{Folder, Mailbox, MessageMeta};
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -26,6 +25,8 @@ pub struct StoppedNode {
     pub mailboxes: Vec<Mailbox>,
     /// The deleted ones that still have their mail.
     pub deleted: Vec<Mailbox>,
+    /// The copies and lists that could not be read, or only in part.
+    problems: RefCell<Vec<String>>,
     reader: RefCell<Reader>,
 }
 
@@ -33,8 +34,6 @@ struct Reader {
     child: Child,
     output: Option<BufReader<ChildStdout>>,
     scratch: PathBuf,
-    /// What was skipped so far.
-    problems: Vec<String>,
 }
 
 impl StoppedNode {
@@ -60,91 +59,104 @@ impl StoppedNode {
                 .why("this needs holdfastd in the same directory as dagctl")
         })?;
         let output = child.stdout.take().map(BufReader::new);
-        let mut reader = Reader { child, output, scratch, problems: Vec::new() };
+        let mut reader = Reader { child, output, scratch };
         let inventory = match reader.next()? {
             Item::Inventory(inventory) => inventory,
             Item::Refusal(refusal) => return Err(refused(what, refusal)),
             _ => return Err(broken("an unexpected response")),
         };
-        reader.problems.clone_from(&inventory.problems);
-        let (mut mailboxes, mut deleted) = (Vec::new(), Vec::new());
-        reader.until_end("", |item| {
+        let mut problems = inventory.problems.clone();
+        let mut mailboxes = Vec::new();
+        let mut deleted = Vec::new();
+        for item in reader.until_end()? {
             match item {
+                Item::Problem(problem) => problems.push(problem),
                 Item::Mailbox(mailbox) => mailboxes.push(mailbox),
                 Item::DeletedMailbox(mailbox) => deleted.push(mailbox),
                 _ => return Err(broken("expected a mailbox")),
             }
-            Ok(())
-        })?;
-        Ok(Self { inventory, mailboxes, deleted, reader: RefCell::new(reader) })
+        }
+        Ok(Self {
+            inventory,
+            mailboxes,
+            deleted,
+            problems: RefCell::new(problems),
+            reader: RefCell::new(reader),
+        })
     }
 
     /// The folders of a mailbox.
     pub fn folders(&self, mailbox: &Mailbox) -> Result<Vec<Folder>> {
-        let mut folders = Vec::new();
-        self.ask(mailbox, OfflineRequest::default(), "", |item| {
-            let Item::Folder(folder) = item else { return Err(broken("expected a folder")) };
-            folders.push(folder);
-            Ok(())
-        })?;
-        Ok(folders)
+        let folder = |item| match item {
+            Item::Folder(folder) => Ok(folder),
+            _ => Err(broken("expected a folder")),
+        };
+        self.list(mailbox, OfflineRequest::default(), "")?.into_iter().map(folder).collect()
     }
 
-    /// Hands over the messages of a folder, ascending by UID.
-    pub fn fetch_all(
-        &self,
-        mailbox: &Mailbox,
-        folder: &Folder,
-        mut take: impl FnMut(Fetched) -> Result,
-    ) -> Result {
+    /// The messages of a folder, ascending by UID. They have only what the folder's own rows contain.
+    pub fn messages(&self, mailbox: &Mailbox, folder: &Folder) -> Result<Vec<MessageMeta>> {
         let request = OfflineRequest { folder_id: folder.folder_id.clone(), ..Default::default() };
-        self.ask(mailbox, request, &format!(", folder {}", folder.display_name), |item| {
-            let Item::Message(sent) = item else { return Err(broken("expected a message")) };
-            take(Fetched { message: sent.meta.unwrap_or_default(), content: sent.content })
-        })
+        let message = |item| match item {
+            Item::Listed(message) => Ok(message),
+            _ => Err(broken("expected a list of messages")),
+        };
+        let part = format!(", folder {}", folder.display_name);
+        self.list(mailbox, request, &part)?.into_iter().map(message).collect()
     }
 
-    /// The manifest of a mailbox. If it cannot be read, that is among the problems.
-    pub fn manifest(&self, mailbox: &Mailbox) -> Result<Option<Manifest>> {
-        let (mut rows, mut is_whole) = (Vec::new(), false);
-        let request = OfflineRequest { manifest: true, ..OfflineRequest::default() };
-        self.ask(mailbox, request, ", its manifest", |item| {
-            let Item::Manifest(page) = item else { return Err(broken("expected a manifest")) };
-            is_whole = page.next_page_token.is_empty();
-            rows.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
-            Ok(())
-        })?;
-        let manifest = is_whole.then(|| Manifest::of_rows(rows)).transpose();
-        Ok(manifest.unwrap_or_else(|failure| {
-            let problem = format!("{}, its manifest: {}", name_of(mailbox), failure.why.join("; "));
-            self.reader.borrow_mut().problems.push(problem);
-            None
-        }))
+    /// A message with its content.
+    pub fn fetch(&self, mailbox: &Mailbox, folder: &Folder, uid: u32) -> Result<Fetched> {
+        let folder_id = folder.folder_id.clone();
+        self.fetch_with(mailbox, OfflineRequest { folder_id, uid, ..OfflineRequest::default() })
     }
 
-    /// The content of a recoverable item. If it cannot be read, that is among the problems.
-    pub fn item(&self, mailbox: &Mailbox, item_id: u64) -> Result<Option<Bytes>> {
-        let mut content = None;
-        self.ask(mailbox, OfflineRequest { item_id, ..OfflineRequest::default() }, "", |item| {
-            let Item::Message(sent) = item else { return Err(broken("expected a message")) };
-            content = Some(sent.content);
-            Ok(())
-        })?;
-        Ok(content)
+    /// A recoverable item with its content.
+    pub fn item(&self, mailbox: &Mailbox, item_id: u64) -> Result<Fetched> {
+        self.fetch_with(mailbox, OfflineRequest { item_id, ..OfflineRequest::default() })
     }
 
-    /// Everything that could not be read so far.
+    /// The manifest of a mailbox.
+    pub fn manifest(&self, mailbox: &Mailbox) -> Result<Manifest> {
+        let mut rows = Vec::new();
+        for item in self.ask(mailbox, OfflineRequest { manifest: true, ..Default::default() })? {
+            match item {
+                Item::Manifest(page) => {
+                    rows.extend(page.rows.into_iter().map(|it| (it.key, it.value)))
+                }
+                Item::Problem(problem) => return Err(Failure::damaged(problem)),
+                _ => return Err(broken("expected a manifest")),
+            }
+        }
+        Manifest::of_rows(rows).map_err(|failure| Failure::damaged(failure.why.join("; ")))
+    }
+
+    /// The copies and lists that could not be read so far.
     pub fn problems(&self) -> Vec<String> {
-        self.reader.borrow().problems.clone()
+        self.problems.borrow().clone()
     }
 
-    fn ask(
-        &self,
-        mailbox: &Mailbox,
-        request: OfflineRequest,
-        part: &str,
-        take: impl FnMut(Item) -> Result,
-    ) -> Result {
+    fn fetch_with(&self, mailbox: &Mailbox, request: OfflineRequest) -> Result<Fetched> {
+        match self.ask(mailbox, request)?.pop() {
+            Some(Item::Message(sent)) => {
+                Ok(Fetched { message: sent.meta.unwrap_or_default(), content: sent.content })
+            }
+            Some(Item::Problem(problem)) => Err(Failure::damaged(problem)),
+            _ => Err(broken("expected a message")),
+        }
+    }
+
+    /// The readable start of a list. Why it ends early is added to the problems.
+    fn list(&self, mailbox: &Mailbox, request: OfflineRequest, part: &str) -> Result<Vec<Item>> {
+        let mut items = self.ask(mailbox, request)?;
+        if let Some(Item::Problem(why)) = items.pop_if(|item| matches!(item, Item::Problem(_))) {
+            let name = name_of(mailbox);
+            self.problems.borrow_mut().push(format!("{name}{part}: cannot read its list: {why}"));
+        }
+        Ok(items)
+    }
+
+    fn ask(&self, mailbox: &Mailbox, request: OfflineRequest) -> Result<Vec<Item>> {
         let request = OfflineRequest {
             database_id: mailbox.database_id,
             mailbox_id: mailbox.mailbox_id.clone(),
@@ -153,7 +165,7 @@ impl StoppedNode {
         let mut reader = self.reader.borrow_mut();
         let input = reader.child.stdin.as_mut().expect("it is open until the reader is dropped");
         pipe::write(input, &request).and_then(|()| input.flush()).map_err(broken)?;
-        reader.until_end(&format!("{}{part}: ", name_of(mailbox)), take)
+        reader.until_end()
     }
 }
 
@@ -169,12 +181,12 @@ impl Reader {
         response.item.ok_or_else(|| broken("an unknown response"))
     }
 
-    fn until_end(&mut self, about: &str, mut take: impl FnMut(Item) -> Result) -> Result {
+    fn until_end(&mut self) -> Result<Vec<Item>> {
+        let mut items = Vec::new();
         loop {
             match self.next()? {
-                Item::End(_) => return Ok(()),
-                Item::Problem(problem) => self.problems.push(format!("{about}{problem}")),
-                item => take(item)?,
+                Item::End(_) => return Ok(items),
+                item => items.push(item),
             }
         }
     }

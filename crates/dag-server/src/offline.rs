@@ -10,13 +10,15 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use bytes::Bytes;
 use dag_api::admin::v1::offline_response::Item;
 use dag_api::admin::v1::{OfflineMessage, OfflineRefusal, OfflineRequest, OfflineResponse};
+use dag_api::mailbox::v1::MessageMeta;
 use dag_api::pipe;
 use dag_node::request::text::need_folder_id;
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId};
-use mailbox::query::{self, MessageFilter};
+use mailbox::query;
 use mailbox::response::Presence;
 use mailbox_service::stored;
 use storage::stopped::StoppedFault;
@@ -49,6 +51,8 @@ enum Fault {
     Read(#[from] ReadFault),
     #[error(transparent)]
     Request(#[from] dag_api::BadMessage),
+    #[error("it is listed but missing")]
+    Missing,
 }
 
 /// Answers until `dagctl` closes the pipe.
@@ -85,14 +89,14 @@ fn serve(root: &Path, named: &[PathBuf], scratch: &Path) -> io::Result<()> {
     send(&mut output, Item::Inventory(inventory))?;
     for known in databases {
         let listed = send_mailboxes(&mut copies, DatabaseId(known.database_id), &mut output);
-        report(listed, &format!("the mailboxes of {}", known.name), &mut output)?;
+        report(listed, &format!("cannot read the mailboxes of {}: ", known.name), &mut output)?;
     }
     loop {
         send(&mut output, Item::End(true))?;
         output.flush()?;
         let request: OfflineRequest = pipe::read(&mut input)?;
         let answered = answer(&mut copies, &request, &mut output);
-        report(answered, "its list", &mut output)?;
+        report(answered, "", &mut output)?;
     }
 }
 
@@ -101,11 +105,11 @@ fn send(output: &mut impl Write, item: Item) -> io::Result<()> {
 }
 
 /// What cannot be read is reported, and the export goes on with the rest.
-fn report(result: Result<(), Fault>, what: &str, output: &mut impl Write) -> io::Result<()> {
+fn report(result: Result<(), Fault>, prefix: &str, output: &mut impl Write) -> io::Result<()> {
     match result {
         Ok(()) => Ok(()),
         Err(Fault::Pipe(error)) => Err(error),
-        Err(fault) => send(output, Item::Problem(format!("cannot read {what}: {fault}"))),
+        Err(fault) => send(output, Item::Problem(format!("{prefix}{fault}"))),
     }
 }
 
@@ -146,25 +150,27 @@ fn answer(
     if request.manifest {
         return send_manifest(view, mailbox, output);
     }
-    if let number @ 1.. = request.item_id {
-        let item = match stored::item(view, database, mailbox, number) {
-            Ok(Some((meta, content))) => {
-                Item::Message(OfflineMessage { meta: Some(meta), content })
-            }
-            Ok(None) => Item::Problem(format!("recoverable item {number} is listed but missing")),
-            Err(fault) => Item::Problem(format!("cannot read recoverable item {number}: {fault}")),
-        };
-        return Ok(send(output, item)?);
+    if request.item_id != 0 {
+        return send_message(stored::item(view, database, mailbox, request.item_id)?, output);
     }
     if request.folder_id.is_empty() {
         let mut folders = stored::folders(view, mailbox)?.into_iter();
         return Ok(folders.try_for_each(|folder| send(output, Item::Folder(folder)))?);
     }
-    send_messages(view, database, (mailbox, need_folder_id(&request.folder_id)?), output)
+    let folder = (mailbox, need_folder_id(&request.folder_id)?);
+    match request.uid {
+        0 => send_list(view, database, folder, output),
+        uid => send_message(stored::message(view, database, folder, uid)?, output),
+    }
+}
+
+fn send_message(found: Option<(MessageMeta, Bytes)>, output: &mut impl Write) -> Result<(), Fault> {
+    let (meta, content) = found.ok_or(Fault::Missing)?;
+    Ok(send(output, Item::Message(OfflineMessage { meta: Some(meta), content }))?)
 }
 
 fn send_manifest(view: View<'_>, mailbox: MailboxId, output: &mut impl Write) -> Result<(), Fault> {
-    let mut after = bytes::Bytes::new();
+    let mut after = Bytes::new();
     loop {
         let page = stored::manifest_page(view, mailbox, &after)?;
         after = page.next_page_token.clone();
@@ -175,25 +181,16 @@ fn send_manifest(view: View<'_>, mailbox: MailboxId, output: &mut impl Write) ->
     }
 }
 
-fn send_messages(
+fn send_list(
     view: View<'_>,
     database: DatabaseId,
-    (mailbox, folder): (MailboxId, u32),
+    folder: (MailboxId, u32),
     output: &mut impl Write,
 ) -> Result<(), Fault> {
-    let (filter, mut after) = (MessageFilter::default(), None);
+    let mut after = None;
     loop {
-        let page = query::list_messages(&view, mailbox, folder, &filter, after, PAGE)?;
-        for uid in page.items.iter().map(|message| message.uid) {
-            let item = match stored::message(view, database, (mailbox, folder), uid) {
-                Ok(Some((meta, content))) => {
-                    Item::Message(OfflineMessage { meta: Some(meta), content })
-                }
-                Ok(None) => Item::Problem(format!("message {uid} is listed but missing")),
-                Err(fault) => Item::Problem(format!("cannot read message {uid}: {fault}")),
-            };
-            send(output, item)?;
-        }
+        let page = stored::outline(view, database, folder, after)?;
+        page.items.into_iter().try_for_each(|message| send(output, Item::Listed(message)))?;
         after = page.next;
         if after.is_none() {
             return Ok(());

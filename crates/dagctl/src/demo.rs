@@ -14,6 +14,7 @@ use dag_admin::databases::{await_mounted, create_one};
 use dag_admin::reader;
 use dag_api::limits::MESSAGE_BYTES_MAX;
 use dag_client::Client;
+use futures::TryStreamExt as _;
 use local_cluster::{Lifetime, LocalCluster, UpOptions};
 use serde::Serialize;
 
@@ -265,7 +266,8 @@ impl Story<'_> {
                     )),
                 }
             };
-            reader::fetch_all(client, &address, &inbox, &messages, |_, it| take(it?)).await?;
+            let fetched = reader::fetch_all(client, &address, &inbox, &messages);
+            fetched.try_for_each(|it| std::future::ready(take(it))).await?;
         }
         let missing: u64 = expected.values().sum();
         if missing > 0 {

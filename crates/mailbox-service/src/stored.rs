@@ -111,6 +111,20 @@ pub fn messages(
     Ok(Some(Page { items, next: page.next }))
 }
 
+/// A page of a folder's messages, with only what its own rows contain. No damaged message record can fail it.
+pub fn outline(
+    view: View<'_>,
+    database: DatabaseId,
+    (mailbox, folder): (MailboxId, u32),
+    after: Option<u32>,
+) -> Result<Page<api::MessageMeta, u32>, ReadFault> {
+    let filter = MessageFilter::default();
+    let place = Place { database, mailbox };
+    let page = query::list_messages(&view, mailbox, folder, &filter, after, PAGE)?;
+    let message = |message| api_message(place, (message, None), api::MessageView::Basic);
+    Ok(Page { items: page.items.into_iter().map(message).collect(), next: page.next })
+}
+
 /// A message with its content, which is what was stored or a fault.
 pub fn message(
     view: View<'_>,

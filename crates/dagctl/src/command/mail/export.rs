@@ -7,19 +7,18 @@ pub mod saved;
 mod staging;
 
 use std::cell::RefCell;
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
-use backup_restore::saved::Saved;
+use backup_restore::reader::{MailboxReader, unless_lost};
 use dag_admin::connect::{cannot, connect};
 use dag_admin::folders::path;
 use dag_admin::reader;
 use dag_admin::snapshots::Reader;
-use dag_admin::stopped_node::StoppedNode;
-use dag_client::v1::{Folder, Mailbox};
-use dag_client::{Client, Fetched};
-use futures::TryStreamExt as _;
+use dag_client::v1::Folder;
+use futures::StreamExt as _;
 use mail_import::files::INDEX_ENDING;
 
 use crate::admin::Admin;
@@ -65,16 +64,12 @@ pub struct ExportArgs {
     database_dir: Vec<PathBuf>,
 }
 
-/// Where it is read from.
-enum Source<'a> {
-    Mailbox { client: Box<Client>, problems: &'a Problems },
-    Snapshot { reader: Box<Reader>, mailbox_id: String, problems: &'a Problems },
-    Stopped { node: &'a StoppedNode, mailbox: &'a Mailbox },
-    Backup { saved: &'a Saved<'a>, problems: &'a Problems },
+/// Writes one mailbox into files.
+struct Exporter<'a> {
+    source: MailboxReader<'a>,
+    /// What the source has lost, each with its cause.
+    problems: RefCell<Vec<String>>,
 }
-
-/// The messages that were left out, each with its cause.
-type Problems = RefCell<Vec<String>>;
 
 /// What was written.
 #[derive(Debug, Default, Clone, Copy)]
@@ -87,11 +82,26 @@ struct Count {
 /// Carries the command out.
 pub async fn run(args: &ExportArgs, admin: &Admin, form: Form) -> Result {
     check_is_free(&args.into)?;
-    let problems = Problems::default();
-    let (source, folders) = open(args, admin, &problems).await?;
-    let Count { messages, bytes: size, recoverable } =
-        source.export_wanted(args, &folders, &args.into).await?;
-    let problems = problems.take();
+    let address = args.address.as_str();
+    let export = async |source: MailboxReader<'_>, folders: &[Folder]| -> Result<_> {
+        let exporter = Exporter::new(source);
+        let count = exporter.export_wanted(args, folders, &args.into).await?;
+        Ok((count, exporter.problems.into_inner()))
+    };
+    let (Count { messages, bytes: size, recoverable }, problems) = match &args.from_snapshot {
+        Some(id) => {
+            let reader = &Reader::open(admin, id).await?;
+            let (mailbox, folders) = reader.folders(address).await?;
+            let mailbox_id = &mailbox.mailbox_id;
+            export(MailboxReader::Snapshot { reader, mailbox_id }, &folders).await?
+        }
+        None => {
+            let client = &connect(admin).await?;
+            let folders = client.folders(address).await;
+            let folders = folders.map_err(cannot(format!("read mailbox {address}")))?;
+            export(MailboxReader::Live { client, address }, &folders).await?
+        }
+    };
     let answer = serde_json::json!({
         "messages": messages, "bytes": size, "into": args.into, "problems": problems,
         "recoverable": recoverable,
@@ -124,36 +134,15 @@ fn check_is_free(into: &Path) -> Result {
         .why("it already exists and will not be overwritten"))
 }
 
-async fn open<'a>(
-    args: &ExportArgs,
-    admin: &Admin,
-    problems: &'a Problems,
-) -> Result<(Source<'a>, Vec<Folder>)> {
-    if let Some(id) = &args.from_snapshot {
-        let reader = Reader::open(admin, id).await?;
-        let (mailbox, folders) = reader.folders(&args.address).await?;
-        return Ok((
-            Source::Snapshot { reader: Box::new(reader), mailbox_id: mailbox.mailbox_id, problems },
-            folders,
-        ));
+impl<'a> Exporter<'a> {
+    fn new(source: MailboxReader<'a>) -> Self {
+        Self { source, problems: RefCell::default() }
     }
-    let client = connect(admin).await?;
-    let folders = client
-        .folders(args.address.as_str())
-        .await
-        .map_err(cannot(format!("read mailbox {}", args.address)))?;
-    Ok((Source::Mailbox { client: Box::new(client), problems }, folders))
-}
 
-impl Source<'_> {
-    /// Whose folders it has.
-    fn name(&self, address: &str) -> String {
-        match self {
-            Self::Mailbox { .. } => format!("Mailbox {address}"),
-            Self::Snapshot { .. } => format!("Mailbox {address}, in the snapshot,"),
-            Self::Stopped { .. } => format!("Mailbox {address}, in the data directory,"),
-            Self::Backup { .. } => format!("Mailbox {address}, in the backup,"),
-        }
+    /// Notes a part that the source has lost, so that the export continues without it.
+    fn unless_lost<T>(&self, part: impl Display, read: Result<T>) -> Result<Option<T>> {
+        let note = |why| self.problems.borrow_mut().push(format!("{part}: {why}"));
+        Ok(unless_lost(read)?.map_err(note).ok())
     }
 
     /// Exports the folder that the arguments name, or all folders.
@@ -164,79 +153,36 @@ impl Source<'_> {
         into: &Path,
     ) -> Result<Count> {
         if args.all_folders {
-            return self.export_all(&args.address, folders, into, args.form).await;
+            return self.export_all(folders, into, args.form).await;
         }
         let wanted = args.folder.as_deref().unwrap_or("INBOX");
-        let folder = reader::named(folders, wanted, &self.name(&args.address))?;
-        self.export(&args.address, folder, into, args.form).await
+        let folder = reader::named(folders, wanted, &self.source.title(&args.address))?;
+        self.export(folder, into, args.form).await
     }
 
-    async fn export(
-        &self,
-        address: &str,
-        folder: &Folder,
-        into: &Path,
-        kind: ExportForm,
-    ) -> Result<Count> {
+    async fn export(&self, folder: &Folder, into: &Path, kind: ExportForm) -> Result<Count> {
         let mut target = Target::make(into, kind)?;
         let mut count = Count::default();
-        let mut take = |fetched: Fetched| {
-            count.messages += 1;
-            count.bytes += fetched.content.len() as u64;
-            target.put(&fetched)
-        };
-        let left_out = |problems: &Problems, uid: u32, why: String| {
-            problems.borrow_mut().push(format!("folder {}, UID {uid}: {why}", folder.display_name));
-        };
-        let mut take_unless_damaged = |problems, uid, fetched: Result<Fetched>| match fetched {
-            Err(failure) if failure.is_damaged_message() => {
-                left_out(problems, uid, failure.why.join("; "));
-                Ok(())
-            }
-            fetched => take(fetched?),
-        };
-        match self {
-            Self::Mailbox { client, problems } => {
-                let messages = reader::list(client, address, folder).await?;
-                let take = |uid, fetched| take_unless_damaged(problems, uid, fetched);
-                reader::fetch_all(client, address, folder, &messages, take).await?;
-            }
-            Self::Snapshot { reader, mailbox_id, problems } => {
-                let folder = &folder.folder_id;
-                for message in reader.messages(mailbox_id, folder).await? {
-                    let fetched = reader.fetch(mailbox_id, folder, message.uid).await;
-                    take_unless_damaged(problems, message.uid, fetched)?;
-                }
-            }
-            Self::Stopped { node, mailbox } => node.fetch_all(mailbox, folder, take)?,
-            Self::Backup { saved, problems } => {
-                let messages = saved.messages(folder)?;
-                let (mut contents, mut messages) =
-                    (saved.contents(&messages), messages.into_iter());
-                while let Some((content, message)) = contents.try_next().await?.zip(messages.next())
-                {
-                    match content {
-                        Ok(content) => take(Fetched { message, content })?,
-                        Err(why) => left_out(problems, message.uid, why),
-                    }
-                }
+        let messages = self.source.messages(folder).await?;
+        let mut fetched = self.source.fetch(folder, &messages);
+        let mut uids = messages.iter().map(|message| message.uid);
+        while let Some((read, uid)) = fetched.next().await.zip(uids.next()) {
+            let part = format_args!("folder {}, UID {uid}", folder.display_name);
+            if let Some(message) = self.unless_lost(part, read)? {
+                count.messages += 1;
+                count.bytes += message.content.len() as u64;
+                target.put(&message)?;
             }
         }
         target.end()?;
         Ok(count)
     }
 
-    async fn export_all(
-        &self,
-        address: &str,
-        folders: &[Folder],
-        top: &Path,
-        kind: ExportForm,
-    ) -> Result<Count> {
+    async fn export_all(&self, folders: &[Folder], top: &Path, kind: ExportForm) -> Result<Count> {
         if kind == ExportForm::Dovecot {
-            return self.export_home(address, top).await;
+            return self.export_home(top).await;
         }
-        let manifest = self.manifest(address).await?;
+        let manifest = self.unless_lost("its manifest", self.source.manifest().await)?;
         fs::create_dir_all(top)?;
         let index = top.join(format!("folders{INDEX_ENDING}"));
         let mut index = BufWriter::new(File::create_new(index)?);
@@ -250,7 +196,7 @@ impl Source<'_> {
             if let Some(above) = into.parent() {
                 fs::create_dir_all(above)?;
             }
-            let count = self.export(address, folder, &into, kind).await?;
+            let count = self.export(folder, &into, kind).await?;
             let line = serde_json::json!({
                 "path": path(folder, folders),
                 "place": place,
@@ -270,7 +216,7 @@ impl Source<'_> {
         }
         index.flush()?;
         if let Some(manifest) = &manifest {
-            all.recoverable = self.export_manifest(address, manifest, top).await?;
+            all.recoverable = self.export_manifest(manifest, top).await?;
         }
         Ok(all)
     }

@@ -4,8 +4,9 @@ mod deletions;
 
 use std::time::Duration;
 
+use backup_restore::reader::MailboxReader;
 use backup_restore::repository::cannot_use;
-use backup_restore::restore::{self, FolderPlan, Restore, Scope, Source, Wish};
+use backup_restore::restore::{self, FolderPlan, Restore, Scope, Wish};
 use backup_restore::saved::selection::Whose;
 use backup_restore::saved::{Saved, exact, warnings};
 use dag_admin::connect::connect;
@@ -91,7 +92,7 @@ async fn from_snapshot(id: &str, args: &RestoreArgs, admin: &Admin, form: Form) 
     let wanted = live.map_or(args.address.clone(), |id| id.to_string());
     let (mailbox_id, folders) = restore::then(&reader, &wanted, &args.address).await?;
     warn_of_former_owner(&args.address, live, &mailbox_id);
-    let source = Source::Snapshot { reader: &reader, mailbox_id: &mailbox_id };
+    let source = MailboxReader::Snapshot { reader: &reader, mailbox_id: &mailbox_id };
     let origin = json!({ "snapshot_id": reader.snapshot.snapshot_id });
     restore(source, &folders, origin, args, &client, form).await
 }
@@ -116,7 +117,7 @@ async fn from_backup(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
     form.say(format!("Using restore point {}, of {time}.", point.number));
     warn_of_former_owner(&args.address, live, &saved.id().to_string());
     let origin = json!({ "point": point.number, "point_time": time });
-    let (source, folders) = (Source::Backup(&saved), saved.folders()?);
+    let (source, folders) = (MailboxReader::Backup(&saved), saved.folders()?);
     let done = restore(source, &folders, origin, args, &client, form).await;
     warnings(&repository).iter().for_each(|warning| warn(&format!("Warning: {warning}")));
     done
@@ -131,7 +132,7 @@ fn warn_of_former_owner(address: &str, live: Option<dag_types::MailboxId>, sourc
 
 /// Plans or restores one mailbox. `origin` has the fields of the result that identify the source.
 async fn restore(
-    source: Source<'_>,
+    source: MailboxReader<'_>,
     folders: &[Folder],
     origin: serde_json::Value,
     args: &RestoreArgs,
@@ -139,7 +140,7 @@ async fn restore(
     form: Form,
 ) -> Result {
     let wish = args.wish();
-    let (into, originals) = (&wish.into, source.select(folders, &wish).await?);
+    let (into, originals) = (&wish.into, restore::select(source, folders, &wish).await?);
     let mut plan = restore::plan(source, originals, Scope::Folder, client, &wish).await?;
     plan.add_scripts(source, client, &wish).await?;
     let scripts = plan

@@ -5,24 +5,24 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
+use backup_restore::reader::MailboxReader;
 use dag_admin::connect::cannot;
-use dag_admin::manifest::Manifest;
 use dag_admin::pop3::{self, ListedMessage};
 use dag_client::v1::{Folder, Share};
 
-use super::{Count, Source};
+use super::{Count, Exporter};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::{ExportForm, MAILDIR_KEYWORDS, index_of};
 use crate::output::warn;
 
-impl Source<'_> {
-    pub(super) async fn export_home(&self, address: &str, home: &Path) -> Result<Count> {
-        let Self::Mailbox { client, problems } = self else {
+impl Exporter<'_> {
+    pub(super) async fn export_home(&self, home: &Path) -> Result<Count> {
+        let MailboxReader::Live { client, address } = self.source else {
             return Err(Failure::new(Exit::Usage, "--form dovecot needs a live mailbox.")
                 .next("restore the mailbox first, or use --form maildir"));
         };
-        let manifest = Manifest::read(client, address).await?;
+        let manifest = self.source.manifest().await?;
         let listed = dag_admin::rights::with_shares(client, address.into()).await;
         let folders = listed.map_err(cannot(format!("read mailbox {address}")))?.folders;
         let maildir = home.join("Maildir");
@@ -39,7 +39,7 @@ impl Source<'_> {
                 let path = dag_admin::text::line(&folder.path);
                 warn(&format!("warning: the folder {path} needs Dovecot's plugin listescape"));
             }
-            let count = self.export(address, folder, &into, ExportForm::Maildir).await?;
+            let count = self.export(folder, &into, ExportForm::Maildir).await?;
             (all.messages, all.bytes) = (all.messages + count.messages, all.bytes + count.bytes);
             let keywords = fs::read_to_string(into.join("dovecot-keywords")).unwrap_or_default();
             if keywords.lines().count() == MAILDIR_KEYWORDS {
@@ -62,7 +62,7 @@ impl Source<'_> {
             }
             let lost =
                 |it: &Share| format!("folder {}: Dovecot has no user {}", folder.path, it.grantee);
-            problems.borrow_mut().extend(others.into_iter().map(lost));
+            self.problems.borrow_mut().extend(others.into_iter().map(lost));
             subscribed.extend(folder.subscribed.then(|| folder.path.clone()));
             let _ = writeln!(modseqs, "{}\t{}", folder.highest_modseq + 1, folder.path);
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use backup_restore::reader::MailboxReader;
 use dag_admin::stopped_node::{StoppedNode, name_of};
 use dag_api::Reason;
 use dag_api::admin::v1::OfflineDatabase;
@@ -11,7 +12,7 @@ use dag_client::v1::Mailbox;
 use serde::Serialize;
 
 use super::manifest::recoverable_note;
-use super::{Count, ExportArgs, Source, check_is_free};
+use super::{Count, ExportArgs, Exporter, check_is_free};
 use crate::command::local::own_folder;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -69,10 +70,12 @@ pub async fn run(args: &ExportArgs, root: &Path, form: Form) -> Result {
     let beside = parent_outside(&args.into, root, &args.database_dir)?;
     let program = own_folder()?.join("holdfastd");
     let node = StoppedNode::open(&program, root, &args.database_dir, &beside)?;
-    let (mut all, mut lines) = (Count::default(), Vec::new());
+    let mut all = Count::default();
+    let mut lines = Vec::new();
+    let mut lost = Vec::new();
     let chosen = choose(&node, &args.address)?;
     for mailbox in chosen.iter().copied() {
-        let (source, name) = (Source::Stopped { node: &node, mailbox }, name_of(mailbox));
+        let exporter = Exporter::new(MailboxReader::Stopped { node: &node, mailbox });
         let folders = node.folders(mailbox)?;
         let (place, count) = if is_all {
             let mut place = args.into.join(mailbox_place(mailbox));
@@ -80,11 +83,13 @@ pub async fn run(args: &ExportArgs, root: &Path, form: Form) -> Result {
             if place.exists() {
                 place = args.into.join(&mailbox.mailbox_id);
             }
-            let count = source.export_all(name, &folders, &place, args.form).await?;
+            let count = exporter.export_all(&folders, &place, args.form).await?;
             (place, count)
         } else {
-            (args.into.clone(), source.export_wanted(args, &folders, &args.into).await?)
+            (args.into.clone(), exporter.export_wanted(args, &folders, &args.into).await?)
         };
+        let name = name_of(mailbox);
+        lost.extend(exporter.problems.take().iter().map(|problem| format!("{name}, {problem}")));
         all.messages += count.messages;
         all.bytes += count.bytes;
         all.recoverable += count.recoverable;
@@ -96,7 +101,8 @@ pub async fn run(args: &ExportArgs, root: &Path, form: Form) -> Result {
         is_all || chosen.iter().any(|mailbox| mailbox.database_id == known.database_id)
     };
     // A database that does not hold the requested mailbox takes nothing away from its export.
-    let (mut notes, mut problems) = (inventory.notes.clone(), node.problems());
+    let mut notes = inventory.notes.clone();
+    let mut problems = [node.problems(), lost].concat();
     let databases: Vec<DatabaseLine> =
         inventory.databases.iter().filter(is_read).map(line).collect();
     if !is_all && inventory.databases.iter().filter(is_read).all(|it| it.intact) {

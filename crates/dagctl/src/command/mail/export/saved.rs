@@ -1,11 +1,11 @@
 //! `dagctl mail export --from-backup`: a mailbox, a domain or everything, from the repository alone.
 
-use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::PathBuf;
 
 use backup::{MailboxRef, Point, Repository};
+use backup_restore::reader::MailboxReader;
 use backup_restore::repository::cannot_use;
 use backup_restore::saved::selection::Whose;
 use backup_restore::saved::{Saved, exact, is_of_mailbox, warnings};
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::manifest::recoverable_note;
 use super::staging::Staging;
-use super::{ExportArgs, Source, check_is_free};
+use super::{ExportArgs, Exporter, check_is_free};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::index_of;
@@ -202,21 +202,21 @@ impl Export<'_> {
             }
             Err(error) => return Err(cannot_use(format!("export mailbox {}", line.name()))(error)),
         };
-        let (folders, problems) = (saved.folders()?, RefCell::default());
-        let source = Source::Backup { saved: &saved, problems: &problems };
+        let folders = saved.folders()?;
+        let exporter = Exporter::new(MailboxReader::Backup(&saved));
         let (place, count) = if self.whose.is_plural() {
             self.clear(&line)?;
             let (name, top) = (name_of(&line), staging.path().join(name_of(&line)));
-            let count = source.export_all(line.name(), &folders, &top, args.form).await?;
+            let count = exporter.export_all(&folders, &top, args.form).await?;
             (args.into.join(name), count)
         } else {
-            (args.into.clone(), source.export_wanted(args, &folders, &staging.path()).await?)
+            (args.into.clone(), exporter.export_wanted(args, &folders, &staging.path()).await?)
         };
         (line.place, line.messages, line.bytes) = (Some(place), count.messages, count.bytes);
         line.recoverable = count.recoverable;
         line.complete_until =
             point.entry(id).ok().and_then(|it| point.complete_until(it)).map(exact);
-        line.problems.extend(problems.into_inner());
+        line.problems.extend(exporter.problems.into_inner());
         if self.whose.is_plural() {
             staging.finish(&line)?;
         }
