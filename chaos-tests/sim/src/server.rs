@@ -174,7 +174,7 @@ impl Server {
     ) -> Result<Reply, Problem> {
         let node = &self.node;
         let command = node.mailbox_command(database, request_id, operation).await;
-        let command = command.by_rules_of(|| node.mailbox_commands());
+        let command = node.by_current_rules(command);
         let command = command.encode_to_bytes();
         let _permit = node.admit(database, Kind::Write, command.len() as u64)?;
         let answer = node.propose(database, request_id, command, deadline).await?;

@@ -51,7 +51,7 @@ pub struct SteadyTime {
 pub struct ClockReading {
     /// Its own wall clock.
     pub wall: Millis,
-    /// Its steady time, unless it has none yet or runs an older release.
+    /// Its steady time, unless it has none yet.
     pub steady: Option<SteadyTime>,
     /// When the request was sent.
     pub asked: Millis,

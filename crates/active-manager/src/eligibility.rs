@@ -5,7 +5,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use dag_types::{
-    Boot, CampaignOrder, Candidacy, DatabaseId, Generation, GrantId, NodeId, Standby, StoreId,
+    Boot, CampaignOrder, Candidacy, DagVersion, DatabaseId, Generation, GrantId, NodeId, Standby,
+    StoreId,
 };
 
 use crate::control::{ActivationPolicy, ControlState};
@@ -26,7 +27,17 @@ pub fn candidacy(
     let allowed = allowed(state, node, database);
     let is_limited =
         !leads && is_full(control, node, led) && !may_exceed_limit(state, node, database);
-    if is_limited { allowed.min(Candidacy::ForOthers) } else { allowed }
+    // A copy that may not serve can still have the longest log, and must then pass it on.
+    if is_limited || !has_serving_version(control) {
+        allowed.min(Candidacy::ForOthers)
+    } else {
+        allowed
+    }
+}
+
+/// Whether the control log is known to have a version at which this release serves mail.
+pub fn has_serving_version(control: Option<&ControlState>) -> bool {
+    control.is_some_and(|state| state.dag.version() >= DagVersion::SERVING)
 }
 
 /// A site activation starts each database on its most complete copy, and builds the others only once that serves.
@@ -188,6 +199,19 @@ mod tests {
                 assert!(candidacy(true) > ForOthers, "{of}: it keeps what it has");
             }
         }
+    }
+
+    #[test]
+    fn below_the_serving_version_a_copy_leads_only_to_pass_on_its_log() {
+        let mut state = Scene::new("A1 A2 A3", &["DB1"]).control;
+        for (version, expected) in
+            [(0, Candidacy::ForOthers), (3, Candidacy::ForOthers), (4, Candidacy::Freely)]
+        {
+            state.dag.version = version;
+            assert_eq!(candidacy(Some(&state), NodeId(2), DatabaseId(16), true, 0), expected);
+            assert_eq!(has_serving_version(Some(&state)), expected == Candidacy::Freely);
+        }
+        assert!(!has_serving_version(None));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use dag_types::fitness::Ailment;
-use dag_types::{CopyStatus, DatabaseId, NodeId};
+use dag_types::{CopyStatus, DagVersion, DatabaseId, NodeId};
 
 use crate::control::{ControlState, DatabaseRecord};
 use crate::dag_clock::TOLERANCE;
@@ -100,6 +100,7 @@ pub enum Code {
     UpkeepFailing,
     GatewayStopped,
     MergeUnresolved,
+    DagVersionTooOld,
 }
 
 impl Code {
@@ -188,7 +189,7 @@ impl Code {
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 68] = [
+pub const CODES: [(Code, &str, &str); 69] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -370,8 +371,7 @@ pub const CODES: [(Code, &str, &str); 68] = [
     (
         Code::DatabaseTimeAhead,
         "DATABASE_TIME_AHEAD",
-        "correct the clocks; Holdfast then corrects the database, once `dagctl dag version` shows \
-         version 3 or newer",
+        "correct the clocks; Holdfast then corrects the database",
     ),
     (
         Code::ActivationBlocked,
@@ -532,6 +532,12 @@ pub const CODES: [(Code, &str, &str); 68] = [
         "MERGE_UNRESOLVED",
         "decide on the entries of `dagctl site unmerged`, and then run `dagctl site release`",
     ),
+    (
+        Code::DagVersionTooOld,
+        "DAG_VERSION_TOO_OLD",
+        "upgrade or stop the nodes that `dagctl dag version` shows with a release before 0.4, and \
+         run `dagctl dag version --raise`",
+    ),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -612,6 +618,16 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
         node: None,
         database: None,
         message: format!("the timeouts are changing to {next}"),
+    }));
+    found.extend((state.dag.version() < DagVersion::SERVING).then(|| Finding {
+        code: Code::DagVersionTooOld,
+        node: None,
+        database: None,
+        message: format!(
+            "the DAG has version {}, and upgraded nodes serve mail only from version {}",
+            state.dag.version(),
+            DagVersion::SERVING
+        ),
     }));
     found.extend(restores::finding(state));
     found.extend(restores::merge(state));

@@ -12,12 +12,13 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::{DagVersion, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId, Series};
+use dag_types::{DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId, Series};
 
 use crate::control::{ControlState, DatabaseRecord, LineageLink, LinkKind, SeedPhase};
+use crate::raising;
 use crate::reform::{self, Reform, Survivor, Verdict};
 use crate::report::Reports;
-use crate::{seed, site};
+use crate::seed;
 
 /// How many generation numbers belong to one link of the lineage; see [`Series`].
 const GENERATIONS_PER_LINK: u32 = 100;
@@ -164,7 +165,7 @@ pub fn plan_reform(
     let checks = alloc::vec![
         seed::control_majority(reports),
         reform::not_mounted(state, reports, database),
-        site::reads_version(state, reports, DagVersion::OLD_COPIES_SERVE),
+        raising::nodes_can_serve(state, reports),
         reform::may_serve(state, database, node),
         reform::gates_closed(state, reports, &missing),
         reform::takeover_wait(state, &missing, wait),

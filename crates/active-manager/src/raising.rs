@@ -23,8 +23,6 @@ pub const BY_ITSELF: Millis = Millis(24 * 3_600_000);
 
 /// A gateway or an agent that has been silent for this long is taken to be gone.
 const CLIENT_GONE: Millis = Millis(24 * 3_600_000);
-/// The version of a gateway or an agent that reports none.
-const UNREPORTED: DagVersion = DagVersion(3);
 
 /// What raising the version takes, and what comes of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +50,7 @@ impl Raising {
         skip: &[String],
     ) -> Self {
         let is_old = |reported_ms: u64, version: u32| {
-            let newest = if version == 0 { UNREPORTED } else { DagVersion(version) };
+            let newest = DagVersion::of(version);
             let is_in_use = reports.at_ms.saturating_sub(reported_ms) < CLIENT_GONE.0;
             is_in_use && newest < self.to && self.from < self.to
         };
@@ -98,6 +96,22 @@ pub fn plan_raising(state: &ControlState, reports: &Reports) -> Raising {
         reads_that(state, &heard, newest.max(from)),
     ];
     Raising { checks, from, to: newest.max(from) }
+}
+
+/// Checks that every reachable node supports [`DagVersion::SERVING`], so that an older DAG can be raised to it
+/// without the others.
+pub fn nodes_can_serve(state: &ControlState, reports: &Reports) -> Check {
+    let needed = DagVersion::SERVING;
+    let is_older = |node: &NodeId| {
+        reports.node(*node).is_some_and(|it| it.reachable && it.reads.newest < needed)
+    };
+    let older: Vec<NodeId> = state.nodes.iter().map(|node| node.id()).filter(is_older).collect();
+    let value = match older.is_empty() {
+        true => "every reachable node supports it".into(),
+        false => format!("an older release runs on {}", names(state, &older)),
+    };
+    Check::new("newer-program", older.is_empty(), value, format!("DAG version {needed}"))
+        .advice("install this release there, or stop that node")
 }
 
 fn nodes_answer(state: &ControlState, silent: &[NodeId]) -> Check {

@@ -19,7 +19,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use dag_types::{CopyStatus, DagVersion, DatabaseId, LogId, Millis, NodeId, ReplicaId};
+use dag_types::{CopyStatus, DatabaseId, LogId, Millis, NodeId, ReplicaId};
 use prost::Message as _;
 
 use crate::check::Check;
@@ -206,7 +206,7 @@ pub fn plan_reform(
     }
     let failed: Vec<NodeId> =
         salvage::failed_copies(state, reports, database).map(|it| it.node).collect();
-    let merges_failed = !failed.is_empty() && state.dag.version() >= DagVersion::OLD_COPIES_SERVE;
+    let merges_failed = !failed.is_empty();
     let merges = verdict == Verdict::Unknown && (merges_failed || state.awaits_merge());
     if merges && merges_failed && best.is_some() {
         let failed = names(state, &failed);

@@ -20,8 +20,6 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::DagVersion;
-
 use crate::control::rehearsal::{CheckRecord, CheckState, Conclusion, Level, RehearsalRecord};
 use crate::control::{ControlState, DatabaseRecord, OperationKind};
 
@@ -188,7 +186,7 @@ pub fn is_quiet(state: &ControlState) -> bool {
 /// The site whose scheduled check is due. A full rehearsal postpones that of both its sites.
 pub fn due_check(state: &ControlState, now_ms: u64) -> Option<&str> {
     let every = state.settings.rehearsal_check();
-    if every == 0 || state.dag.version() < DagVersion::REHEARSALS || !is_quiet(state) {
+    if every == 0 || !is_quiet(state) {
         return None;
     }
     standby_sites(state).find(|site| {

@@ -11,13 +11,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use dag_types::{DagVersion, Generation, LogId, Millis, NodeId, ReplicaId};
+use dag_types::{Generation, LogId, Millis, NodeId, ReplicaId};
 
 use crate::check::Check;
 use crate::control::{ControlState, DatabaseRecord, ReplicaRecord};
+use crate::raising;
 use crate::reform::{self, Reform, Survivor, Verdict};
 use crate::report::{CopyReport, Reports};
-use crate::{restore, seed, site};
+use crate::{restore, seed};
 
 /// What is readable of one failed copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -132,7 +133,7 @@ pub fn preconditions(
         seed::control_majority(reports),
         reform::not_mounted(state, reports, database),
         no_complete_copy(state, reports, database, left),
-        site::reads_version(state, reports, DagVersion::SALVAGE),
+        raising::nodes_can_serve(state, reports),
         reform::gates_closed(state, reports, &missing),
         reform::takeover_wait(state, &missing, wait),
         reform::nothing_runs(state, database),

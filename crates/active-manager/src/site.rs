@@ -16,7 +16,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::{DagVersion, DatabaseId, Millis, NodeId};
+use dag_types::{DatabaseId, Millis, NodeId};
 
 use crate::check::Check;
 use crate::control::rehearsal::{Level, is_rehearsed_activation};
@@ -24,6 +24,7 @@ use crate::control::{ControlState, DatabaseRecord, LossRecord, NodeRecord, Survi
 use crate::movement::is_settled;
 use crate::old_copy;
 use crate::placement;
+use crate::raising;
 use crate::reform::{Verdict, has_majority, names, plan_reform, seconds, survivors, whole_until};
 use crate::rehearsal;
 use crate::report::{GateReport, NodeReport, Reports};
@@ -114,7 +115,7 @@ pub fn plan_activation(
         checks.push(surely_lost(state, reports, &lost, named));
     }
     if !lost.is_empty() || needs_old_copies(state, reports) {
-        checks.push(newer_program(state, reports));
+        checks.push(raising::nodes_can_serve(state, reports));
     }
     let at_home = |planned: &Planned| match planned.fate {
         Fate::Serves(node) => {
@@ -340,30 +341,6 @@ fn surely_lost(
 
 fn needs_old_copies(state: &ControlState, reports: &Reports) -> bool {
     state.databases.iter().any(|it| old_copy::last_resort(state, reports, it).is_some())
-}
-
-pub(crate) fn newer_program(state: &ControlState, reports: &Reports) -> Check {
-    match needs_old_copies(state, reports) {
-        true => reads_version(state, reports, DagVersion::OLD_COPIES_SERVE),
-        false => reads_version(state, reports, DagVersion::SITES_CHANGE).advice(
-            "install this version there; `dagctl db reform --all` works with the older version",
-        ),
-    }
-}
-
-/// Every reachable node supports a version, so the DAG can be raised to it without the others.
-pub(crate) fn reads_version(state: &ControlState, reports: &Reports, needed: DagVersion) -> Check {
-    let older = |node: &&NodeRecord| {
-        let known = reports.node(node.id()).filter(|known| known.reachable);
-        known.is_some_and(|known| !known.reads.includes(needed))
-    };
-    let older: Vec<NodeId> = state.nodes.iter().filter(older).map(NodeRecord::id).collect();
-    let value = match older.is_empty() {
-        true => "every reachable node supports it".into(),
-        false => format!("an older version is running on {}", names(state, &older)),
-    };
-    Check::new("newer-program", older.is_empty(), value, format!("DAG version {needed}"))
-        .advice("install this version there")
 }
 
 fn nothing_runs(state: &ControlState) -> Check {

@@ -18,14 +18,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use dag_types::{DagVersion, DatabaseId, Generation, Millis, NodeId};
+use dag_types::{DatabaseId, Generation, Millis, NodeId};
 
 use crate::control::{ControlState, DatabaseRecord, ReplicaRecord, backup};
 use crate::health::backups::backup_age_limit_ms;
 use crate::health::clocks::span;
 use crate::reform::{self, Survivor, Verdict, names};
 use crate::report::{Reports, SalvageSummary};
-use crate::{old_copy, restore, salvage, site};
+use crate::{old_copy, restore, salvage};
 
 /// A copy notes only every few seconds that it is up to date, and the copies of a database do not fail at one moment.
 const MARK_SLACK: Millis = Millis(60_000);
@@ -317,8 +317,7 @@ impl Case<'_> {
     /// `left` are the copies that run.
     fn salvage(&self, left: &[Survivor]) -> Option<(Rank, Recovery)> {
         let Self { state, reports, database } = *self;
-        let is_possible = database.id() != DatabaseId::CONTROL
-            && site::reads_version(state, reports, DagVersion::SALVAGE).passed;
+        let is_possible = database.id() != DatabaseId::CONTROL;
         let is_of_use = |it: SalvageSummary| {
             left.is_empty() || (salvage::is_ahead(it.last, left) && it.lost_mailboxes == 0)
         };

@@ -17,10 +17,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::{ActivationId, DagVersion, Generation, Kinship, NodeId};
+use dag_types::{ActivationId, Generation, Kinship, NodeId};
 
 use crate::check::Check;
 use crate::control::{ControlState, NodeRecord};
+use crate::raising;
 use crate::recovery;
 use crate::reform::{self, Survivor, names};
 use crate::report::Reports;
@@ -69,11 +70,8 @@ pub(crate) fn has_half(state: &ControlState, reports: &Reports, site: &str) -> b
 }
 
 /// The data nodes that the new control group records as lost: those that take no part, in the sites that stay
-/// started. The record needs DAG version 3, so an older DAG gets it only if no gate could open without it.
+/// started.
 pub fn lost_nodes(state: &ControlState, reports: &Reports, site: &str) -> Vec<NodeId> {
-    if state.dag.version() < DagVersion::LOST_NODES && has_half(state, reports, site) {
-        return Vec::new();
-    }
     let given_up = lost_sites(state, reports, site);
     let stays =
         |other: &String| other == site || (state.is_started(other) && !given_up.contains(other));
@@ -132,7 +130,7 @@ pub fn plan(
     let checks = alloc::vec![
         has_survivor(state, reports, site),
         site::named_are_silent(state, reports, named),
-        newer_program(state, reports, site),
+        raising::nodes_can_serve(state, reports),
         silence(state, reports, participants),
         absent_are_named(state, reports, (site, named)),
     ];
@@ -159,21 +157,6 @@ fn has_survivor(state: &ControlState, reports: &Reports, site: &str) -> Check {
     };
     Check::new("site-answers", !live.is_empty(), value, "at least one of its data nodes")
         .advice(advice)
-}
-
-fn newer_program(state: &ControlState, reports: &Reports, site: &str) -> Check {
-    if lost_nodes(state, reports, site).is_empty() {
-        return site::newer_program(state, reports);
-    }
-    let needed = DagVersion::LOST_NODES;
-    let older = reports.nodes.iter().filter(|it| it.reachable && !it.reads.includes(needed));
-    let older: Vec<NodeId> = older.map(|it| it.node).collect();
-    let value = match older.is_empty() {
-        true => "every reachable node supports it".into(),
-        false => format!("an older version is running on {}", names(state, &older)),
-    };
-    Check::new("newer-program", older.is_empty(), value, format!("DAG version {needed}"))
-        .advice("install this version there and restart the node")
 }
 
 fn silence(state: &ControlState, reports: &Reports, participants: &[Participant]) -> Check {

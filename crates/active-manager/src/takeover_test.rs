@@ -177,7 +177,10 @@ fn an_old_copy_with_missing_mail_is_kept_until_it_is_released() {
     let kept = KeptCopy { database: 16, generation: 1, missing: 2 };
     for result in [
         MergeResult { kept: alloc::vec![kept], ..MergeResult::default() },
-        MergeResult { unreadable: alloc::vec![kept.note()], ..MergeResult::default() },
+        MergeResult {
+            unreadable: alloc::vec!["kept: database 16, generation 1, known missing 2".into()],
+            ..MergeResult::default()
+        },
     ] {
         let mut scene = without(&[1, 2]);
         form(&mut scene, ("B", 3), "A");

@@ -277,8 +277,8 @@ impl Stage {
             return Err(Refusal::Digest);
         }
         check_members(own, known, asked)?;
-        if asked.restoring && DagVersion::of(asked.dag_version) < DagVersion::BACKUP {
-            let why = "a restore from a backup needs a newer release on every node";
+        if !known.formed && DagVersion::of(asked.dag_version) < DagVersion::SERVING {
+            let why = "a new DAG needs release 0.4 or later on every node, and of dagctl";
             return Err(Refusal::Members(why.into()));
         }
         let formed = Formation {

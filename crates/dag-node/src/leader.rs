@@ -49,6 +49,7 @@ mod source;
 mod switchover;
 mod takeover;
 mod timeouts;
+mod upgrade;
 mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +58,7 @@ use std::time::Duration;
 
 use active_manager::control::{ControlState, Order};
 use active_manager::report::Reports;
-use dag_types::DatabaseId;
+use dag_types::{DagVersion, DatabaseId};
 use replication::{Group, Role};
 use tokio::time::Instant;
 
@@ -181,6 +182,9 @@ impl Duties {
     async fn look(&mut self, leader: &Leader, state: &ControlState) {
         let reports = &leader.node.cluster_reports(STALE);
         let look = Look { leader, term: self.term, state, reports, under_way: &self.under_way };
+        if state.dag.version() < DagVersion::SERVING {
+            return upgrade::look(&look);
+        }
         operation::resume_orphaned(&look, &mut self.orphans);
         seed::look(&look, &mut self.seeds);
         reform::look(&look, &mut self.lost);

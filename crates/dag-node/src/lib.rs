@@ -43,3 +43,4 @@ pub mod request;
 pub mod settings;
 pub mod store;
 pub mod tasks;
+pub mod upgrade;

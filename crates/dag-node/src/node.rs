@@ -363,17 +363,6 @@ impl Node {
         self.control().map_or(DagVersion::FIRST, |state| state.dag.version())
     }
 
-    /// The newest version of mailbox commands that all nodes can read.
-    pub fn mailbox_commands(&self) -> u32 {
-        mailbox::command::version_in(self.dag_version())
-    }
-
-    /// Whether the bodies that this node proposes are compressed.
-    pub fn compresses(&self) -> bool {
-        self.settings.compression
-            && self.mailbox_commands() >= mailbox::command::BODIES_ARE_COMPRESSED
-    }
-
     fn own(&self) -> Own {
         let listen = self.settings.listen.peers;
         let anywhere = listen.ip().is_unspecified();

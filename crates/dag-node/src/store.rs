@@ -36,7 +36,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use dag_types::{DagVersion, DatabaseId, Generation, Millis, NodeId, ReplicaId, StoreId};
+use dag_types::{DatabaseId, Generation, Millis, NodeId, ReplicaId, StoreId};
 use replication::{Machine, MachineFault, OpenCopy};
 use seeding::install::{self, InstallOrder};
 use seeding::reform::{self, ReformOrder, RestoreOrder};
@@ -309,11 +309,6 @@ impl Store {
     /// The file system that a database's copy is on, if the disk can tell.
     pub fn device_of(&self, database: DatabaseId) -> Option<u64> {
         self.disk.guard()?.pinned_device(&self.folder_of(database)?)
-    }
-
-    /// Writes the formats of the DAG's version from now on, as far as the root keeps older programs away.
-    pub fn use_formats_of(&self, version: DagVersion) {
-        self.volume.raise_dag_version(version.min(self.root.dag_version()));
     }
 
     fn keep(&self, directory: CopyDirectory, born: Option<&'static str>) -> Opened {

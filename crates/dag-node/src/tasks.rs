@@ -17,6 +17,7 @@ use crate::mailboxes::{
     accounts, autoexpunge, future_time, holds, jump, merge, reconcile, relocation, sweep,
 };
 use crate::node::Node;
+use crate::upgrade;
 
 /// Starts everything. The answer is closed when what holds copies and the gate has ended, after a stop.
 pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
@@ -56,6 +57,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(reconcile::run(here()));
     node.spawn(holds::run(here()));
     node.spawn(jump::run(here()));
+    node.spawn(upgrade::run(here()));
     node.spawn(seeds::keep_house(here()));
     node.spawn(notes::tell::<SnapshotEvent>(here()));
     node.spawn(notes::tell::<Failover>(here()));

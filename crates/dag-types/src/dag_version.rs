@@ -1,19 +1,11 @@
 //! The DAG's version: what all of its nodes can read.
 //!
-//! Commands, orders, records, frames and files get new kinds and fields with a new program. A node that does
-//! not know one would pass over it or stop, so nothing new is written before the DAG's version was raised, and
-//! that happens only when every node reads the new one. Until then the older program can be put back.
+//! A new release brings new kinds and fields of commands, records, frames and files. A node that does not know one
+//! would skip it or stop, so nothing new is written before the DAG's version has been raised, which happens only when
+//! every node can read the new version. Until then, the older release can be reinstalled.
 //!
-//! | version | what came with it |
-//! | --- | --- |
-//! | 1 | the release 0.1 |
-//! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged; body files, rounds, a witness that votes in databases; grants, and an audit with roles |
-//! | 3 | single nodes are recorded as lost; a database goes on from an old copy; counters jump above those of abandoned branches, and the merge takes over permanent expunges; a database's time is corrected; probe mailboxes; the role `delegate`; accounts, domains and forwards |
-//! | 4 | gaps in the place of lost bodies, and bodies that are put back; failed control copies are rebuilt; databases are salvaged and fenced; properties, and a merge that carries settings, rights, addresses and purges; sites that are added and removed, changed timeouts, alias domains and a default quota; the role `recoverer`, and past losses |
-//!
-//! These are released and frozen, so a new command, field, rule or format belongs to version 5.
-//! `chaos-tests/recorded` fails when a command of theirs writes other rows, and the `upgrade` test when a node
-//! writes something before the raise that the last release cannot open.
+//! Versions 1 to 4 belong to the releases 0.1 to 0.4 and are frozen, so a new command, field, rule or format belongs
+//! to version 5. `chaos-tests/recorded` fails when a command of a frozen version writes other rows.
 
 use core::fmt;
 
@@ -25,76 +17,53 @@ impl DagVersion {
     /// The lowest version at which this release serves mail. An older DAG is raised to it.
     pub const SERVING: Self = Self(4);
 
-    /// Of a DAG, a node or a disk that says nothing of it.
-    pub const FIRST: Self = Self(1);
-    /// From this one on whole mailboxes and databases change.
-    pub const MAILBOXES_CHANGE: Self = Self(2);
-    /// From this one on hooks may wait for health codes and sites.
-    pub const MORE_HOOKS: Self = Self(2);
-    /// From this one on a site may be given up for another.
-    pub const SITES_CHANGE: Self = Self(2);
-    /// From this one on bodies may lie in body files.
-    pub const BODY_FILES: Self = Self(2);
-    /// From this one on an entry may hold a round of commands.
-    pub const ROUNDS: Self = Self(2);
+    /// The raise to this version gives a retention period to the mailboxes that have never had one.
+    pub const RETENTION_FOR_ALL: Self = Self(5);
 
-    /// From this one on the witness may vote in databases.
-    pub const WITNESS_VOTES: Self = Self(2);
-    /// From this one on the control log has grants, and its audit has roles and what nodes tell.
-    pub const ACCESS: Self = Self(2);
-
-    /// From this one on single nodes may be recorded as lost, so that a minority of a site can serve.
-    pub const LOST_NODES: Self = Self(3);
-
-    /// From this one on a database may go on from a copy of an earlier generation.
-    pub const OLD_COPIES_SERVE: Self = Self(3);
-
-    /// The first version with a default retention period for new mailboxes.
-    pub const DEFAULT_RETENTION: Self = Self(3);
-    /// Message bodies are compressed.
-    pub const COMPRESSION: Self = Self(3);
-    /// A copy whose entries were purged from the log asks only for the rows that it lacks.
-    pub const CATCH_UP_BY_DIFFERENCE: Self = Self(3);
-    /// The role `backup` can be granted, and the control log records the reports of backups.
-    pub const BACKUP: Self = Self(3);
-    /// The role `delegate` can be granted. An older node would ignore the person that a delegate names.
-    pub const DELEGATES: Self = Self(3);
-    /// Differences between machines can be accepted, and nodes keep inventories on disk.
-    pub const DRIFT: Self = Self(3);
-    /// The directory records which databases a mailbox has left, and when.
-    pub const FORMER_HOMES: Self = Self(3);
-    /// Sites can be rehearsed, and the control log keeps the reports.
-    pub const REHEARSALS: Self = Self(3);
-    /// Junk and Trash can be emptied by age.
-    pub const AUTOEXPUNGE: Self = Self(3);
-
-    /// The directory has accounts, domains and forwards, and the role `login` can be granted.
-    pub const ACCOUNTS: Self = Self(3);
-
-    /// A [gap](crate::gap) can stand in the place of a body.
-    pub const GAPS: Self = Self(4);
-    /// A database is fenced before its mailboxes are restored elsewhere.
-    pub const FENCES: Self = Self(4);
-    /// A failed copy of the control group is replaced by a new one in the same data directory.
-    pub const CONTROL_COPIES_REBUILD: Self = Self(4);
-    /// A database can go on from what is readable of a failed copy.
-    pub const SALVAGE: Self = Self(4);
-    /// The control log keeps what drills and verifications have found, until the backup agent has repaired it.
-    pub const BACKUP_FINDINGS: Self = Self(4);
-
-    /// Changes of settings, rights, folders and addresses have stamps, and the merge carries them.
-    pub const PROPERTIES: Self = Self(4);
-
-    /// Sites are added and removed, the timeouts change, and there are alias domains and a default quota.
-    pub const GROWTH: Self = Self(4);
-
-    /// The role `recoverer` can be granted, past losses are kept, and nodes record when they did not run.
-    pub const SUPPORT: Self = Self(4);
-
-    /// As it is stored: 0 says nothing.
+    /// The version that a stored number stands for; 0 is the first.
     pub fn of(stored: u32) -> Self {
         Self(stored.max(Self::FIRST.0))
     }
+}
+
+/// The versions with which the rules of stored log entries have changed. `make lint` permits them only in the state
+/// machines, in the readers of stored data, and in the upgrade modules.
+impl DagVersion {
+    /// The version of a DAG or a data directory that records none.
+    pub const FIRST: Self = Self(1);
+
+    /// A site can be declared lost.
+    pub const SITES_CHANGE: Self = Self(2);
+    /// The witness can vote in databases.
+    pub const WITNESS_VOTES: Self = Self(2);
+
+    /// Single nodes can be recorded as lost, so that a minority of a site can serve.
+    pub const LOST_NODES: Self = Self(3);
+    /// A database can continue from a copy of an earlier generation.
+    pub const OLD_COPIES_SERVE: Self = Self(3);
+    /// A new DAG has a default retention period.
+    pub const DEFAULT_RETENTION: Self = Self(3);
+    /// The role `backup` can be granted.
+    pub const BACKUP: Self = Self(3);
+    /// The role `delegate` can be granted.
+    pub const DELEGATES: Self = Self(3);
+    /// The control log keeps the reports of rehearsals.
+    pub const REHEARSALS: Self = Self(3);
+    /// The directory has accounts, domains and forwards, and the role `login` can be granted.
+    pub const ACCOUNTS: Self = Self(3);
+
+    /// A database can be fenced before its mailboxes are restored elsewhere.
+    pub const FENCES: Self = Self(4);
+    /// A failed copy of the control group can be replaced in the same data directory.
+    pub const CONTROL_COPIES_REBUILD: Self = Self(4);
+    /// A database can continue from what is readable of a failed copy.
+    pub const SALVAGE: Self = Self(4);
+    /// Changes of settings, rights, folders and addresses have stamps.
+    pub const PROPERTIES: Self = Self(4);
+    /// Sites can be added and removed, and the timeouts can change.
+    pub const GROWTH: Self = Self(4);
+    /// The role `recoverer` can be granted, and past losses are kept.
+    pub const SUPPORT: Self = Self(4);
 }
 
 impl fmt::Display for DagVersion {
@@ -114,7 +83,7 @@ pub struct ReadableVersions {
 
 impl ReadableVersions {
     /// Those of this program.
-    pub const OURS: Self = Self { oldest: DagVersion::FIRST, newest: DagVersion(4) };
+    pub const OURS: Self = Self { oldest: DagVersion::FIRST, newest: DagVersion(5) };
 
     /// Whether a DAG of this version can be read.
     pub fn includes(&self, version: DagVersion) -> bool {

@@ -1,8 +1,7 @@
 //! A gap stands in the place of a row of a message body whose bytes a copy does not have.
 //!
 //! Its value is its own key. No real row can have that value, because the key contains the hash of the body. A gap
-//! counts in a copy's digest as the row that it replaces, so filling it changes no digest. Nodes before
-//! [`DagVersion::GAPS`](crate::DagVersion::GAPS) would take it for a part of the message, and never get one.
+//! counts in a copy's digest as the row that it replaces, so filling it changes no digest.
 
 use bytes::Bytes;
 

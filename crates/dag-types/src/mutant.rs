@@ -58,8 +58,6 @@ pub enum Mutant {
     LostNumbersGivenAgain,
     /// A copy whose disk was turned back votes as if it had never acknowledged more.
     TurnedBackDiskVotes,
-    /// What came with a newer program is written before the DAG's version is raised.
-    VersionNotAsked,
     /// A leader says up to when a copy has everything, and no quorum has confirmed it since.
     MarkUnconfirmed,
     /// A copy takes another entry of the same index for the one that a leader named.

@@ -9,7 +9,7 @@ use dag_api::{BadMessage, Problem, Reason};
 use dag_node::request::text::{email_id, need_folder_id};
 use futures::future::try_join_all;
 use mailbox::Outcome;
-use mailbox::command::{AppendItem, AppendMany, SMALL_BODIES_ARE_STAGED, StageChunk, id_bytes};
+use mailbox::command::{AppendItem, AppendMany, StageChunk, id_bytes};
 use mailbox::limits::{BODY_CHUNK_BYTES, MESSAGES_PER_COMMAND};
 use tokio::time::Instant;
 
@@ -30,11 +30,6 @@ impl MailboxServer {
         let place = self.database_of(header.mailbox.as_ref())?;
         check_request_id(&header.request_id)?;
         check(&header, &parts, content.len() as u64)?;
-        let (size, limit) = (content.len() as u64, BODY_CHUNK_BYTES.max);
-        if size > limit && self.node.mailbox_commands() < SMALL_BODIES_ARE_STAGED {
-            let text = "below DAG version 3, several messages can have at most 4 MiB together";
-            return Err(Problem::new(Reason::TooLarge, text).limit(size, limit));
-        }
         let mut append = AppendMany {
             mailbox_id: id_bytes(place.mailbox),
             folder: need_folder_id(&parts.folder_id)?,
@@ -42,9 +37,13 @@ impl MailboxServer {
             messages: Vec::new(),
         };
         let bodies = parts.messages.iter().map(|it| content.split_to(it.size as usize)).collect();
-        let contents =
-            parse::contents(&self.pools.reads, place.mailbox, bodies, self.node.compresses())
-                .await?;
+        let contents = parse::contents(
+            &self.pools.reads,
+            place.mailbox,
+            bodies,
+            self.node.settings.compression,
+        )
+        .await?;
         for (part, content) in parts.messages.into_iter().zip(contents) {
             append.messages.push(AppendItem {
                 system_flags: part.system_flags,

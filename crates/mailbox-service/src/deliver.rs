@@ -5,11 +5,9 @@ use dag_api::{BadMessage, Problem, Reason, limits};
 use dag_node::request::admission::Kind;
 use dag_node::request::text::{email_id, folder_id, need_folder_id};
 use dag_node::request::{calls, status};
-use dag_types::{DagVersion, DatabaseId};
+use dag_types::DatabaseId;
 use mailbox::Outcome;
-use mailbox::command::{
-    Append, AppendItem, AppendMany, Content, Deliver, NUMBERS_TAKEN_OVER, QUOTA_WARNINGS, Recipient,
-};
+use mailbox::command::{Append, AppendItem, AppendMany, Content, Deliver, Recipient};
 use mailbox::response::{DeliverCode, RecipientResult, StoredAt};
 use tokio::time::Instant;
 
@@ -90,15 +88,13 @@ impl MailboxServer {
             let mailbox = dag_api::convert::mailbox_id(&recipient.mailbox_id)?;
             self.check_home(Place { database, mailbox })?;
         }
-        if header.filing.is_some() {
-            self.node.check_dag_version(DagVersion::MAILBOXES_CHANGE)?;
-        }
         let place = Place { database, ..header.turn() };
         let bound_id = bound_id(&self.pools.reads, place, &header, &body.content).await?;
         let filter = header.filing.as_ref().and_then(|it| it.filter.as_ref()).filter(|_| !is_probe);
         let message = filter.map(|_| body.content.clone());
         let mut content =
-            parse::content(&self.pools.reads, place.mailbox, body, self.node.compresses()).await?;
+            parse::content(&self.pools.reads, place.mailbox, body, self.node.settings.compression)
+                .await?;
         let deadline = self.stage(place, &content.stage(), deadline).await?;
         // A domain beyond ASCII has a second form, with `xn--`.
         let mut deliver = match header
@@ -111,9 +107,6 @@ impl MailboxServer {
         };
         if let Some(id) = bound_id {
             deliver.delivery_id = id;
-        }
-        if deliver.ignores_quota && self.node.mailbox_commands() < QUOTA_WARNINGS {
-            deliver.ignores_quota = false;
         }
         let carried = match filter.zip(message) {
             Some((filter, message))
@@ -138,14 +131,6 @@ impl MailboxServer {
         Ok(api::Delivered { replayed, results, token: Some(carried.token.into()) })
     }
 
-    /// A wish that all copies can read.
-    fn readable_uid(&self, uid: u32) -> u32 {
-        match uid != 0 && self.node.mailbox_commands() >= NUMBERS_TAKEN_OVER {
-            true => uid,
-            false => 0,
-        }
-    }
-
     /// Appends a whole message, whose bytes have been admitted.
     pub(super) async fn append(
         &self,
@@ -159,7 +144,8 @@ impl MailboxServer {
         let place = self.database_of(header.mailbox.as_ref())?;
         check_request_id(&header.request_id)?;
         let mut content =
-            parse::content(&self.pools.reads, place.mailbox, body, self.node.compresses()).await?;
+            parse::content(&self.pools.reads, place.mailbox, body, self.node.settings.compression)
+                .await?;
         let deadline = self.stage(place, &content.stage(), deadline).await?;
         let append = Append {
             mailbox_id: mailbox::command::id_bytes(place.mailbox),
@@ -170,7 +156,7 @@ impl MailboxServer {
             system_flags: header.system_flags,
             keywords: header.keywords,
             internal_date_ms: millis(header.internal_date.as_ref())?,
-            uid: self.readable_uid(header.uid),
+            uid: header.uid,
             content,
         };
         let command =
@@ -212,8 +198,13 @@ impl MailboxServer {
         let bodies = request.messages.iter().map(|message| message.content.clone()).collect();
         let contents = {
             let _permit = self.node.admit(place.database, Kind::Write, size as u64)?;
-            parse::contents(&self.pools.reads, place.mailbox, bodies, self.node.compresses())
-                .await?
+            parse::contents(
+                &self.pools.reads,
+                place.mailbox,
+                bodies,
+                self.node.settings.compression,
+            )
+            .await?
         };
         let mut messages = Vec::with_capacity(request.messages.len());
         for (message, content) in request.messages.into_iter().zip(contents) {
@@ -221,7 +212,7 @@ impl MailboxServer {
                 system_flags: message.system_flags,
                 keywords: message.keywords,
                 internal_date_ms: millis(message.internal_date.as_ref())?,
-                uid: self.readable_uid(message.uid),
+                uid: message.uid,
                 content,
             });
         }

@@ -23,7 +23,7 @@ use dag_node::request::status;
 use dag_node::store::machine::View;
 use dag_types::{DatabaseId, MailboxId};
 use directory::accounts::scripts;
-use mailbox::command::{Content, Deliver, FILTERS, Recipient};
+use mailbox::command::{Content, Deliver, Recipient};
 use mailbox::records::{FilterAction, FilterNote};
 use mailbox::response::RecipientResult;
 use mailbox::{Outcome, query};
@@ -62,7 +62,7 @@ impl MailboxServer {
         recipients: &[Recipient],
         deadline: Instant,
     ) -> Result<bool, Problem> {
-        if self.node.mailbox_commands() < FILTERS || self.node.is_holding(place.database) {
+        if self.node.is_holding(place.database) {
             return Ok(false);
         }
         // Only a copy that serves is sure to have every script that was acknowledged.
@@ -215,7 +215,7 @@ impl MailboxServer {
                 &self.pools.reads,
                 place.mailbox,
                 edited.into(),
-                self.node.compresses(),
+                self.node.settings.compression,
             )
             .await?;
             if content.body.len() > CARRIED_BYTES {

@@ -21,9 +21,6 @@ impl MailboxServer {
     ) -> Result<api::StoreFlagsResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
         let action = action(request.operation())?;
-        if !request.pop3_ids.is_empty() {
-            self.node.check_dag_version(dag_types::DagVersion::PROPERTIES)?;
-        }
         let store = StoreFlags {
             mailbox_id: id_bytes(place.mailbox),
             folder: need_folder_id(&request.folder_id)?,

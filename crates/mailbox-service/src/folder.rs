@@ -4,11 +4,9 @@ use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem};
 use dag_node::request::text::{PageToken, folder_id, need_folder_id, page_size, parse_folder_id};
 use dag_node::store::machine::{ReadFault, View};
-use dag_types::DagVersion;
 use dag_types::DatabaseId;
 use mailbox::command::{
-    CreateFolder, DeleteFolder, NUMBERS_ARE_GUARDED, RenameInbox, SubscribeName, UpdateFolder,
-    id_bytes,
+    CreateFolder, DeleteFolder, RenameInbox, SubscribeName, UpdateFolder, id_bytes,
 };
 use mailbox::response::FolderCreated;
 use mailbox::{Outcome, query, rights};
@@ -123,12 +121,9 @@ impl MailboxServer {
         update.expected_modseq = request.expected_profile_modseq;
         change(&mut update, &folder, &mask.paths)?;
         if update.uid_validity.is_some() {
-            self.node.check_dag_version(DagVersion::MAILBOXES_CHANGE)?;
-            if self.node.mailbox_commands() >= NUMBERS_ARE_GUARDED {
-                update.uid_next =
-                    Some(request.source_uid_next).filter(|it| *it != 0).or(update.uid_next);
-                update.source_modseq = request.source_highest_modseq;
-            }
+            update.uid_next =
+                Some(request.source_uid_next).filter(|it| *it != 0).or(update.uid_next);
+            update.source_modseq = request.source_highest_modseq;
         }
         let request_id = &request.request_id;
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, update, deadline);

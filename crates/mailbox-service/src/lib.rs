@@ -85,7 +85,6 @@ use dag_node::request::turns::Turns;
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId};
 use futures::Stream;
-use mailbox::command::FILTERS;
 use mailbox::{Command, Operation, Outcome, query};
 use prost::Message as _;
 use replication::ProposeError;
@@ -249,9 +248,8 @@ impl MailboxServer {
             matches!(it, Operation::CopyMessages(_) | Operation::MoveMessages(_))
                 || it.contents().next().is_some()
         };
-        let teaches = mailbox.is_some_and(|it| it.teaches)
-            && command.operation.as_ref().is_some_and(brings)
-            && self.node.mailbox_commands() >= FILTERS;
+        let teaches =
+            mailbox.is_some_and(|it| it.teaches) && command.operation.as_ref().is_some_and(brings);
         if teaches {
             command = command.teaching();
         }

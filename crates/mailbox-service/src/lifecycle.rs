@@ -313,7 +313,6 @@ impl MailboxServer {
         }
         let moving = moves::of(&view, &record.mailbox).map_err(|fault| directory_fault(&fault))?;
         reading.still()?;
-        self.anywhere.check_versions().await?;
         Ok(Known { record, moving, token: reading.token })
     }
 

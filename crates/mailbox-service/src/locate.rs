@@ -68,9 +68,7 @@ impl MailboxServer {
         }
         if let Some(database) = wanted.probed_database() {
             calls::of_probe();
-            if self.has_probes() {
-                return Box::pin(self.locate_probe(database, deadline)).await;
-            }
+            return Box::pin(self.locate_probe(database, deadline)).await;
         }
         let node = &self.node;
         let _permit = node.admit(DIRECTORY, Kind::Read, 0)?;

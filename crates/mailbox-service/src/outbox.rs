@@ -8,7 +8,6 @@ use dag_api::mailbox::v1::outbox_service_server::{OutboxService, OutboxServiceSe
 use dag_api::{BadMessage, Problem};
 use dag_node::request::deadline;
 use dag_node::request::text::email_id;
-use dag_types::DagVersion;
 use mailbox::command::{SettleOutgoing, id_bytes};
 use mailbox::limits::FILTER_TEXT_BYTES;
 use mailbox::query::Outgoing;
@@ -34,7 +33,6 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<api::SettleOutgoingResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
-        self.node.check_dag_version(DagVersion::PROPERTIES)?;
         let ticket = request.ticket.split_last_chunk::<8>();
         let (id, modseq) =
             ticket.ok_or(BadMessage { field: "ticket", wanted: "from ClaimOutgoing" })?;

@@ -4,17 +4,12 @@ use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::request::{calls, status};
 use dag_types::{DatabaseId, probe};
-use mailbox::command::{CreateMailbox, PROBES};
+use mailbox::command::CreateMailbox;
 use tokio::time::Instant;
 
 use super::{MailboxServer, Place, locate};
 
 impl MailboxServer {
-    /// Whether the DAG's version has probe mailboxes.
-    pub(super) fn has_probes(&self) -> bool {
-        self.node.mailbox_commands() >= PROBES
-    }
-
     pub(super) async fn locate_probe(
         &self,
         database: DatabaseId,
@@ -43,9 +38,6 @@ impl MailboxServer {
         place: Place,
         deadline: Instant,
     ) -> Result<(), Problem> {
-        if !self.has_probes() {
-            return Err(no_probe(place.database));
-        }
         let create = CreateMailbox::new(place.mailbox, Vec::new());
         self.carry_out(place.database, "", create.into(), 0, deadline).await.map(drop)
     }

@@ -5,7 +5,7 @@ use dag_api::{BadMessage, Problem, Reason};
 use dag_node::node::Node;
 use dag_node::request::text::need_folder_id;
 use dag_node::store::machine::View;
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use directory::accounts::release;
 use mailbox::command::{FlagAction, SetRights, id_bytes};
 use mailbox::{Outcome, query, rights};
@@ -72,14 +72,13 @@ impl MailboxServer {
         };
         let gives = set.rights != 0 && action != FlagAction::Remove;
         if !request.grantee.is_empty() {
-            self.node.check_dag_version(DagVersion::PROPERTIES)?;
             set.identifier = self.grantee(place.mailbox, &request, gives).await?;
         }
         if request.dry_run {
             let done = self.check_change(request.mailbox.as_ref(), place, set.into(), deadline);
             return Ok(api::SetFolderRightsResponse { token: done.await?, ..Default::default() });
         }
-        if gives && self.node.dag_version() >= DagVersion::PROPERTIES {
+        if gives {
             self.index_share(place.mailbox, &set.identifier).await;
         }
         let (request_id, may_hide) = (&request.request_id, may_hide(&set, action));

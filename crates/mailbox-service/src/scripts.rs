@@ -4,7 +4,7 @@ use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason, limits};
 use dag_node::request::status;
 use dag_node::store::machine::View;
-use dag_types::{DagVersion, LogId, MailboxId};
+use dag_types::{LogId, MailboxId};
 use mailbox::command::{ChangeScript, Content, Deliver, Parsed, Recipient, id_bytes};
 use mailbox::{Command, Outcome, query};
 use tokio::time::Instant;
@@ -48,7 +48,6 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<api::ChangeScriptResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
-        self.node.check_dag_version(DagVersion::PROPERTIES)?;
         let text = match request.change() {
             api::ScriptChange::Save | api::ScriptChange::Add => {
                 if !request.unchecked {

@@ -3,10 +3,9 @@
 //! What was staged stays for an hour, whoever staged it: an attempt that is given up half way leaves
 //! its chunks to the next one, through whichever node that comes.
 
-use active_manager::damage::BodyVerdict;
 use dag_api::Problem;
 use dag_node::store::bodies::compress_chunk;
-use dag_types::{DagVersion, DatabaseId};
+use dag_types::DatabaseId;
 use mailbox::command::StageChunk;
 use mailbox::limits::{BODY_CHUNK_BYTES, STAGED_KEPT_MS};
 use mailbox::records::BodyRecord;
@@ -35,7 +34,7 @@ impl MailboxServer {
         let attempt_end = || Instant::now() + self.node.settings.attempt;
         while let Some(mut chunk) = chunks.get(next).cloned() {
             // A body of one chunk was compressed when it was parsed, if it could be.
-            if chunk.size > BODY_CHUNK_BYTES.max && self.node.compresses() {
+            if chunk.size > BODY_CHUNK_BYTES.max && self.node.settings.compression {
                 let bytes = chunk.bytes.len();
                 let compress = move || {
                     compress_chunk(&mut chunk);
@@ -60,17 +59,10 @@ impl MailboxServer {
         database: DatabaseId,
         chunks: &[StageChunk],
     ) -> Result<(), Problem> {
-        let repair = || {
-            let rows = chunks.iter().filter_map(StageChunk::key).collect::<Vec<_>>();
-            self.node.repair_bodies(database, rows, Instant::now() + self.node.settings.attempt)
-        };
-        // An earlier DAG version cannot replace a body, but another copy may have it.
-        let is_settled = |it: &BodyVerdict| matches!(it, BodyVerdict::Whole | BodyVerdict::Removed);
-        if self.node.dag_version() < DagVersion::GAPS && repair().await?.values().all(is_settled) {
-            return Ok(());
-        }
         self.anywhere.put_body_back(database, chunks).await?;
-        repair().await.map(drop)
+        let rows = chunks.iter().filter_map(StageChunk::key).collect::<Vec<_>>();
+        let deadline = Instant::now() + self.node.settings.attempt;
+        self.node.repair_bodies(database, rows, deadline).await.map(drop)
     }
 
     /// How many chunks of a body can be skipped, according to this copy. The state machine checks that again.

@@ -5,8 +5,8 @@
 //! numbers are missing on purpose: only `apply` gives them out, from the state alone.
 //!
 //! An added field needs a new [`COMMAND_VERSION`], because a copy that does not know the field would
-//! pass over it and differ from the others. A command that uses one says so in its `version`, and a
-//! copy that does not know that version stops. What version 1 could say is encoded as it always was.
+//! pass over it and differ from the others. Each command states its `version`, and a copy that does not
+//! know that version stops. Stored logs hold commands of every earlier version, so their rules stay.
 
 mod filters;
 mod folders;
@@ -27,7 +27,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::{DagVersion, MailboxId, Millis, Mutant};
+use dag_types::{DagVersion, MailboxId, Millis};
 use prost::{Message, Oneof};
 
 use crate::limits;
@@ -56,6 +56,8 @@ pub(crate) use version::{Effect, is_since_properties};
 
 /// The newest version of the commands that this crate can read.
 pub const COMMAND_VERSION: u32 = 12;
+/// The version that every DAG that serves can read.
+const SERVING_COMMAND_VERSION: u32 = 12;
 /// From this version on a new folder's UIDVALIDITY is the second of its creation, or more.
 pub(crate) const UID_VALIDITY_BY_TIME: u32 = 5;
 /// From this version on mailboxes can be removed, moved to another database, and get other addresses.
@@ -98,16 +100,10 @@ pub const FILTERS: u32 = 12;
 /// lost copies of a message that was changed since, and the lost move of one that was discarded since.
 pub(crate) const LOST_MESSAGES_ARE_SPARED: u32 = 12;
 
-/// The newest version of commands that every node of such a DAG can read.
+/// The version of the commands that are proposed in a DAG of this version.
 pub fn version_in(dag: DagVersion) -> u32 {
-    match dag.0 {
-        0 | 1 if !Mutant::VersionNotAsked.planted() => 4,
-        // Released: their nodes read nothing newer, whatever this program can write.
-        0..=2 => 10,
-        3 => 11,
-        4 => 12,
-        _ => COMMAND_VERSION,
-    }
+    // The nodes of a released version read nothing newer, whatever this program can write.
+    if dag <= DagVersion::SERVING { SERVING_COMMAND_VERSION } else { COMMAND_VERSION }
 }
 
 /// One replicated command.
@@ -124,7 +120,7 @@ pub struct Command {
     /// or somebody who may do everything. Part of what makes two requests equal.
     #[prost(string, repeated, tag = "3")]
     pub actor: Vec<String>,
-    /// The version that is needed to read it; 0 is version 1.
+    /// The version whose rules apply to it; 0 is version 1.
     #[prost(uint32, tag = "4")]
     pub version: u32,
     /// What it does to messages is noted in the trace.
@@ -599,34 +595,27 @@ impl Command {
             request_id: request_id.into(),
             proposed_at_ms: now.0,
             actor: Vec::new(),
-            version: operation.version(),
-            traced: false,
+            version: SERVING_COMMAND_VERSION,
+            traced: matches!(&operation, Operation::MergeEmail(old) if old.origin_ms != 0),
             era: 0,
             teaches: false,
             operation: Some(operation),
         }
     }
 
-    /// The same with lessons for the spam filter. All copies must know [`FILTERS`].
-    pub fn teaching(mut self) -> Self {
-        (self.teaches, self.version) = (true, self.version.max(FILTERS));
-        self
+    /// The same with lessons for the spam filter.
+    pub fn teaching(self) -> Self {
+        Self { teaches: true, ..self }
     }
 
     /// The same, noted in the trace if it brings, moves or removes messages.
     pub fn traced(mut self) -> Self {
         self.traced = self.operation.as_ref().is_some_and(Operation::is_traced);
-        if self.traced {
-            self.version = self.version.max(3);
-        }
         self
     }
 
     /// The same for somebody whose rights are to be checked: a user and its groups.
     pub fn on_behalf_of(mut self, actor: Vec<String>) -> Self {
-        if !actor.is_empty() {
-            self.version = self.version.max(2);
-        }
         self.actor = actor;
         self
     }

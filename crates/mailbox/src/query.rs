@@ -16,6 +16,7 @@ mod merge;
 mod messages;
 mod owners;
 mod relocation;
+mod retention;
 mod search;
 mod trace;
 mod verify;
@@ -46,6 +47,7 @@ pub use messages::{
 };
 pub use owners::{BodyOwner, body_owner, emails_with_bodies};
 pub use relocation::{ChangedRows, Shipment, changed_rows};
+pub use retention::missing_retention;
 pub use search::{Search, search_messages};
 pub use trace::{TraceFilter, TracePosition, Traced, search_trace};
 pub use verify::{MailboxDigest, database_digest, mailbox_digests, recompute_digest};

@@ -214,7 +214,7 @@ impl NodeRoot {
             copies: Vec::new(),
             promise: None,
             steps: Vec::new(),
-            dag_version: DagVersion::FIRST,
+            dag_version: DagVersion::SERVING,
         };
         replace_whole(disk, &folder.join(META), &meta.encode())
             .map_err(made("write the identity record"))?;
@@ -239,6 +239,8 @@ impl NodeRoot {
         let lock = take_lock(&*disk, &folder.join(LOCK), &owner)
             .map_err(|fault| disk_fault("lock the data directory", folder, &fault))?
             .ok_or_else(|| RootFault::InUse { folder: shown(folder) })?;
+        // Copies are written in this format from now on, so earlier releases must reject the directory.
+        meta.dag_version = meta.dag_version.max(DagVersion::SERVING);
         meta.boot_counter += 1;
         meta.boot_id = boot_id;
         meta.writer = WRITER.into();

@@ -36,7 +36,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dag_format::chain;
-use dag_types::{Chain, DagVersion, LogId, Millis, Mutant};
+use dag_types::{Chain, LogId, Millis, Mutant};
 
 pub use self::bodies::BodyConsumer;
 use self::bodies::LogBodies;
@@ -399,11 +399,6 @@ impl CopyLog {
             .map_err(|fault| self.shared.explain(from, fault))
     }
 
-    /// The version whose formats its copy may write.
-    pub fn dag_version(&self) -> DagVersion {
-        self.shared.volume.dag_version()
-    }
-
     /// Whether an entry is in memory: then those behind it most likely are too, and reading them
     /// does not wait for the disk.
     pub fn in_memory(&self, index: u64) -> bool {
@@ -637,8 +632,7 @@ impl Shared {
         buffer: &mut AlignedBuffer,
     ) -> Result<Written, LogFault> {
         let (taken, committed) = self.take(jobs)?;
-        let splits = self.volume.dag_version() >= DagVersion::BODY_FILES;
-        let consumer = self.memory().consumer.clone().filter(|_| splits);
+        let consumer = self.memory().consumer.clone();
         self.writer().write(now, taken, committed, consumer.as_deref(), buffer)
     }
 

@@ -17,12 +17,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use dag_types::{DagVersion, Millis, Mutant};
+use dag_types::{Millis, Mutant};
 
 use crate::body_file::BodyRules;
 use crate::disk::{AlignedBuffer, BlockWrite, Disk, DiskFile, WRITES_MAX, WriteQueue};
@@ -84,7 +84,6 @@ struct Inner {
 /// What the volumes of all devices share.
 struct Common {
     next_key: AtomicU64,
-    dag_version: AtomicU32,
     syncs: Durations,
 }
 
@@ -96,11 +95,7 @@ struct Devices {
 
 impl Default for Common {
     fn default() -> Self {
-        Self {
-            next_key: AtomicU64::new(1),
-            dag_version: AtomicU32::new(DagVersion::FIRST.0),
-            syncs: Durations::default(),
-        }
+        Self { next_key: AtomicU64::new(1), syncs: Durations::default() }
     }
 }
 
@@ -251,16 +246,6 @@ impl Volume {
     /// How its logs are written.
     pub fn options(&self) -> &VolumeOptions {
         &self.inner.options
-    }
-
-    /// The version whose formats may be written.
-    pub fn dag_version(&self) -> DagVersion {
-        DagVersion(self.inner.common.dag_version.load(Ordering::Relaxed))
-    }
-
-    /// Allows the formats of a version that all nodes read, and that this node's root requires.
-    pub fn raise_dag_version(&self, version: DagVersion) {
-        self.inner.common.dag_version.fetch_max(version.0, Ordering::Relaxed);
     }
 
     /// How long its syncs took: each makes the newest entries of all logs durable. In a simulation these
@@ -676,8 +661,6 @@ mod tests {
         assert!(Arc::ptr_eq(&first.inner, &volume.inner));
         assert!(!Arc::ptr_eq(&second.inner, &volume.inner));
         assert!(Arc::ptr_eq(&second.inner, &again.inner));
-        volume.raise_dag_version(DagVersion::BODY_FILES);
-        assert_eq!(second.dag_version(), DagVersion::BODY_FILES);
         volume.stop();
         assert!(second.threads().is_empty());
     }

@@ -2,7 +2,7 @@
 //!
 //! Four rules: the pure crates use nothing that could read a clock, a file or a socket; some outside
 //! crates have one owner; between our own crates there are only the edges listed here; and the modules of
-//! the large ones import each other in no circle. [`homes`] adds the calls that only some files may make.
+//! the large ones import each other in no circle. [`homes`] and [`versions`] add what only some files may name.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::Context;
 use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 
-use crate::{homes, layers};
+use crate::{homes, layers, versions};
 
 /// Crates whose decisions must be the same on every copy, for ever.
 const PURE: [&str; 11] = [
@@ -290,6 +290,7 @@ pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
         .context("read cargo metadata")?;
     let ours: BTreeSet<&str> = metadata.packages.iter().map(|p| p.name.as_str()).collect();
     let mut problems = homes::problems(root)?;
+    problems.extend(versions::problems(root)?);
     for package in &metadata.packages {
         problems.extend(foreign_use(package, &ours));
         problems.extend(unlisted_edges(package, &ours));

@@ -26,19 +26,13 @@ const HOMES: &[(&str, &str, &[&str])] = &[
 /// Describes every such call outside its homes. Tests and `xtask` itself may make any call.
 pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
     let mut problems = Vec::new();
-    for (name, text) in sources::below(root, &["crates"], &["rs"])? {
-        let name = &name["crates/".len()..];
-        let is_test = ["/tests/", "/tests.rs", "_test.rs"].iter().any(|it| name.contains(it));
-        if !is_test && !name.starts_with("xtask/") {
-            problems.extend(misplaced_calls(name, &text));
-        }
+    for (name, code) in sources::product_code(root)? {
+        problems.extend(misplaced_calls(&name, &code));
     }
     Ok(problems)
 }
 
-fn misplaced_calls(name: &str, text: &str) -> Vec<String> {
-    let code = text.lines().take_while(|line| !line.ends_with("mod tests {"));
-    let code: String = code.filter(|line| !line.trim_start().starts_with("//")).collect();
+fn misplaced_calls(name: &str, code: &str) -> Vec<String> {
     let misplaced =
         HOMES.iter().filter(|(call, _, homes)| code.contains(call) && !homes.contains(&name));
     misplaced
@@ -55,6 +49,5 @@ mod tests {
         let call = "toml::from_str(text)";
         assert_eq!(misplaced_calls("dagctl/src/main.rs", call).len(), 1);
         assert!(misplaced_calls("files/src/read.rs", call).is_empty());
-        assert!(misplaced_calls("dagctl/src/main.rs", &format!("mod tests {{\n{call}")).is_empty());
     }
 }

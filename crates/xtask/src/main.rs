@@ -19,6 +19,7 @@ mod release;
 mod selection;
 mod sources;
 mod suite;
+mod versions;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

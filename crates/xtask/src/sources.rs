@@ -35,3 +35,18 @@ pub fn below(
     found.sort();
     Ok(found)
 }
+
+/// The shipped Rust files by their paths below `crates/`, each without its comments and tests.
+pub fn product_code(root: &Path) -> anyhow::Result<Vec<(String, String)>> {
+    let mut files = Vec::new();
+    for (name, text) in below(root, &["crates"], &["rs"])? {
+        let name = &name["crates/".len()..];
+        let is_test = ["/tests/", "/tests.rs", "_test.rs"].iter().any(|it| name.contains(it));
+        if !is_test && !name.starts_with("xtask/") {
+            let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));
+            let code = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
+            files.push((name.to_owned(), code));
+        }
+    }
+    Ok(files)
+}

@@ -151,7 +151,7 @@ pub struct AccessPlan {
 }
 
 /// The DAG version that a grant of this role needs, if grants are possible at all.
-pub fn first_version(role: Role) -> DagVersion {
+fn first_version(role: Role) -> DagVersion {
     match role {
         Role::Backup => DagVersion::BACKUP,
         Role::Delegate => DagVersion::DELEGATES,

@@ -83,7 +83,7 @@ pub fn apply<V: StateView>(
             reform::from_old_copy(&mut change, at, command, (order, true))?
         }
         Order::RebuildControlCopy(order) => members::rebuild_copy(&mut change, at, order)?,
-        Order::RaiseVersion(order) => version::raise(&mut change, at, order)?,
+        Order::RaiseVersion(order) => version::raise(&mut change, at, command.at_ms, order)?,
         Order::ActivateSite(order) => site::activate(&mut change, at, command, order)?,
         Order::StartSite(order) => site::start(&mut change, at, order)?,
         Order::SettleVoters(order) => site::settle_voters(&mut change, at, order)?,
@@ -228,6 +228,7 @@ fn put_dag<V: StateView>(
             deferral: None,
             next_timeouts: None,
             timeouts_index: 0,
+            retention_due_before_ms: 0,
         },
     );
     change.put(

@@ -15,7 +15,7 @@ use super::command::{
 use super::record::{AUDIT, AuditRow, COUNTERS, Counters, number_key};
 
 /// The action of a change of the DAG's settings.
-pub(super) const SET_SETTINGS: &str = "set settings";
+pub const SET_SETTINGS: &str = "set settings";
 
 const NOTED: u8 = 0x25;
 

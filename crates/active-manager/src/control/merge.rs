@@ -88,7 +88,7 @@ pub struct MergeResult {
     /// Such mailboxes beyond that.
     #[prost(uint64, tag = "4")]
     pub unlisted: u64,
-    /// Copies that could not be read, and why. Before DAG version 4, also the [notes](KeptCopy::note) of kept copies.
+    /// Copies that could not be read, and why. Before DAG version 4, also the [notes](KeptCopy::of_note) of kept copies.
     #[prost(string, repeated, tag = "5")]
     pub unreadable: Vec<String>,
     /// The node stopped while it merged, so `messages` and `changes` may be too low. From DAG version 4, like the
@@ -121,13 +121,7 @@ pub struct KeptCopy {
 }
 
 impl KeptCopy {
-    /// The text that stands for it before DAG version 4, whose records have no field for it. Earlier releases show it.
-    pub fn note(&self) -> String {
-        let Self { database, generation, missing } = self;
-        format!("kept: database {database}, generation {generation}, known missing {missing}")
-    }
-
-    /// The copy that a text stands for, if it is a [note](Self::note).
+    /// Parses the text that stands for a kept copy in the records of DAG versions before 4.
     pub fn of_note(text: &str) -> Option<Self> {
         let (database, rest) = text.strip_prefix("kept: database ")?.split_once(", generation ")?;
         let (generation, missing) = rest.split_once(", known missing ")?;

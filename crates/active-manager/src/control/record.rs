@@ -111,6 +111,10 @@ pub struct DagRecord {
     /// The index of the last entry that began, cancelled or completed such a change, or 0.
     #[prost(uint64, tag = "22")]
     pub timeouts_index: u64,
+    /// When the DAG was raised to [`DagVersion::RETENTION_FOR_ALL`], in milliseconds since 1970; 0 if it began there.
+    /// Mailboxes from before then get the default retention period unless an operator has chosen another.
+    #[prost(uint64, tag = "23")]
+    pub retention_due_before_ms: u64,
 }
 
 impl DagRecord {

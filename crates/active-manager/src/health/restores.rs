@@ -3,8 +3,6 @@
 use alloc::format;
 use alloc::string::String;
 
-use dag_types::DagVersion;
-
 use super::{Code, Finding};
 use crate::control::ControlState;
 use crate::control::deferral::Deferral;
@@ -37,11 +35,10 @@ pub(super) fn deferral(state: &ControlState, now_ms: u64) -> Option<Finding> {
     Some(Finding { code: Code::AddressesDeferred, node: None, database: None, message })
 }
 
-/// Before DAG version 4, a merge's results can be neither listed nor released.
 pub(super) fn merge(state: &ControlState) -> Option<Finding> {
     let mut results = state.merges.iter().filter_map(|merge| merge.result.as_ref());
     let is_open = results.any(|it| it.awaits_release());
-    (is_open && state.dag.version() >= DagVersion::PROPERTIES).then(|| Finding {
+    is_open.then(|| Finding {
         code: Code::MergeUnresolved,
         node: None,
         database: None,

@@ -3,8 +3,6 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use dag_types::DagVersion;
-
 use super::{Code, Lint};
 use crate::control::backup::{self, BackupRecord};
 
@@ -14,10 +12,6 @@ const DRILL_DAYS: u64 = 35;
 
 impl Lint<'_> {
     pub(super) fn backups(&mut self) {
-        // An agent cannot read a DAG of an earlier version.
-        if self.state.dag.version() < DagVersion::BACKUP {
-            return;
-        }
         let mut backups = backup::current(&self.state.backups, &self.reports.backups);
         backups.retain(|record| record.progress.is_some());
         if backups.is_empty() {

@@ -4,8 +4,6 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::DagVersion;
-
 use super::{Code, Lint};
 use crate::control::{ActivationPolicy, NodeRecord};
 
@@ -79,9 +77,7 @@ impl Lint<'_> {
     }
 
     fn retention(&mut self) {
-        // An earlier DAG version has no such setting.
-        let can_be_set = self.state.dag.version() >= DagVersion::DEFAULT_RETENTION;
-        if can_be_set && self.state.settings.retention_ms == 0 {
+        if self.state.settings.retention_ms == 0 {
             let found = "new mailboxes have no retention period".into();
             let advice = "`dagctl dag set --retention 14d`, and then `dagctl mailbox \
                           apply-retention` for the existing ones";

@@ -14,7 +14,6 @@ use std::time::Duration;
 use active_manager::control::AuditRow;
 use active_manager::control::audit::{NoteEvents, NotedEvent, ROWS_MAX};
 use dag_api::{Problem, Reason};
-use dag_types::DagVersion;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -148,8 +147,7 @@ impl Node {
             change,
             ..self.row(caller, action, object)
         };
-        let number =
-            self.keeps_events().then(|| self.outbox.lock().push(self.boot().counter, row, true));
+        let number = Some(self.outbox.lock().push(self.boot().counter, row, true));
         let begun = BegunChange { node: self.clone(), number, in_steps: false };
         self.save_outbox().await;
         begun
@@ -158,7 +156,7 @@ impl Node {
     /// Records a look into mail, or what else was done, before it is answered. Repeated soon, it gets no second row.
     pub async fn audit_done(self: &Arc<Self>, caller: &Caller, action: &str, objects: &[String]) {
         let mut is_new = false;
-        for object in objects.iter().filter(|_| self.keeps_events()) {
+        for object in objects {
             let (row, mut state) = (self.row(caller, action, object.clone()), self.outbox.lock());
             if !state.is_repeated(&row) {
                 state.push(self.boot().counter, row, false);
@@ -179,9 +177,6 @@ impl Node {
         action: &str,
         objects: &[String],
     ) -> Result<(), Problem> {
-        if !self.keeps_events() {
-            return Ok(());
-        }
         let rows: Vec<_> = objects.iter().map(|it| self.row(caller, action, it.clone())).collect();
         let (number, revision) = {
             let mut state = self.outbox.lock();
@@ -250,12 +245,6 @@ impl Node {
             Some(Err(error)) => tracing::error!(%error, "failed to save audit events"),
             None => {}
         }
-    }
-
-    /// Before the DAG's version is raised, no control log takes them.
-    fn keeps_events(&self) -> bool {
-        let version = self.dag_version().max(self.store.root.dag_version());
-        version >= DagVersion::ACCESS || self.control().is_none()
     }
 
     fn row(&self, caller: &Caller, action: &str, object: String) -> AuditRow {

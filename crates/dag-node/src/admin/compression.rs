@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem};
-use dag_types::{DagVersion, DatabaseId};
+use dag_types::DatabaseId;
 use mailbox::command::{CompressBodies, StageChunk};
 use mailbox::keys::BodyDigest;
 use mailbox::limits::BODY_CHUNK_BYTES;
@@ -48,7 +48,6 @@ impl Node {
         if !record.is_mailbox_database() {
             return Err(BadMessage { field: "database_name", wanted: "a mailbox database" }.into());
         }
-        self.check_dag_version(DagVersion::COMPRESSION)?;
         let invalid = |_| BadMessage { field: "cursor", wanted: "that of an earlier response" };
         let cursor =
             (!request.cursor.is_empty()).then(|| BodyDigest::try_from(&request.cursor[..]));

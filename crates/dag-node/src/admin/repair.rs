@@ -75,7 +75,7 @@ impl Node {
             let stored = stored.filter(|_| node.bad_bodies.contains(database, &digest));
             Ok::<_, Problem>(stored.map(|stored| {
                 let mut chunks = content.stage_any_size();
-                chunks.iter_mut().filter(|_| node.compresses()).for_each(compress_chunk);
+                chunks.iter_mut().filter(|_| node.settings.compression).for_each(compress_chunk);
                 (stored, chunks)
             }))
         };

@@ -9,7 +9,6 @@ use dag_api::Problem;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::restore_service_server::{RestoreService, RestoreServiceServer};
 use dag_api::limits::RESTORE_REQUEST_BYTES_MAX;
-use dag_types::DagVersion;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -64,7 +63,6 @@ impl RestoreService for RestoreServer {
         &self,
         request: Request<api::SetRestoringRequest>,
     ) -> Result<Response<api::SetRestoringResponse>, Status> {
-        self.node.check_dag_version(DagVersion::BACKUP)?;
         let caller = caller(&request, |request| &request.reason);
         let api::SetRestoringRequest { restoring, directory_complete, .. } = request.into_inner();
         let order = Order::SetRestoring(SetRestoring { restoring, directory_complete });

@@ -4,7 +4,7 @@ use active_manager::control::activation::{Hook, Settings};
 use active_manager::control::lost_settings;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use directory::address::Address;
 use directory::report::{ChangeKind, UnmergedChange};
 use directory::{accounts, placing, query, report, stamps};
@@ -25,7 +25,6 @@ impl Node {
         request: api::ListUnmergedChangesRequest,
         deadline: Instant,
     ) -> Result<api::ListUnmergedChangesResponse, Problem> {
-        self.check_dag_version(DagVersion::PROPERTIES)?;
         let _permit = self.admit(DatabaseId::DIRECTORY, Kind::Read, 0)?;
         let reading = self.read(DatabaseId::DIRECTORY, deadline).await?;
         let (view, unreadable) = (View(&*reading.view), |fault| status::directory_fault(&fault));

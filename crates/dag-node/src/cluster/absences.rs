@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dag_api::admin::v1::Absence;
-use dag_types::DagVersion;
 use storage::disk::Disk;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -50,8 +49,7 @@ pub async fn run(node: Arc<Node>) {
         node.absences.add(last.as_millis() as u64, node.started_at.0);
     }
     loop {
-        // After a rollback, the time in which an earlier release ran would count as an absence.
-        if node.dag_version() >= DagVersion::SUPPORT && node.store.root.fault().is_none() {
+        if node.store.root.fault().is_none() {
             let (disk, file) = (node.store.disk.clone(), file.clone());
             if let Ok(Err(error)) = spawn_blocking(move || touch(&*disk, &file)).await {
                 tracing::debug!(%error, "cannot record that the node runs");

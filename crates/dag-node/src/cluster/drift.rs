@@ -15,7 +15,7 @@ use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_api::mailbox::v1::{InventoryItem, ReportFrontEndRequest};
 use dag_api::{BadMessage, Problem, Reason};
-use dag_types::{DagVersion, NodeId};
+use dag_types::NodeId;
 use prost::Message as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout};
 use crate::node::Node;
 use crate::request::status;
 use crate::store::Store;
+use crate::upgrade;
 
 const FILE: &str = "inventories";
 /// How long a caller waits for a node's inventory to be gathered again. After that, the last one is used.
@@ -102,7 +103,7 @@ pub async fn run(node: Arc<Node>) {
         let Ok((revision, is_complete)) = outline.await else { continue };
         pause = if is_complete { Duration::MAX } else { SOON };
         unsaved += 1;
-        if (revision == saved && unsaved < SAVED_EVERY) || node.dag_version() < DagVersion::DRIFT {
+        if revision == saved && unsaved < SAVED_EVERY {
             continue;
         }
         let here = node.clone();
@@ -244,7 +245,7 @@ impl Node {
             })
         });
         if is_kept.await? {
-            return Ok(());
+            return upgrade::check_client("gateway", newest_dag_version);
         }
         let text = format!(
             "the DAG already knows {GATEWAYS_MAX} gateways; remove those that are no longer used \

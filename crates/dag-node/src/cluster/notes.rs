@@ -16,7 +16,7 @@ use crate::node::Node;
 
 /// After a first failure. Whoever tells of a failover may be the next to be lost.
 const AGAIN: Duration = Duration::from_millis(200);
-/// After many: a control leader of an older version takes some notes never.
+/// The pause after many failures.
 const AGAIN_MAX: Duration = Duration::from_secs(30);
 /// The pause after a note, for each database. Every node reads the records of all databases after each note, and the
 /// notes of a mass failover must not take the time that the failover needs.

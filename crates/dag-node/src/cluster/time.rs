@@ -160,7 +160,7 @@ impl Node {
     /// Gives a command the newest rules that every node knows, and the era of the stamps that it writes.
     pub fn by_current_rules(&self, command: Command) -> Command {
         let era = || self.control().map_or(0, |state| state.era());
-        command.by_rules_of(|| self.mailbox_commands()).in_era(era)
+        command.by_rules_of(mailbox::command::version_in(self.dag_version())).in_era(era)
     }
 
     /// Stamps a command for a mailbox database.

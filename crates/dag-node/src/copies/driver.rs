@@ -302,7 +302,6 @@ impl Driver {
         {
             return;
         }
-        node.store.use_formats_of(state.dag.version());
         if member.peers.learn(&state, index) {
             member.registry.recheck_peers();
         }
@@ -325,7 +324,6 @@ impl Driver {
 
     fn learn(&self, member: &Member, state: ControlState, at: LogId) {
         let (version, node) = (state.dag.version(), self.node.clone());
-        node.store.use_formats_of(version);
         if version > node.store.root.dag_version() {
             let noting = node.clone();
             node.spawn(async move {
@@ -335,7 +333,6 @@ impl Driver {
                 {
                     tracing::error!(%fault, "failed to save the DAG version");
                 }
-                noting.store.use_formats_of(version);
             });
         }
         match state.registry() {

@@ -91,9 +91,8 @@ impl Node {
         let saved = self.store.read_record::<api::HoldCopyRequest>(&choice_file(database));
         let saved = saved.ok().flatten().filter(|saved| saved.generation == generation.0);
         let chosen = saved.and_then(|saved| saved.chosen).unwrap_or_default();
-        let marks_replayed = self.mailbox_commands() >= mailbox::command::BRANCHES_CONVERGE;
         let committed = chosen.committed.map(LogId::from);
-        (!chosen.lossless).then_some(Loss { committed, random, marks_replayed })
+        (!chosen.lossless).then_some(Loss { committed, random, marks_replayed: true })
     }
 
     /// Stops the copy of this node and says where its log ends. Repeating it says the same.

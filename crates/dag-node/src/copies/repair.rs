@@ -19,7 +19,7 @@ use std::time::Duration;
 use active_manager::damage::{self, BodyVerdict};
 use bytes::Bytes;
 use dag_api::Problem;
-use dag_types::{DagVersion, DatabaseId, Millis, NodeId, gap};
+use dag_types::{DatabaseId, Millis, NodeId, gap};
 use mailbox::keys::{self, BodyDigest};
 use replication::OpenCopy;
 use storage::state::StateError;
@@ -144,7 +144,6 @@ impl Node {
 
 /// Replaces the unreadable rows of lost bodies with gaps, so that an erasure can delete the files that they are in.
 pub(super) async fn abandon_lost(node: &Arc<Node>, database: DatabaseId) -> Result<(), Problem> {
-    node.check_dag_version(DagVersion::GAPS)?;
     collect(node, database, &*copy_of(node, database)?);
     let verdicts = repair(node, database, node.bad_bodies.all(database), Urgency::Reader).await?;
     for (digest, _) in verdicts.into_iter().filter(|(_, it)| *it == BodyVerdict::Lost) {

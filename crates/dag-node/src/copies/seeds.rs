@@ -11,7 +11,6 @@
 //! ```
 //! The bytes are `seeding`'s business; here are threads, streams and the order of things.
 
-pub(super) mod bodies;
 pub mod builder;
 pub mod giver;
 mod house;

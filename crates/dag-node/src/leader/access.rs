@@ -12,10 +12,9 @@ use active_manager::control::access::{
 };
 use active_manager::control::{ControlState, Order, Rejection};
 use active_manager::names::nearest;
-use active_manager::raising::plan_raising;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, NodeId, Role, Roles};
+use dag_types::{NodeId, Role, Roles};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -23,7 +22,6 @@ use super::orders::{peer_error, refuse, show_checks};
 use super::{CONTROL, Caller, Leader, Look};
 use crate::access::caller::one_line;
 use crate::cluster::peer_calls::HEARING;
-use crate::cluster::reports::STALE;
 use crate::request::status::{self, WHOAMI};
 use crate::store::machine::View;
 
@@ -49,9 +47,6 @@ impl Leader {
             return self.forward_access(leader, request, &caller).await;
         }
         let state = self.confirm(deadline).await.map_err(without_majority)?.state;
-        let roles = order.entries.iter().flat_map(|entry| Roles(entry.roles).iter());
-        let needed = roles.map(access::first_version).fold(DagVersion::ACCESS, DagVersion::max);
-        self.check_version(&state, needed).await?;
         let view = self.node.group(CONTROL)?.view();
         let plan = access::plan(&View(&*view), &caller.who, &order)
             .map_err(|fault| Problem::new(Reason::RecordCorrupt, fault.to_string()))?
@@ -75,15 +70,6 @@ impl Leader {
             response.nodes_behind = self.await_enforced().await?;
         }
         Ok(response)
-    }
-
-    /// Refuses while a node could not read the order, and names that node.
-    async fn check_version(&self, state: &ControlState, needed: DagVersion) -> Result<(), Problem> {
-        if state.dag.version() >= needed {
-            return Ok(());
-        }
-        refuse(&plan_raising(state, &self.node.ask_all(STALE).await).checks, "access")?;
-        Err(status::older_nodes(state.dag.version(), needed))
     }
 
     async fn check_callers(
@@ -208,9 +194,6 @@ impl Leader {
 
 /// Writes into the control log where an operator said that nodes are, so that nodes which join later know it too.
 pub(super) fn look(look: &Look<'_>) {
-    if look.state.dag.version() < DagVersion::ACCESS {
-        return;
-    }
     for order in look.leader.node.store.addresses.given() {
         if look.state.node(NodeId(order.node)).is_some_and(|node| order.moved(node).is_some()) {
             let about = format!("addresses of node {}", order.node);

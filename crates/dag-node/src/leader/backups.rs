@@ -13,7 +13,7 @@ use active_manager::control::{ControlState, Order, Rejection};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::backup_service_client::BackupServiceClient;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_types::{DagVersion, MailboxId, NodeId};
+use dag_types::{MailboxId, NodeId};
 use tokio::time::Instant;
 
 use super::orders::peer_error;
@@ -22,6 +22,7 @@ use crate::access::caller::one_line;
 use crate::cluster::backups::shown;
 use crate::host::Connection;
 use crate::request::status;
+use crate::upgrade;
 
 const ID_BYTES_MAX: usize = 64;
 const LOCATION_BYTES_MAX: usize = 200;
@@ -51,10 +52,11 @@ impl Leader {
         let (heard, now_ms) = (self.node.heard_backups(), self.node.wall().0);
         let before = backup::newest(id, heard.iter().chain(known));
         let newest_dag_version = said.newest_dag_version;
+        upgrade::check_client("backup agent", newest_dag_version)?;
         let until_ms = |id: u64| Some((id, *said.databases_until_ms.get(&id)?));
         let databases_until_ms =
             state.databases.iter().filter_map(|it| until_ms(it.database)).collect();
-        let progress = Some(progress(said, state.dag.version()).received(before, now_ms));
+        let progress = Some(progress(said).received(before, now_ms));
         let record = BackupRecord { repository: id.clone(), progress, ..Default::default() };
         if known.is_none() {
             self.note_backup(record.clone()).await?;
@@ -76,7 +78,6 @@ impl Leader {
         let findings = request.findings.as_ref().map(findings).transpose()?;
         if request.drill.is_none() {
             findings.as_ref().ok_or(BadMessage { field: "drill", wanted: "the drill's result" })?;
-            self.node.check_dag_version(DagVersion::BACKUP_FINDINGS)?;
         }
         if let Some((leader, mut client)) = self.other_leader(request.forwarded)? {
             let request = timed(api::ReportDrillRequest { forwarded: true, ..request });
@@ -89,8 +90,6 @@ impl Leader {
             let failure = bounded(&failure, FAILURE_BYTES_MAX);
             Drill { reported_ms: now_ms, passed, mailboxes, messages, point_ms, failure }
         });
-        // An older node would store the record without them.
-        let findings = findings.filter(|_| state.dag.version() >= DagVersion::BACKUP_FINDINGS);
         let known = backup::current(&state.backups, &heard);
         let record = BackupRecord {
             repository: id.clone(),
@@ -129,7 +128,6 @@ impl Leader {
             return Err(BadMessage { field: "repository_id", wanted }.into());
         }
         self.node.check_own_dag(dag_id)?;
-        self.node.check_dag_version(DagVersion::BACKUP)?;
         let state = self.node.control_state()?;
         match backup::no_room(&state.backups, repository) {
             Some(failed) => Err(status::control(&Rejection::Check(failed))),
@@ -173,9 +171,7 @@ fn timed<T>(message: T) -> tonic::Request<T> {
     request
 }
 
-fn progress(said: api::BackupProgress, version: DagVersion) -> Progress {
-    // An older node would store the record without these.
-    let if_known = |value| if version >= DagVersion::BACKUP_FINDINGS { value } else { 0 };
+fn progress(said: api::BackupProgress) -> Progress {
     Progress {
         location: bounded(&said.location, LOCATION_BYTES_MAX),
         complete_until_ms: said.complete_until_ms,
@@ -185,8 +181,8 @@ fn progress(said: api::BackupProgress, version: DagVersion) -> Progress {
         locked: said.locked,
         damaged_objects: said.damaged_objects,
         failure: bounded(&said.failure, FAILURE_BYTES_MAX),
-        repaired_serial: if_known(said.repaired_serial),
-        verified_ms: if_known(said.verified_ms),
+        repaired_serial: said.repaired_serial,
+        verified_ms: said.verified_ms,
         ..Progress::default()
     }
 }

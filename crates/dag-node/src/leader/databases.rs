@@ -13,7 +13,7 @@ use active_manager::report::CopyReport;
 use active_manager::restore::{COPIES_READABLE, copies_readable};
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
-use dag_types::{CopyStatus, DagVersion, DatabaseId};
+use dag_types::{CopyStatus, DatabaseId};
 use mailbox::command::CloseDatabase;
 use prost::Message as _;
 use tokio::time::Instant;
@@ -37,10 +37,7 @@ impl Leader {
         deadline: Instant,
     ) -> Result<api::CreateDatabaseResponse, Problem> {
         if request.survive != 0 {
-            check_choice(&self.confirm(deadline).await?.state, request.survive())?;
-        }
-        if request.holding {
-            self.node.check_dag_version(DagVersion::BACKUP)?;
+            check_choice(request.survive())?;
         }
         let order = CreateDatabase {
             holding: request.holding,
@@ -77,7 +74,6 @@ impl Leader {
         let record = named(&lead.state, &request.database_name)?;
         let database = record.id();
         let anywhere = self.anywhere();
-        anywhere.check_versions().await?;
         if lead.state.is_fenced(database) || self.node.reports.active(database).is_none() {
             self.leave_to_a_data_node(&lead.state).await?;
         }

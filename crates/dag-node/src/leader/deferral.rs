@@ -4,7 +4,6 @@ use active_manager::control::Order;
 use active_manager::control::deferral::{DeferAddresses, Deferral};
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem};
-use dag_types::DagVersion;
 use tokio::time::Instant;
 
 use super::{Caller, Leader};
@@ -28,7 +27,6 @@ impl Leader {
         let can_end = state.deferral(now_ms).is_some_and(|it| !it.is_restore());
         let wanted = request.for_ms.filter(|ms| *ms != 0 || can_end);
         if let Some(for_ms) = wanted {
-            self.node.check_dag_version(DagVersion::PROPERTIES)?;
             if !request.plan_only {
                 let until_ms = if for_ms == 0 { 0 } else { now_ms + for_ms };
                 self.change(Order::DeferAddresses(DeferAddresses { until_ms }), &caller).await?;

@@ -7,7 +7,6 @@ use active_manager::names::nearest;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::change_drift_request::Change;
 use dag_api::{BadMessage, Problem};
-use dag_types::DagVersion;
 use tokio::time::Instant;
 
 use super::{Caller, Leader};
@@ -24,7 +23,6 @@ impl Leader {
     ) -> Result<api::ChangeDriftResponse, Problem> {
         let change = request.change.ok_or(BadMessage { field: "change", wanted: "present" })?;
         let decided = self.confirm(deadline).await?.state.drift;
-        self.node.check_dag_version(DagVersion::DRIFT)?;
         let survey = self.node.compare_machines(true).await?;
         let (differences, now_ms) = (&survey.differences, survey.now_ms);
         let (order, acceptance) = match change {

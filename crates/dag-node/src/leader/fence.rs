@@ -10,7 +10,7 @@ use active_manager::control::{Order, openings_of};
 use active_manager::restore::{missing, plan_fence};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, Millis, NodeId};
+use dag_types::{DatabaseId, Millis, NodeId};
 use tokio::time::Instant;
 
 use super::orders::{peer_error, refuse};
@@ -31,8 +31,7 @@ impl Leader {
         refuse(&plan_fence(&state, &reports, record, Some(Millis(0))), &record.name)
     }
 
-    /// On any node: returns once the database can acknowledge nothing any more. A DAG of an earlier version has no
-    /// fences.
+    /// On any node: returns once the database can acknowledge nothing any more.
     pub async fn ensure_fenced(
         &self,
         database: DatabaseId,
@@ -57,11 +56,9 @@ impl Leader {
     }
 
     fn lacks_fence(&self, database: DatabaseId) -> bool {
-        self.node.control().is_none_or(|state| {
-            state.dag.version() >= DagVersion::FENCES
-                && !state.is_fenced(database)
-                && !state.was_removed(database)
-        })
+        self.node
+            .control()
+            .is_none_or(|state| !state.is_fenced(database) && !state.was_removed(database))
     }
 
     async fn fence_at(
@@ -82,7 +79,6 @@ impl Leader {
         &self,
         database: DatabaseId,
     ) -> Result<api::FenceDatabaseResponse, Problem> {
-        self.node.check_dag_version(DagVersion::FENCES)?;
         let lead = self.confirm(Instant::now() + ATTEMPT).await?;
         let record = lead.state.database(database).filter(|_| !lead.state.is_fenced(database));
         let Some(record) = record else { return Ok(api::FenceDatabaseResponse::default()) };

@@ -31,7 +31,7 @@ use active_manager::report::Reports;
 use active_manager::salvage;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, NodeId, StoreId};
+use dag_types::{DatabaseId, NodeId, StoreId};
 use replication::GroupStatus;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -303,11 +303,8 @@ impl Leader {
         let given_up = given_up.filter(|operation| is_running(&lead.state, *operation));
         lead.state.operations.retain(|known| Some(known.operation) != given_up);
         let site = &found.candidate.node.site;
-        if request.new_site {
-            self.node.check_dag_version(DagVersion::GROWTH)?;
-            if lead.state.may_add_site(site) && !found.candidate.node.witness {
-                lead.state.sites.push(SiteRecord { name: site.clone(), started: true });
-            }
+        if request.new_site && lead.state.may_add_site(site) && !found.candidate.node.witness {
+            lead.state.sites.push(SiteRecord { name: site.clone(), started: true });
         }
         let reports = self.node.ask_all(STALE).await;
         let joining = self.judge(&reports, &lead, &found).await?;
@@ -573,7 +570,6 @@ fn planned(
         copies: missing_copies(state, node, store),
         new_site: found.place == Place::New
             && !node.witness
-            && state.dag.version() >= DagVersion::GROWTH
             && state.data_nodes(&node.site).all(|other| other.0 == node.node),
     }
 }

@@ -8,7 +8,7 @@ use active_manager::control::audit::{NoteEvents, NotedEvent};
 use active_manager::control::command::NoteSnapshot;
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem};
-use dag_types::{DagVersion, Role};
+use dag_types::Role;
 use prost::Message as _;
 
 use super::{Caller, Leader};
@@ -17,7 +17,6 @@ use crate::cluster::notes::{Note, Notes, answered, told};
 use crate::cluster::reports::{INTERVAL, STALE};
 use crate::copies::snapshots::SnapshotEvent;
 use crate::node::Node;
-use crate::request::status;
 
 /// How long the control leader may take.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -140,9 +139,6 @@ async fn send_events(node: &Arc<Node>, events: Vec<NotedEvent>) -> Result<(), St
 impl Leader {
     /// Writes the events of a node into the control log.
     pub async fn note_events(&self, order: NoteEvents) -> Result<(), Problem> {
-        if self.node.dag_version() < DagVersion::ACCESS {
-            return Err(status::older_nodes(self.node.dag_version(), DagVersion::ACCESS));
-        }
         if !(1..=EVENTS_MAX).contains(&order.events.len()) {
             return Err(BadMessage { field: "order", wanted: "1 to 500 events" }.into());
         }

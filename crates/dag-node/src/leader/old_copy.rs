@@ -9,7 +9,7 @@ use active_manager::old_copy::{self, OldCopy};
 use active_manager::report::Reports;
 use active_manager::{reform, restore};
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, NodeId};
+use dag_types::NodeId;
 
 use super::Leader;
 use super::operation::{Execution, StepError};
@@ -50,11 +50,6 @@ impl Leader {
         };
         check_all(&found)?;
         self.verify_source(at, planned, node, (old.generation, old.replica)).await?;
-        if state.dag.version() < DagVersion::OLD_COPIES_SERVE {
-            let nodes = state.nodes.iter().map(|node| node.id());
-            let nodes = nodes.filter(|node| reports.reaches(*node)).collect();
-            self.raise(lead, nodes, DagVersion::OLD_COPIES_SERVE, &at.caller).await?;
-        }
         let replica = database.replica_on(node).map_or(0, |copy| copy.replica);
         let mut reform = planned.order(at, state, database, (node, replica));
         reform.missing_after_ms = Some(found.missing_after.map_or(0, |after| after.0));

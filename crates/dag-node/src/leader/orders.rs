@@ -11,7 +11,7 @@ use active_manager::control::{
 use active_manager::quorum::lost_majority;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, NodeId};
+use dag_types::NodeId;
 use prost::Message as _;
 use replication::Role;
 use tokio::time::Instant;
@@ -69,17 +69,30 @@ impl Leader {
         Ok((Leadership { state: ControlState::clone(&state), term: 0 }, Some(lost)))
     }
 
-    /// An order with what the audit keeps of it, as far as all nodes can read that.
+    /// An order with what the audit log keeps of it.
     pub(super) fn command(&self, order: Order, caller: &Caller) -> Command {
-        let state = self.node.control().filter(|state| state.dag.version() >= DagVersion::ACCESS);
-        let said = state.map(|state| (caller.role_name(), describe(&state, &order)));
-        let ((role, change), Caller { who, from, reason, .. }) =
-            (said.unwrap_or_default(), caller.clone());
+        let change = self.node.control().map(|state| describe(&state, &order)).unwrap_or_default();
+        let role = caller.role_name();
+        let Caller { who, from, reason, .. } = caller.clone();
         Command { at_ms: self.node.wall().0, who, from, reason, role, change, order: Some(order) }
     }
 
     /// Appends an order to the control log, or evaluates it if this is a plan.
     pub(super) async fn propose(
+        &self,
+        request_id: &str,
+        order: Order,
+        caller: &Caller,
+        deadline: Instant,
+    ) -> Result<Answer, Problem> {
+        if self.dry_run.is_none() {
+            self.raise_to_serving_version(deadline).await?;
+        }
+        self.append(request_id, order, caller, deadline).await
+    }
+
+    /// As [`Self::propose`], at any DAG version.
+    pub(super) async fn append(
         &self,
         request_id: &str,
         order: Order,
@@ -103,13 +116,7 @@ impl Leader {
     /// Has an order carried out by the control group, which must be led here.
     pub async fn order(&self, order: Order, caller: &Caller) -> Result<Outcome, Problem> {
         let answer = self.propose("order", order, caller, Instant::now() + PATIENCE).await?;
-        match Response::decode(answer.reply).map(|response| response.outcome) {
-            Ok(Some(Outcome::Rejected(rejected))) => {
-                Err(rejected.reason.map_or_else(unreadable, |reason| status::control(&reason)))
-            }
-            Ok(Some(outcome)) => Ok(outcome),
-            Ok(None) | Err(_) => Err(unreadable()),
-        }
+        outcome(answer)
     }
 
     /// The same of an order that changes a setting or a policy. Gives whether it was so before.
@@ -131,7 +138,7 @@ impl Leader {
         }
         let reason: String = failover.reason.chars().take(REASON).collect();
         let caller = Caller { from, ..Caller::named(ELECTION, reason) };
-        // Nodes of every version read this order, and nothing but the audit follows from it.
+        // This order changes nothing but the audit log.
         let order = RecordMove {
             database: failover.database_id,
             from: failover.from_node,
@@ -141,6 +148,17 @@ impl Leader {
             operation: 0,
         };
         self.order(Order::RecordMove(order), &caller).await.map(drop)
+    }
+}
+
+/// What the control group has responded to an order. A rejection is an error.
+pub(super) fn outcome(answer: Answer) -> Result<Outcome, Problem> {
+    match Response::decode(answer.reply).map(|response| response.outcome) {
+        Ok(Some(Outcome::Rejected(rejected))) => {
+            Err(rejected.reason.map_or_else(unreadable, |reason| status::control(&reason)))
+        }
+        Ok(Some(outcome)) => Ok(outcome),
+        Ok(None) | Err(_) => Err(unreadable()),
     }
 }
 

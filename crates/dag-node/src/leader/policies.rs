@@ -6,7 +6,7 @@ use active_manager::{seed, site};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::change_activation_request::Change;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, NodeId};
+use dag_types::{DatabaseId, NodeId};
 use tokio::time::Instant;
 
 use super::orders::{copy_name, refuse, unreadable};
@@ -14,7 +14,6 @@ use super::{Caller, Leader};
 use crate::cluster::reports::STALE;
 use crate::node::Node;
 use crate::request::named::named;
-use crate::request::status;
 
 /// How long a hook may run, unless said otherwise.
 const HOOK_MS: u64 = 10_000;
@@ -60,25 +59,6 @@ impl Leader {
         deadline: Instant,
     ) -> Result<api::ChangeSettingsResponse, Problem> {
         let state = self.confirm(deadline).await?.state;
-        let newer =
-            |hook: &api::Hook| ["health-", "site-"].iter().any(|kind| hook.event.starts_with(kind));
-        let is_newer = wish.add_hook.as_ref().is_some_and(newer) || wish.site_failover_ms > Some(0);
-        if is_newer && state.dag.version() < DagVersion::MORE_HOOKS {
-            return Err(status::older_nodes(state.dag.version(), DagVersion::MORE_HOOKS));
-        }
-        if wish.retention_ms > Some(0) && state.dag.version() < DagVersion::DEFAULT_RETENTION {
-            return Err(status::older_nodes(state.dag.version(), DagVersion::DEFAULT_RETENTION));
-        }
-        if wish.quota_bytes > Some(0) && state.dag.version() < DagVersion::GROWTH {
-            return Err(status::older_nodes(state.dag.version(), DagVersion::GROWTH));
-        }
-        if wish.rehearsal_check_ms.is_some() && state.dag.version() < DagVersion::REHEARSALS {
-            return Err(status::older_nodes(state.dag.version(), DagVersion::REHEARSALS));
-        }
-        let expunges = wish.expunge_junk_ms.max(wish.expunge_trash_ms) > Some(0);
-        if expunges && state.dag.version() < DagVersion::AUTOEXPUNGE {
-            return Err(status::older_nodes(state.dag.version(), DagVersion::AUTOEXPUNGE));
-        }
         if wish.site_failover_ms > Some(0) {
             refuse(&[site::third_place(&state)], "site-failover")?;
         }

@@ -88,7 +88,7 @@ impl Leader {
     }
 
     /// Raises the version once all of these nodes have noted it.
-    pub(super) async fn raise(
+    async fn raise(
         &self,
         lead: &Leadership,
         nodes: Vec<NodeId>,
@@ -107,6 +107,7 @@ impl Leader {
             ask(lead.state.dag.version().max(self.node.dag_version())).await;
             return Err(problem);
         }
+        self.adopt_default_retention(lead, to).await?;
         let order = RaiseVersion { version: to.0, term: lead.term };
         self.order(Order::RaiseVersion(order), caller).await.map(drop)
     }

@@ -3,14 +3,10 @@
 use active_manager::control::Order;
 use active_manager::control::command::RebuildControlCopy;
 use dag_api::admin::v1 as api;
-use dag_types::DagVersion;
 
 use super::{CONTROL, Look};
 
 pub(super) fn look(look: &Look<'_>) {
-    if look.state.dag.version() < DagVersion::CONTROL_COPIES_REBUILD {
-        return;
-    }
     for copy in look.state.database(CONTROL).into_iter().flat_map(|group| &group.replicas) {
         let is_settled = look.state.node(copy.node()).is_some_and(|node| !node.is_joining());
         let report = look.leader.node.reports.of(copy.node()).filter(|report| report.is_fresh());

@@ -26,7 +26,7 @@ use active_manager::report::{CopyReport, Reports};
 use active_manager::restore::SnapshotPlace;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{CopyStatus, DagVersion, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId};
+use dag_types::{CopyStatus, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId};
 use seeding::snapshot::SnapshotId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -155,14 +155,12 @@ impl Reform {
                 format!("form generation {next} of {name} from snapshot {}", self.snapshot)
             }
             ReformStep::Form if !self.salvage.is_empty() => format!(
-                "form generation {next} of {name} from what is readable, which needs DAG version {}; \
-                 the damaged files go to the trash once they have been replaced",
-                DagVersion::SALVAGE
+                "form generation {next} of {name} from what is readable; the damaged files go to \
+                 the trash once they have been replaced"
             ),
-            ReformStep::Form if self.from_old_copy => format!(
-                "form generation {next} of {name} from an old copy, which needs DAG version {}",
-                DagVersion::OLD_COPIES_SERVE
-            ),
+            ReformStep::Form if self.from_old_copy => {
+                format!("form generation {next} of {name} from an old copy")
+            }
             ReformStep::Form => {
                 format!("stop every copy of {name} and form generation {next} from the best one")
             }

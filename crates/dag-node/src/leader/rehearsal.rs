@@ -13,7 +13,7 @@ use active_manager::rehearsal::plan::{self, Evidence, HOLD_MS, RehearsalPlan, SK
 use active_manager::rehearsal::{self, OBJECT, course};
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_types::{DagVersion, Millis, NodeId};
+use dag_types::{Millis, NodeId};
 use tokio::time::Instant;
 
 pub use self::steps::Rehearse;
@@ -23,7 +23,6 @@ use super::{Caller, Leader, Look};
 use crate::cluster::reports::STALE;
 use crate::cluster::reports::rehearsals::shown;
 use crate::request::named::site_named;
-use crate::request::status;
 
 /// A new leader may not have heard from every node and console yet, so its first scheduled check waits this long.
 const SETTLING: Duration = Duration::from_secs(60);
@@ -165,9 +164,6 @@ fn failed(check: &str, text: &str) -> Problem {
 }
 
 fn wish(state: &ControlState, request: &api::RehearseSiteRequest) -> Result<Wish, Problem> {
-    if state.dag.version() < DagVersion::REHEARSALS {
-        return Err(status::older_nodes(state.dag.version(), DagVersion::REHEARSALS));
-    }
     let bad = |field, wanted| Err(BadMessage { field, wanted }.into());
     let level = Level::try_from(request.level).unwrap_or(Level::Unspecified);
     match level {

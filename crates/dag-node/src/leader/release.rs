@@ -4,7 +4,7 @@ use active_manager::control::Order;
 use active_manager::control::merge::ReleaseOldCopies;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId};
+use dag_types::DatabaseId;
 use directory::Outcome;
 use directory::report::{ChangeKind, DismissReport};
 use tokio::time::Instant;
@@ -21,7 +21,6 @@ impl Leader {
         deadline: Instant,
     ) -> Result<api::ReleaseOldCopiesResponse, Problem> {
         self.confirm(deadline).await?;
-        self.node.check_dag_version(DagVersion::PROPERTIES)?;
         if !request.despite_hold {
             self.check_held_mail(deadline).await?;
         }

@@ -17,7 +17,7 @@ use active_manager::course::{Next, Row, UNDO};
 use active_manager::removal::{NOT_CONTROL_LEADER, plan_removal};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, NodeId};
+use dag_types::{DatabaseId, NodeId};
 use replication::GroupStatus;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -165,9 +165,6 @@ impl Leader {
             let text = format!("there is no node {}", request.node_id);
             Problem::new(Reason::NodeNotFound, text).next("dagctl status")
         })?;
-        if request.with_site {
-            self.node.check_dag_version(DagVersion::GROWTH)?;
-        }
         let reports = self.node.ask_all(STALE).await;
         let mut removal = plan_removal(&lead.state, &reports, node, request.with_site);
         removal.checks.extend(self.node.check_postfix_queue(node.node));

@@ -11,14 +11,13 @@ use active_manager::report::Reports;
 use active_manager::restore::{SnapshotPlace, missing, plan_restore};
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, NodeId};
+use dag_types::NodeId;
 
 use super::Leader;
 use super::operation::{Execution, StepError};
 use super::orders::Leadership;
 use super::reform::{Ready, Reform, check_all, snapshot_id};
 use crate::cluster::reports::STALE;
-use crate::request::status;
 
 impl Leader {
     /// The plan, by how things stand now.
@@ -29,10 +28,6 @@ impl Leader {
         database: &DatabaseRecord,
         from: SnapshotPlace,
     ) -> Result<reform::Reform, Problem> {
-        let found = lead.state.dag.version();
-        if found < DagVersion::MAILBOXES_CHANGE {
-            return Err(status::older_nodes(found, DagVersion::MAILBOXES_CHANGE));
-        }
         let wait = self.takeover_wait(lead, &missing(reports, database));
         Ok(plan_restore(&lead.state, reports, database, wait, from))
     }

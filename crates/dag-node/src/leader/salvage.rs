@@ -11,7 +11,7 @@ use active_manager::report::Reports;
 use active_manager::restore::missing;
 use active_manager::salvage::{self, Remains};
 use dag_api::admin::v1 as api;
-use dag_types::{DagVersion, Generation, NodeId, ReplicaId};
+use dag_types::{Generation, NodeId, ReplicaId};
 use futures::future::join_all;
 
 use super::Leader;
@@ -57,9 +57,6 @@ impl Leader {
                 Examined::Unusable(why) => failures.push(format!("{}: {why}", state.name_of(node))),
                 Examined::Pending(bytes) => *pending.get_or_insert(0) += bytes,
                 Examined::Unanswered(why) => silence = Some(why),
-                Examined::Unsupported => {
-                    silence = Some(format!("node {node} runs an older release"))
-                }
             }
         }
         let unfinished = pending.map(Examined::Pending).or(silence.map(Examined::Unanswered));
@@ -98,11 +95,6 @@ impl Leader {
             let text = "plan-token: the loss has changed since the plan was created";
             return Err(StepError::failed(text));
         };
-        if state.dag.version() < DagVersion::SALVAGE {
-            let nodes = state.nodes.iter().map(|node| node.id());
-            let nodes = nodes.filter(|node| reports.reaches(*node)).collect();
-            self.raise(lead, nodes, DagVersion::SALVAGE, &at.caller).await?;
-        }
         let (generation, replica) = (Generation(report.generation), best.replica);
         let old = OldCopy { generation, replica, last: best.last, whole: None };
         let is_old = generation != database.generation();

@@ -28,7 +28,7 @@ use active_manager::takeover::is_confirmed;
 use active_manager::{old_copy, recovery};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{ActivationId, CopyStatus, DagVersion, DatabaseId, Millis, NodeId};
+use dag_types::{ActivationId, CopyStatus, DatabaseId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -170,11 +170,9 @@ impl Activate {
             ActivateStep::Confirm => format!("wait until {site} follows the new control group"),
             ActivateStep::Votes => format!("give {site} the majority of the control group"),
             ActivateStep::GoOn if !self.old_copies.is_empty() => format!(
-                "recover {} databases in {site}, {} of them from old copies, which needs DAG \
-                 version {}",
+                "recover {} databases in {site}, {} of them from old copies",
                 self.databases.len(),
-                self.old_copies.len(),
-                DagVersion::OLD_COPIES_SERVE
+                self.old_copies.len()
             ),
             ActivateStep::GoOn => {
                 format!("recover {} databases in {site}", self.databases.len())
@@ -329,11 +327,6 @@ impl Leader {
         }
         refuse(&found.checks, &site)?;
         check_accepted(&found, &site, &request.token)?;
-        if lead.state.dag.version() < DagVersion::SITES_CHANGE {
-            let answer = |node: &NodeId| reports.reaches(*node);
-            let nodes = lead.state.nodes.iter().map(|node| node.id()).filter(answer).collect();
-            self.raise(&lead, nodes, DagVersion::SITES_CHANGE, &caller).await?;
-        }
         let operation = match plan.has_link() {
             true => self.give_up(&lead, &plan, &caller).await?,
             false => {

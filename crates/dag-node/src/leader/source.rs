@@ -25,8 +25,6 @@ pub(super) enum Examined {
     Unusable(String),
     /// Its node did not say.
     Unanswered(String),
-    /// Its node runs a release that cannot verify it.
-    Unsupported,
 }
 
 impl Examined {
@@ -35,7 +33,6 @@ impl Examined {
         let again = "run the command again";
         let (passed, value, advice) = match self {
             Self::Usable(_) => (true, "it is readable".into(), ""),
-            Self::Unsupported => (true, "not verified: its node runs an older release".into(), ""),
             Self::Pending(bytes) => {
                 (false, format!("it is being read ({} MiB so far)", bytes >> 20), again)
             }
@@ -48,7 +45,7 @@ impl Examined {
     /// Lets a step go on only with a source that is usable.
     pub(super) fn require(&self, advice: &str) -> Result<(), StepError> {
         let (check, why) = match self {
-            Self::Usable(_) | Self::Unsupported => return Ok(()),
+            Self::Usable(_) => return Ok(()),
             Self::Pending(_) => (BEING_READ, "the source is being read"),
             // It may answer in a moment.
             Self::Unanswered(why) => ("survivor", why.as_str()),
@@ -63,7 +60,7 @@ impl Examined {
         match self {
             Self::Pending(bytes) => response.examined_bytes = Some(bytes),
             Self::Usable(report) => response.source = Some(report),
-            Self::Unusable(_) | Self::Unanswered(_) | Self::Unsupported => {}
+            Self::Unusable(_) | Self::Unanswered(_) => {}
         }
     }
 }
@@ -92,9 +89,6 @@ impl Leader {
             request.set_timeout(PATIENCE);
             match client.examine_source(request).await {
                 Ok(answer) => answer.into_inner(),
-                Err(status) if status.code() == tonic::Code::Unimplemented => {
-                    return Examined::Unsupported;
-                }
                 Err(status) => return Examined::Unanswered(peer_error(node, &status).message),
             }
         };

@@ -23,8 +23,7 @@ use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::{LocateMailboxRequest, locate_mailbox_request};
 use dag_api::{Problem, Reason};
 use dag_types::{
-    ActivationId, DagVersion, DatabaseId, Generation, Kinship, LineageChain, LogId, NodeId,
-    ReplicaId,
+    ActivationId, DatabaseId, Generation, Kinship, LineageChain, LogId, NodeId, ReplicaId,
 };
 use futures::future::{join, join_all};
 use replication::gate_wire;
@@ -131,10 +130,6 @@ impl Leader {
         let name = state.name_of(former.node);
         let mut first = vec![format!("reform the control group from the copy on {name}")];
         let lost = takeover::lost_nodes(state, reports, &site);
-        if !lost.is_empty() && state.dag.version() < DagVersion::LOST_NODES {
-            let version = DagVersion::LOST_NODES;
-            first.push(format!("raise the DAG version to {version}, which older releases reject"));
-        }
         first.extend(lost.iter().map(|node| {
             format!("declare {} lost until it returns or is replaced", state.name_of(*node))
         }));
@@ -186,7 +181,6 @@ impl Leader {
         let copy = Survivor {
             node,
             replica: ReplicaId::default(),
-            // An older release reports only what it has applied.
             last: answer.last.map_or(applied, LogId::from),
             committed: Some(applied),
             terms: answer.terms.into_iter().map(LogId::from).collect(),

@@ -4,7 +4,6 @@ use active_manager::control::timing::{Adoption, Timing};
 use active_manager::control::{ControlState, NodeRecord, Order};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::DagVersion;
 use tokio::time::Instant;
 
 use super::{Caller, Leader, Look};
@@ -38,7 +37,6 @@ impl Leader {
             if let Some(problem) = wanted.problems().into_iter().next() {
                 return Err(Problem::new(Reason::InvalidRequest, problem).check("timeouts"));
             }
-            self.node.check_dag_version(DagVersion::GROWTH)?;
             if !request.plan_only {
                 self.change(Order::ChangeTimeouts(wanted), &caller).await?;
                 state = self.confirm(deadline).await?.state;

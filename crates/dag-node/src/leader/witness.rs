@@ -7,7 +7,6 @@ use active_manager::report::Reports;
 use active_manager::witness::{self, layout};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::DagVersion;
 use tokio::time::Instant;
 
 use super::orders::{refuse, show_checks};
@@ -15,7 +14,6 @@ use super::{Caller, Leader, Look};
 use crate::access::caller::one_line;
 use crate::cluster::reports::STALE;
 use crate::request::named::named;
-use crate::request::status;
 
 pub(super) fn look(look: &Look<'_>) {
     for database in &look.state.databases {
@@ -44,7 +42,7 @@ impl Leader {
         deadline: Instant,
     ) -> Result<api::SetSurviveResponse, Problem> {
         let state = self.confirm(deadline).await?.state;
-        check_choice(&state, request.survive())?;
+        check_choice(request.survive())?;
         let databases = match request.database_names.as_slice() {
             [] => state.databases.iter().map(|it| it.database).collect(),
             names => names
@@ -66,13 +64,10 @@ impl Leader {
 }
 
 /// Refuses a choice that is none, or that some node could not read.
-pub(super) fn check_choice(state: &ControlState, survive: api::Survive) -> Result<(), Problem> {
+pub(super) fn check_choice(survive: api::Survive) -> Result<(), Problem> {
     if survive == api::Survive::Unspecified {
         return Err(Problem::new(Reason::InvalidRequest, "survive must be either node or site")
             .check("survive"));
-    }
-    if state.dag.version() < DagVersion::WITNESS_VOTES {
-        return Err(status::older_nodes(state.dag.version(), DagVersion::WITNESS_VOTES));
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dag_types::{DagVersion, DatabaseId};
+use dag_types::DatabaseId;
 use directory::accounts::{SetAccounts, Stamp, expired};
 use directory::{Command, Order};
 use tokio::time::Instant;
@@ -26,7 +26,7 @@ impl Node {
 
     /// The command for an order to the directory.
     pub fn directory_command(&self, order: Order) -> Command {
-        let stamp = (self.dag_version() >= DagVersion::PROPERTIES).then(|| self.account_stamp());
+        let stamp = Some(self.account_stamp());
         Command { at_ms: self.directory_stamp().0, stamp, order: Some(order) }
     }
 }
@@ -36,9 +36,7 @@ pub async fn run(node: Arc<Node>) {
     let anywhere = Anywhere::new(node.clone());
     let interval = (node.settings.erasure.deadline.0 / 4).min(EXPIRY_INTERVAL);
     while node.pause(interval).await {
-        let is_due = node.control().is_some_and(|state| {
-            state.dag.version() >= DagVersion::ACCOUNTS && !state.awaits_merge()
-        });
+        let is_due = node.control().is_some_and(|state| !state.awaits_merge());
         let group = node.group(DatabaseId::DIRECTORY).ok();
         let Some(group) = group.filter(|group| is_due && group.serving().is_ok()) else { continue };
         let view = group.view();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dag_api::admin::v1::ProposeCommandRequest;
 use dag_api::{Problem, Reason, Retry};
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use mailbox::command::{CreateMailbox, StageChunk};
 use mailbox::records::MailboxSettings;
 use mailbox::{Operation, Outcome, Response};
@@ -21,8 +21,6 @@ use crate::request::status;
 
 /// Between two questions to nodes that do not know who is active.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How long a node may take after its start until it knows the control log.
-const HEARD: Duration = Duration::from_millis(1_500);
 /// How long one node may work on a command.
 const ATTEMPT: Duration = Duration::from_secs(5);
 
@@ -84,7 +82,6 @@ impl Anywhere {
         database: DatabaseId,
         chunks: &[StageChunk],
     ) -> Result<(), Problem> {
-        self.node.check_dag_version(DagVersion::GAPS)?;
         for chunk in chunks {
             let chunk = StageChunk { replaces: true, ..chunk.clone() };
             let deadline = Instant::now() + ATTEMPT + 2 * TRANSFER_TIME;
@@ -141,21 +138,8 @@ impl Anywhere {
         };
         let settings = Some(settings).filter(|it| *it != MailboxSettings::default());
         // Clients still know the EMAILIDs and mod-sequences of the lost one.
-        let can_jump = self.node.check_dag_version(DagVersion::PROPERTIES).is_ok();
-        let jump = if can_jump { self.node.random() as u32 | 1 } else { 0 };
+        let jump = self.node.random() as u32 | 1;
         CreateMailbox { settings, jump, ..CreateMailbox::new(id, addresses) }
-    }
-
-    /// Refuses where a node could not read commands and orders that change mailboxes as a whole.
-    pub async fn check_versions(&self) -> Result<(), Problem> {
-        let end = Instant::now() + HEARD;
-        loop {
-            match self.node.check_dag_version(DagVersion::MAILBOXES_CHANGE) {
-                Err(problem) if problem.is_retryable() && Instant::now() < end => {}
-                checked => return checked,
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
     }
 
     /// Waits until this node's copy of the directory has all that was acknowledged before.
@@ -183,6 +167,7 @@ impl Anywhere {
         command: Bytes,
         deadline: Instant,
     ) -> Result<Answer, Problem> {
+        self.node.check_serving_version()?;
         loop {
             match self.attempt(database, command.clone(), deadline).await {
                 Ok(answer) => return Ok(answer),

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use dag_api::admin::v1::TryCommandsRequest;
-use dag_api::{DRY_RUN_UNSUPPORTED, Problem, Reason};
+use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, LogId, NodeId, Write};
 use replication::Overlay;
 use storage::state::StateRead;
@@ -130,14 +130,8 @@ fn overlay<'a>(below: &'a dyn StateRead, writes: &[Write]) -> Overlay<'a> {
 
 /// A dry run that got no response has no outcome to be in doubt about.
 fn unanswered(node: NodeId, status: &tonic::Status) -> Problem {
-    Problem::from_status(status).unwrap_or_else(|| match status.code() {
-        tonic::Code::Unimplemented => {
-            let text = format!("node {node} runs an earlier release, which has no dry runs");
-            Problem::new(Reason::CheckFailed, text).check(DRY_RUN_UNSUPPORTED)
-        }
-        _ => {
-            let text = format!("node {node} did not respond: {}", status.message());
-            Problem::new(Reason::NotActiveCopy, text)
-        }
+    Problem::from_status(status).unwrap_or_else(|| {
+        let text = format!("node {node} did not respond: {}", status.message());
+        Problem::new(Reason::NotActiveCopy, text)
     })
 }

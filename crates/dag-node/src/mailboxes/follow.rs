@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use directory::{Altered, Order, Retire};
 use mailbox::command::{ChangeAddresses, DeleteMailbox, ReadHistories, UndeleteMailbox, id_bytes};
 use mailbox::response::History;
@@ -22,7 +22,7 @@ pub(super) fn by() -> Instant {
 }
 
 impl Anywhere {
-    /// Gives a mailbox the addresses of its entry, and from DAG version 4 deletes or undeletes it too. A mailbox that
+    /// Gives a mailbox the addresses of its entry, and deletes or undeletes it too. A mailbox that
     /// the directory or the database does not have is left alone.
     pub(super) async fn follow(&self, id: MailboxId) -> Result<(), Problem> {
         let mut followed = None;
@@ -34,9 +34,7 @@ impl Anywhere {
             if self.node().database(database).is_none() || self.node().is_holding(database) {
                 break;
             }
-            if self.node().dag_version() >= DagVersion::PROPERTIES {
-                self.follow_deletion(id, &entry).await?;
-            }
+            self.follow_deletion(id, &entry).await?;
             let add = ChangeAddresses::new(id, entry.addresses.clone(), Vec::new());
             if let Outcome::AddressesChanged(mut has) = self.unless_moving(database, add).await? {
                 let is_listed =

@@ -1,4 +1,4 @@
-//! Finds databases whose time is in the future, and corrects them once the DAG's version allows it.
+//! Finds databases whose time is in the future, and corrects them.
 //!
 //! An older release, or a majority of wrong clocks, leaves such a time behind.
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use active_manager::health::clocks::DATABASE_AHEAD;
 use dag_types::Millis;
-use mailbox::command::{CorrectTime, TIME_IS_CORRECTED};
+use mailbox::command::CorrectTime;
 use mailbox::{Command, query};
 use replication::Group;
 use tokio::time::Instant;
@@ -32,7 +32,7 @@ pub async fn run(node: Arc<Node>) {
             let Some(group) = member.registry.get(database.id()) else { continue };
             let mut found = DatabaseTime::of(&node, &group);
             for _ in 0..ROUNDS {
-                let Some(command) = found.and_then(|time| time.correction(&node)) else { break };
+                let Some(command) = found.and_then(|time| time.correction()) else { break };
                 if group.propose(command.encode_to_bytes(), Instant::now() + STEP).await.is_err() {
                     break;
                 }
@@ -66,10 +66,9 @@ impl DatabaseTime {
         Some(Self { now, future, is_correcting: database.is_correcting_time })
     }
 
-    fn correction(self, node: &Node) -> Option<Command> {
+    fn correction(self) -> Option<Command> {
         let is_needed = self.future.is_some() || self.is_correcting;
         let correct = CorrectTime { future_ms: self.future.map_or(0, |future| future.0) };
-        (is_needed && node.mailbox_commands() >= TIME_IS_CORRECTED)
-            .then(|| Command::new("", self.now, correct.into()))
+        is_needed.then(|| Command::new("", self.now, correct.into()))
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
+use dag_types::{DatabaseId, Generation, MailboxId};
 use directory::holds::{self, ConfirmHolds, SetHolds};
 use directory::{MailboxRecord, Order, moves, stamps};
 use mailbox::command::{SettingsChange, UndeleteMailbox, UpdateMailbox, id_bytes};
@@ -41,8 +41,7 @@ pub async fn run(node: Arc<Node>) {
     // The last comparison of each database, and whether it has succeeded.
     let mut last: BTreeMap<DatabaseId, (Instant, bool)> = BTreeMap::new();
     while node.pause(LOOK).await {
-        let Some(control) = node.control().filter(|it| it.dag.version() >= DagVersion::PROPERTIES)
-        else {
+        let Some(control) = node.control() else {
             continue;
         };
         for database in
@@ -176,16 +175,13 @@ fn respects_holds(operation: &Operation) -> bool {
 }
 
 impl Anywhere {
-    /// Records in the directory that mailboxes are on hold, or no longer are. It does nothing before DAG version 4.
+    /// Records in the directory that mailboxes are on hold, or no longer are.
     pub async fn record_holds(
         &self,
         ids: &[MailboxId],
         is_held: bool,
         by: Instant,
     ) -> Result<(), Problem> {
-        if self.node().dag_version() < DagVersion::PROPERTIES {
-            return Ok(());
-        }
         let mailboxes = ids.iter().copied().map(id_bytes).collect();
         self.directory(Order::SetHolds(SetHolds { mailboxes, is_held }), by).await.map(drop)
     }
@@ -203,8 +199,7 @@ impl Node {
 
     /// Fails while a database that is active here may lack a hold.
     pub(crate) fn check_holds(&self, database: DatabaseId) -> Result<(), Problem> {
-        let may_lack = database >= DatabaseId::FIRST_MAILBOX_DATABASE
-            && self.dag_version() >= DagVersion::PROPERTIES;
+        let may_lack = database >= DatabaseId::FIRST_MAILBOX_DATABASE;
         let Some(group) = self.group(database).ok().filter(|_| may_lack) else { return Ok(()) };
         let generation = group.spec().generation;
         let is_confirmed = |directory: Group| {

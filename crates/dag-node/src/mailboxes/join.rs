@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use directory::accounts::release::Join;
 use directory::address::Address;
 use directory::report::DismissReport;
@@ -38,7 +38,6 @@ impl Node {
         request: api::JoinMailboxesRequest,
         caller: &Caller,
     ) -> Result<api::JoinMailboxesResponse, Problem> {
-        self.check_dag_version(DagVersion::PROPERTIES)?;
         let (anywhere, directory) =
             (Anywhere::new(self.clone()), self.group(DatabaseId::DIRECTORY)?);
         anywhere.level_directory(by()).await?;

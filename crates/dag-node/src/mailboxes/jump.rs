@@ -10,7 +10,7 @@ use std::time::Duration;
 use active_manager::control::{ControlState, foreign_jumps};
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
-use mailbox::command::{BRANCHES_CONVERGE, JumpDatabase, version_in};
+use mailbox::command::JumpDatabase;
 use mailbox::query;
 use replication::Group;
 use replication::peer::PeerRegistry as _;
@@ -60,10 +60,9 @@ fn passed(database: DatabaseId, group: &Group) -> Result<u32, Problem> {
 }
 
 impl Node {
-    /// How many foreign jumps a database has to pass; none while some node cannot apply the command.
+    /// How many foreign jumps a database has to pass.
     fn foreign_jumps(&self, state: &ControlState, database: DatabaseId) -> u32 {
-        let is_supported = version_in(state.dag.version()) >= BRANCHES_CONVERGE;
-        if !is_supported || database < DatabaseId::FIRST_MAILBOX_DATABASE {
+        if database < DatabaseId::FIRST_MAILBOX_DATABASE {
             return 0;
         }
         let recorded = state.foreign_jumps(database);

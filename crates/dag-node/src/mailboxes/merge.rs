@@ -27,7 +27,7 @@ use std::time::Duration;
 use active_manager::control::command::EndMerge;
 use active_manager::control::{ControlState, OperationKind};
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId};
+use dag_types::DatabaseId;
 use futures::{StreamExt as _, stream};
 use mailbox::query::MergeCount;
 use mailbox::salvage::Fidelity;
@@ -116,8 +116,7 @@ async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progre
     let Ok(mut copies) = old_copies(node, state) else { return false };
     copies.retain(|copy| !progress.done.contains(copy));
     copies.sort_by_key(|copy| copy.database != DatabaseId::DIRECTORY);
-    let reads_entries = state.dag.version() >= DagVersion::PROPERTIES
-        && copies.first().is_some_and(|copy| copy.database == DatabaseId::DIRECTORY);
+    let reads_entries = copies.first().is_some_and(|copy| copy.database == DatabaseId::DIRECTORY);
     progress.lost = (!reads_entries).then(Default::default);
     let mut rounds: VecDeque<_> = copies.iter().map(|copy| (copy, Pass::Settled)).collect();
     while let Some((copy, pass)) = rounds.pop_front() {
@@ -267,8 +266,7 @@ async fn merge_copy(
         return Ok((pass == Pass::Settled && has_unlisted).then_some(Pass::Unlisted));
     }
     // A bad body is merged as a gap, which is then filled from the old copy of another node.
-    let rows: Arc<dyn StateRead> =
-        if node.dag_version() >= DagVersion::GAPS { Arc::new(GapView(rows)) } else { rows };
+    let rows: Arc<dyn StateRead> = Arc::new(GapView(rows));
     let (view, lost) = (View(&*rows), progress.lost.clone());
     let old =
         OldCopy { view, database: copy.database, copy, fidelity, node, state, anywhere, lost };

@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use active_manager::control::DatabaseRecord;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
+use dag_types::{DatabaseId, Generation, MailboxId};
 use directory::merge::OldEntry;
 use directory::{MailboxRecord, moves, stamps};
 use mailbox::backup::state_of;
@@ -168,10 +168,8 @@ async fn compare(
     // What the database has is read first: what comes to it later the directory knows before.
     anywhere.level_directory(Instant::now() + STEP).await?;
     let directory = node.group(DatabaseId::DIRECTORY)?.view();
-    let may_lack = node.control().is_some_and(|state| {
-        state.directory_generation() > Generation::FIRST
-            && state.dag.version() >= DagVersion::SITES_CHANGE
-    });
+    let may_lack =
+        node.control().is_some_and(|state| state.directory_generation() > Generation::FIRST);
     let owner = node.clone();
     let found = node.blocking(move || {
         let view = View(&*view);

@@ -4,10 +4,10 @@
 //! [parked](directory::address::parked) if none is.
 
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use directory::merge::{MergeMailboxes, MergedMailboxes, OldEntry, Step};
 use directory::response::NoDatabase;
-use directory::{Altered, ChangeAddresses, Confirm, Order, Outcome, Rejection, Reserve, address};
+use directory::{Altered, ChangeAddresses, Order, Outcome, Rejection};
 use mailbox::command::id_bytes;
 use mailbox::limits::MAILBOX_KEPT_MS;
 use tokio::time::Instant;
@@ -41,14 +41,8 @@ impl Anywhere {
         by: Instant,
     ) -> Result<Option<Altered>, Problem> {
         let databases = databases.iter().map(|database| database.0).collect();
-        if self.node().dag_version() < DagVersion::PROPERTIES {
-            self.reserve_and_confirm(lost, databases, by).await?;
-        } else if !self
-            .merge_entries(Step::Claim, vec![lost.clone()], databases, by)
-            .await?
-            .unlisted
-            .is_empty()
-        {
+        let merged = self.merge_entries(Step::Claim, vec![lost.clone()], databases, by).await?;
+        if !merged.unlisted.is_empty() {
             return Err(status::directory(&Rejection::NoDatabase(NoDatabase {})));
         }
         self.locate(lost.id(), by).await
@@ -69,47 +63,5 @@ impl Anywhere {
             Outcome::MergedMailboxes(merged) => Ok(merged),
             _ => Err(Problem::new(Reason::Internal, "the merge of mailboxes has no result")),
         }
-    }
-
-    /// The same with the orders that DAG versions before 4 have.
-    async fn reserve_and_confirm(
-        &self,
-        lost: &OldEntry,
-        candidates: Vec<u64>,
-        by: Instant,
-    ) -> Result<(), Problem> {
-        let (id, parked) = (lost.id(), address::parked(lost.id()).as_str().to_owned());
-        for (attempt, address) in lost.addresses.iter().chain([&parked]).enumerate() {
-            let request_id =
-                if attempt == 0 { format!("lost-{id}") } else { format!("lost-{id}-{attempt}") };
-            let reserve = Reserve {
-                request_id: request_id.clone(),
-                address: address.clone(),
-                mailbox: id_bytes(id),
-                database: 0,
-                candidates: candidates.clone(),
-            };
-            match self.ask_directory(Order::Reserve(reserve), by).await? {
-                // An abandoned reservation of the address comes with the ID of another mailbox.
-                Ok(Outcome::Reserved(reserved)) if reserved.mailbox == id.0[..] => {
-                    let confirm = Confirm { request_id, mailbox: reserved.mailbox };
-                    self.directory(Order::Confirm(confirm), by).await?;
-                }
-                Err(Rejection::AddressTaken(own) | Rejection::Deleted(own))
-                    if own.mailbox == id.0[..] => {}
-                // It was entered before, and has been purged since.
-                Err(Rejection::NoMailbox(_)) => return Ok(()),
-                Err(passing @ (Rejection::BeingMade(_) | Rejection::NoDatabase(_))) => {
-                    return Err(status::directory(&passing));
-                }
-                _ => continue,
-            }
-            for other in lost.addresses.chunks(1).skip(attempt + 1) {
-                // One that another mailbox has by now stays with that.
-                self.ask_directory(add_addresses(id, other), by).await.map(drop)?;
-            }
-            break;
-        }
-        Ok(())
     }
 }

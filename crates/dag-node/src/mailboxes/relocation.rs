@@ -26,11 +26,11 @@ use std::time::Duration;
 use active_manager::damage::BodyVerdict;
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
+use dag_types::{DatabaseId, Generation, MailboxId};
 use directory::{Claim, EndMove, MoveRecord, Order, Relocate, moves};
 use mailbox::command::{
-    AdoptMailbox, AdoptRows, BODIES_ARE_REPLACED, ChangeAddresses, CreateMailbox, PROPERTIES_MERGE,
-    PurgeMailbox, SealMailbox, StageChunk, id_bytes,
+    AdoptMailbox, AdoptRows, ChangeAddresses, CreateMailbox, PurgeMailbox, SealMailbox, StageChunk,
+    id_bytes,
 };
 use mailbox::limits::SWEEP_ROWS;
 use mailbox::query::{self, ChangedRows, Shipment};
@@ -166,9 +166,8 @@ impl<'a> Relocation<'a> {
             return self.leave(moving.attempt).await;
         }
         // A directory that has continued from an older state may have forgotten an earlier move.
-        let generation = Some(Generation::of_move(moving.attempt)).filter(|it| {
-            *it > Generation::FIRST && self.node.mailbox_commands() >= PROPERTIES_MERGE
-        });
+        let generation =
+            Some(Generation::of_move(moving.attempt)).filter(|it| *it > Generation::FIRST);
         if matches!(self.source, Source::Copy(_)) {
             // Nobody was sent to the other database, and with the claim nobody will be.
             let open = SealMailbox::new(self.mailbox, 0);
@@ -195,8 +194,7 @@ impl<'a> Relocation<'a> {
             Source::Copy(group) => self.copy(group, moving.attempt).await?,
             Source::Snapshot(rows) => self.restore(rows).await?,
         }
-        let keeps_homes = self.node.dag_version() >= DagVersion::FORMER_HOMES;
-        let at_ms = if keeps_homes { self.node.wall().0 } else { 0 };
+        let at_ms = self.node.wall().0;
         let relocate = Relocate { mailbox: id_bytes(self.mailbox), move_id: self.id, at_ms };
         self.anywhere.directory(Order::Relocate(relocate), by()).await?;
         tracing::info!(db = %self.from, "a mailbox moved to another database");
@@ -349,11 +347,11 @@ impl<'a> Relocation<'a> {
         let record = record.map_err(|fault| status::fault(&fault, self.from))?;
         // A mailbox that was once restored from a snapshot needs the mark on every later move too.
         let record = match record {
-            Some(record) if self.node.dag_version() >= DagVersion::BACKUP => {
+            Some(record) => {
                 let guarded = mailbox::backup::guarded(self.mailbox, &record);
                 Some(guarded.map_err(|it| Problem::new(Reason::RecordCorrupt, it.to_string()))?)
             }
-            record => record,
+            None => None,
         };
         let record = match record {
             Some(record) if jump != 0 => Some(self.node.with_recorded_hold(self.mailbox, record)?),
@@ -445,8 +443,7 @@ impl<'a> Relocation<'a> {
                 self.on_disk(move || Ok((rest.next(&View(&view))?, rest))).await?;
             let chunks = part.as_mut().map_or(&mut [][..], |part| &mut part.bodies);
             // The other database may have the same body, and have lost it.
-            let replaces = self.node.mailbox_commands() >= BODIES_ARE_REPLACED;
-            chunks.iter_mut().for_each(|chunk| chunk.replaces = replaces);
+            chunks.iter_mut().for_each(|chunk| chunk.replaces = true);
             let gaps = chunks.iter().filter(|it| it.is_gap()).filter_map(StageChunk::key);
             if self.may_send(gaps.collect()).await? {
                 return Ok((part, rest));
@@ -472,7 +469,6 @@ impl<'a> Relocation<'a> {
                 return Ok(false);
             }
         }
-        self.node.check_dag_version(DagVersion::GAPS)?;
         tracing::warn!(db = %self.from, count, "a mailbox moves without lost message bodies");
         Ok(true)
     }

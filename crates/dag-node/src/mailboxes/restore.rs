@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use directory::accounts::release::{ReleaseRecord, RestoreReleases, SavedRelease};
 use directory::{MailboxRecord, Order, Place, PlacedMailbox, placing, query};
 use mailbox::{Operation, Outcome};
@@ -83,7 +83,7 @@ impl Entry {
 impl Restore {
     /// Fails unless every node can read the commands of a restore.
     pub fn new(node: Arc<Node>, deadline: Instant) -> Result<Self, Problem> {
-        node.check_dag_version(DagVersion::BACKUP)?;
+        node.check_serving_version()?;
         Ok(Self { anywhere: Anywhere::new(node.clone()), node, deadline })
     }
 
@@ -115,7 +115,6 @@ impl Restore {
         &self,
         request: api::RestoreFormerOwnersRequest,
     ) -> Result<api::RestoreFormerOwnersResponse, Problem> {
-        self.node.check_dag_version(DagVersion::PROPERTIES)?;
         let is_valid = |it: &api::FormerOwner| {
             it.address_id.len() == 16 && [0, 16].contains(&it.mailbox_id.len())
         };

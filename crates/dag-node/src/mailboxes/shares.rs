@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dag_api::Problem;
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use directory::Order;
 use directory::shares::{self, Entry, IndexShares};
 use mailbox::keys::table;
@@ -35,7 +35,7 @@ pub(super) async fn compare(
     node: &Arc<Node>,
     doubtful: &BTreeSet<Entry>,
 ) -> Result<BTreeSet<Entry>, Problem> {
-    let control = node.control().filter(|it| it.dag.version() >= DagVersion::PROPERTIES);
+    let control = node.control();
     let databases = control.iter().flat_map(|it| &it.databases);
     let groups = databases.filter(|it| it.is_mailbox_database()).flat_map(|it| node.group(it.id()));
     let active = groups.filter(|it| it.serving().is_ok());
@@ -73,7 +73,7 @@ pub(super) async fn index(anywhere: &Anywhere, view: Arc<dyn StateRead>, id: Mai
     let entries = own.flat_map(|(_, rights)| &rights.entries);
     let entries: BTreeSet<Entry> =
         entries.filter_map(|it| shares::entry(&it.identifier, id)).take(CHANGED).collect();
-    if !entries.is_empty() && anywhere.node().check_dag_version(DagVersion::PROPERTIES).is_ok() {
+    if !entries.is_empty() {
         let add = entries.iter().map(|entry| Bytes::copy_from_slice(entry)).collect();
         let order = Order::IndexShares(IndexShares { add, remove: Vec::new() });
         // If this fails, the next comparison adds them.

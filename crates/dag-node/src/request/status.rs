@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use active_manager::control;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId, Millis, NodeId};
+use dag_types::{DatabaseId, MailboxId, Millis, NodeId};
 use replication::{NotActive, ProposeError, ReadError};
 use storage::state::StateError;
 
@@ -290,17 +290,6 @@ pub fn unprovisioned() -> Problem {
 pub fn starting() -> Problem {
     let text = "this node is starting and does not know the state of the DAG yet; try again";
     Problem::new(Reason::Starting, text).retry_after(SOON)
-}
-
-/// A change that a node of an older version could not read.
-pub fn older_nodes(found: DagVersion, needed: DagVersion) -> Problem {
-    let text = format!(
-        "dag-version: the DAG has version {found}, needed: {needed}; this feature was added in a \
-         newer release; until the DAG version is raised, the older release can still be \
-         reinstalled"
-    );
-    let problem = Problem::new(Reason::CheckFailed, text).check("dag-version");
-    problem.limit(found.0.into(), needed.0.into()).next("dagctl dag version --raise")
 }
 
 /// The node is being stopped.

@@ -15,7 +15,7 @@ use storage::log::CopyLog;
 use super::Store;
 
 const FILE: &str = "acknowledged";
-/// Stands for the whole group in an [`api::AcknowledgedEntry`]. No copy has this id, so older releases ignore it.
+/// Stands for the whole group in an [`api::AcknowledgedEntry`]. No copy has this ID.
 pub const WHOLE_GROUP: u64 = 0;
 
 /// Up to where copies of other nodes acknowledged what is committed, by what their leaders here saw.

@@ -248,7 +248,6 @@ impl SnapshotServer {
                 .database(lost));
         }
         let anywhere = Anywhere::new(self.node.clone());
-        anywhere.check_versions().await?;
         let leader = Leader::of(&self.node);
         match request.only_look {
             true => leader.check_fence(lost).await?,

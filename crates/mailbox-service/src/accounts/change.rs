@@ -9,7 +9,7 @@ use dag_node::access::Caller;
 use dag_node::host::Host;
 use dag_node::request::{deadline, status};
 use dag_node::store::machine::View;
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use directory::accounts::{
     self, ACCOUNTS, AccountChange, AccountRecord, DomainChange, Effect, Expectation, FORWARDS,
     ForwardRecord, ItemResult, Refusal, SetAccounts, SetDomains, SetForwards, Stamp, baseline,
@@ -39,12 +39,9 @@ impl MailboxServer {
         caller: &Caller,
         end: Instant,
     ) -> Result<api::SetAccountsResponse, Problem> {
-        self.check_batch(request.changes.len())?;
+        input::check_count(request.changes.len())?;
         let parse = |change: &api::AccountChange| -> Result<_, Problem> {
             probe::check_not_reserved(&change.user)?;
-            if change.groups.is_some() {
-                self.node.check_dag_version(DagVersion::PROPERTIES)?;
-            }
             Ok((User::parse(&change.user)?, input::account(change)?))
         };
         let items = request.changes.iter().map(parse).collect();
@@ -84,7 +81,7 @@ impl MailboxServer {
         caller: &Caller,
         end: Instant,
     ) -> Result<api::ChangePasswordResponse, Problem> {
-        self.check_batch(1)?;
+        input::check_count(1)?;
         if request.old_password_hash.is_empty() || request.new_password_hash.is_empty() {
             return Err(input::invalid("hash", "both the old and the new hash are needed"));
         }
@@ -114,14 +111,12 @@ impl MailboxServer {
         caller: &Caller,
         end: Instant,
     ) -> Result<api::SetDomainsResponse, Problem> {
-        self.check_batch(request.changes.len())?;
-        let marks_domains = self.node.dag_version() >= DagVersion::PROPERTIES;
+        input::check_count(request.changes.len())?;
         let parse = |change: &api::DomainChange| -> Result<_, Problem> {
-            let is_synced = marks_domains && change.synced;
             Ok(DomainChange {
                 name: input::domain(&change.name)?,
                 remove: change.remove,
-                is_synced,
+                is_synced: change.synced,
             })
         };
         let items: Vec<_> = request.changes.iter().map(parse).collect();
@@ -148,19 +143,13 @@ impl MailboxServer {
         caller: &Caller,
         end: Instant,
     ) -> Result<api::SetForwardsResponse, Problem> {
-        self.check_batch(request.changes.len())?;
+        input::check_count(request.changes.len())?;
         let api::SetForwardsRequest { changes, add_domains, dry_run } = request;
         let stamp = self.node.account_stamp();
         let order = move |changes| Order::SetForwards(SetForwards { stamp, changes, add_domains });
         let now_ms = self.node.directory_stamp().0;
-        let version = self.node.dag_version();
         let evaluate = move |view: &View<'_>| {
-            Batch::evaluate(
-                view,
-                now_ms,
-                changes.iter().map(|it| input::forward(it, version)).collect(),
-                order,
-            )
+            Batch::evaluate(view, now_ms, changes.iter().map(input::forward).collect(), order)
         };
         let Seen { value: mut batch, mut token, .. } = self.read_directory(end, evaluate).await?;
         if !dry_run {
@@ -170,11 +159,6 @@ impl MailboxServer {
         let results = batch.api_results("forward");
         let added_domains = batch.added_domains.into_iter().collect();
         Ok(api::SetForwardsResponse { results, added_domains, token })
-    }
-
-    fn check_batch(&self, items: usize) -> Result<(), Problem> {
-        self.node.check_dag_version(DagVersion::ACCOUNTS)?;
-        input::check_count(items)
     }
 
     /// Proposes the items that change something, with a row in the audit log.
@@ -221,7 +205,7 @@ impl MailboxServer {
             candidates,
             preferred,
             unmerged_before,
-            marks_domains: self.node.dag_version() >= DagVersion::PROPERTIES,
+            marks_domains: true,
         };
         move |changes| Order::SetAccounts(SetAccounts { changes, ..empty.clone() })
     }

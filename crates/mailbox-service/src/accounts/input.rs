@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::store::machine::View;
-use dag_types::{DagVersion, MailboxId, parking};
+use dag_types::{MailboxId, parking};
 use directory::accounts::{
     APP_PASSWORDS_MAX, AccountChange, Expectation, ForwardChange, NewAppPassword, Target, TextList,
 };
@@ -92,10 +92,7 @@ pub(super) fn source(text: &str) -> Result<String, Problem> {
     Ok(folded)
 }
 
-pub(super) fn forward(
-    change: &api::ForwardChange,
-    version: DagVersion,
-) -> Result<ForwardChange, Problem> {
+pub(super) fn forward(change: &api::ForwardChange) -> Result<ForwardChange, Problem> {
     if change.targets.len() > TARGETS_MAX {
         return Err(invalid("targets", format!("a forward may have {TARGETS_MAX} targets")));
     }
@@ -104,8 +101,7 @@ pub(super) fn forward(
     for text in &change.targets {
         let is_alias_domain = text.trim().starts_with('@')
             && change.source.trim().starts_with('@')
-            && change.targets.len() == 1
-            && version >= DagVersion::GROWTH;
+            && change.targets.len() == 1;
         let target = match is_alias_domain {
             true => source(text).map(|folded| Target { address: folded.clone(), folded })?,
             false => address(text)?,

@@ -9,7 +9,7 @@ use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason, Token};
 use dag_node::request::admission::Kind;
 use dag_node::store::machine::View;
-use dag_types::{DagVersion, MailboxId, Millis, parking};
+use dag_types::{MailboxId, Millis, parking};
 use directory::accounts::routing::{self, ADDRESSES_MAX, Resolution, Spelling};
 use directory::accounts::{
     self, ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord,
@@ -143,7 +143,6 @@ impl MailboxServer {
             let logins = logins.map_err(|fault| directory_fault(&fault))?;
             return Ok(api::GetLoginsResponse { logins, token });
         }
-        self.node.check_dag_version(DagVersion::ACCOUNTS)?;
         // Asked before the read, because a restore that has finished since may have brought the account.
         let absent = restoring::check_not_restoring(&self.node)
             .map_or(api::LoginState::Unknown, |()| api::LoginState::NotFound);

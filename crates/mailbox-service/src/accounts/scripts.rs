@@ -5,7 +5,7 @@ use dag_api::mailbox::v1 as api;
 use dag_node::access::Caller;
 use dag_node::request::status;
 use dag_node::store::machine::View;
-use dag_types::{DagVersion, MailboxId};
+use dag_types::MailboxId;
 use directory::Order;
 use directory::accounts::scripts::{self, ScriptRecord, SetScript};
 use tokio::time::Instant;
@@ -42,7 +42,6 @@ impl MailboxServer {
         end: Instant,
     ) -> Result<api::SetOperatorScriptResponse, Problem> {
         let api::SetOperatorScriptRequest { name, text, only_new, dry_run } = request;
-        self.node.check_dag_version(DagVersion::PROPERTIES)?;
         mailbox::check_script_name(&name).map_err(|it| status::mailbox(&it, DIRECTORY))?;
         if let Some(text) = &text {
             self.check_script(MailboxId::NIL, text, end).await?;

@@ -1,7 +1,6 @@
 //! Junk and Trash by age, and what a quota warning needs.
 
 use dag_types::Millis;
-use mailbox::Command;
 use mailbox::command::{CreateFolder, Deliver, Expunge, MoveMessages, SettingsChange};
 use mailbox::query::{self, AgeLimits};
 use mailbox::response::DeliverCode;
@@ -85,5 +84,4 @@ fn a_delivery_reports_the_use_of_the_quota_and_a_warning_may_exceed_it() {
     assert_eq!(result(&deliver("3", &[ANNA], "0")).0, DeliverCode::OverQuota);
     assert_eq!(result(&warning), (DeliverCode::Stored, 150));
     assert_eq!(result(&warning), (DeliverCode::Duplicate, 150));
-    assert_eq!(Command::new("", Millis(1), warning.into()).version, 11);
 }

@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 use dag_types::Millis;
-use mailbox::command::{
-    Append, BODIES_ARE_COMPRESSED, CompressBodies, Content, Parsed, StageChunk, bodies,
-};
+use mailbox::command::{Append, CompressBodies, Content, Parsed, StageChunk, bodies};
 use mailbox::keys::table;
 use mailbox::response::{Outcome, Reason};
 use mailbox::{Command, Operation, limits, query};
@@ -127,7 +125,6 @@ fn commands_with_compressed_bodies_need_the_version_and_name_the_rows_that_they_
     ];
     for operation in operations {
         let command = Command::new("r", Millis(1), operation);
-        assert_eq!(command.version, BODIES_ARE_COMPRESSED);
         assert_eq!(bodies(&command.encode_to_bytes()), rows);
     }
 }

@@ -166,7 +166,7 @@ fn junk_teaches_only_if_asked_and_not_on_the_way_to_trash() {
         let transfer = mailbox::command::Transfer { folder, ..transfer(&[(uid, uid)], to) };
         let (request, now) = (world.index.to_string(), dag_types::Millis(world.now_ms));
         let command = Command::new(request, now, MoveMessages { transfer }.into());
-        world.apply(&Command { teaches, ..command }.by_rules_of(|| COMMAND_VERSION));
+        world.apply(&Command { teaches, ..command });
         Vec::from_iter(outbox(&world).iter().map(|it| it.record.kind()))
     };
     assert_eq!(moved(INBOX, 1, 2, false), []);

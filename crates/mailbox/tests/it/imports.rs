@@ -22,7 +22,7 @@ const OWN: u32 = 200_000;
 fn run_at(world: &mut World, version: u32, operation: impl Into<Operation>) -> Outcome {
     world.fresh_id += 1;
     let command = Command::new(format!("i{}", world.fresh_id), Millis(NOW_MS), operation.into());
-    world.apply(&command.by_rules_of(|| version)).0.outcome.expect("an outcome")
+    world.apply(&command.by_rules_of(version)).0.outcome.expect("an outcome")
 }
 
 fn run(world: &mut World, operation: impl Into<Operation>) -> Outcome {

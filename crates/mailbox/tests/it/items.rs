@@ -152,7 +152,7 @@ fn a_full_mailbox_takes_copies_into_its_trash_where_all_copies_know_the_rule() {
         world.fresh_id += 1;
         let copy = mailbox::command::CopyMessages::from(transfer(&[(1, 9)], to_folder));
         let (request, now) = (format!("copy-{}", world.fresh_id), dag_types::Millis(world.now_ms));
-        let command = mailbox::Command::new(request, now, copy.into()).by_rules_of(|| known);
+        let command = mailbox::Command::new(request, now, copy.into()).by_rules_of(known);
         match world.apply(&command).0.outcome.expect("an outcome") {
             Outcome::Rejected(refused) => Err(refused.reason()),
             _ => Ok(()),

@@ -11,7 +11,7 @@ use crate::world::*;
 /// By the rules of a DAG whose nodes know this version.
 fn run(world: &mut World, known: u32, operation: impl Into<Operation>) -> Outcome {
     let command = Command::new(format!("k{}", world.index), Millis(world.now_ms), operation.into());
-    world.apply(&command.by_rules_of(|| known)).0.outcome.expect("an outcome")
+    world.apply(&command.by_rules_of(known)).0.outcome.expect("an outcome")
 }
 
 fn change(uid: u32, action: FlagAction, keywords: &[impl ToString]) -> StoreFlags {

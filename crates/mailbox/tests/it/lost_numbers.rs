@@ -158,7 +158,7 @@ fn a_jump_counts_as_a_change_of_every_message() {
         let add = store(ANNA, &[(1, 2)], FlagAction::Add, 1);
         let store = StoreFlags { unchanged_since: Some(changed_since), ..add };
         let command = Command::new(changed_since.to_string(), Millis(1_000), store.into());
-        let (response, _) = world.apply(&command.by_rules_of(|| mailbox::COMMAND_VERSION));
+        let (response, _) = world.apply(&command);
         let Some(Outcome::FlagsStored(stored)) = response.outcome else { panic!("{response:?}") };
         assert_eq!(stored.modified.is_empty(), changed == 0);
     }
@@ -236,8 +236,7 @@ fn a_folder_without_room_for_the_jump_gets_a_new_uid_validity() {
     for known in [11, 12] {
         let mut chosen = before.clone();
         let jump = JumpDatabase { foreign_jumps: 1, random: 0 };
-        chosen
-            .apply(&Command::new("jump", Millis(chosen.now_ms), jump.into()).by_rules_of(|| known));
+        chosen.apply(&Command::new("jump", Millis(chosen.now_ms), jump.into()).by_rules_of(known));
         assert_eq!(is_renewed(&chosen), known == 12, "released commands keep their rows");
     }
 }

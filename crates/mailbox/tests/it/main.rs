@@ -31,6 +31,7 @@ mod queries;
 mod relocation;
 mod removal;
 mod repeats;
+mod retention;
 mod rights;
 mod salvage;
 mod script;

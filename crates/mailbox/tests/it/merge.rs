@@ -31,7 +31,7 @@ pub fn parted() -> (World, World) {
 pub fn act(world: &mut World, operation: impl Into<Operation>) {
     world.now_ms += 1;
     let command = Command::new(world.index.to_string(), Millis(world.now_ms), operation.into());
-    world.apply(&command.by_rules_of(|| COMMAND_VERSION));
+    world.apply(&command);
 }
 
 fn archive(uid: u32) -> MoveMessages {
@@ -73,8 +73,7 @@ pub fn merge_into(
     while let Some(operation) = mailbox.next(&old.view).unwrap() {
         let command =
             Command::new(format!("merge-{}", serving.index), Millis(serving.now_ms), operation);
-        let command = command.by_rules_of(|| version);
-        assert!(command.version <= version);
+        let command = command.by_rules_of(version);
         mailbox.answered(&old.view, &serving.apply(&command).0.outcome.unwrap()).unwrap();
     }
     invariant_digest_equals_recomputation(serving);

@@ -145,7 +145,7 @@ fn a_change_in_a_later_era_wins_whatever_the_clocks_say() {
     dallas.now_ms += 1_000_000;
     act(&mut dallas, quota(100));
     let command = Command::new("era", Millis(serving.now_ms), quota(200).into());
-    serving.apply(&command.by_rules_of(|| COMMAND_VERSION).in_era(|| 1));
+    serving.apply(&command.in_era(|| 1));
     merge(&dallas, &mut serving);
     assert_eq!(serving.mailbox(ANNA).settings.quota_bytes, 200);
 }
@@ -368,7 +368,7 @@ fn a_deleted_mailbox_takes_its_mail_and_on_hold_it_is_never_removed() {
     serving.now_ms += 100 * limits::MAILBOX_KEPT_MS;
     serving.sweep_all();
     let purge = PurgeMailbox { mailbox_id: id_bytes(id(ANNA)), ..PurgeMailbox::default() };
-    let purge = Command::new("", Millis(0), purge.into()).by_rules_of(|| COMMAND_VERSION);
+    let purge = Command::new("", Millis(0), purge.into());
     let outcome = serving.apply(&purge).0.outcome;
     assert!(matches!(outcome, Some(Outcome::Rejected(it)) if it.reason() == Reason::HoldActive));
     act(&mut serving, UndeleteMailbox::new(id(ANNA)));

@@ -16,7 +16,7 @@ use crate::world::*;
 fn act(world: &mut World, operation: impl Into<Operation>) {
     world.now_ms += 1;
     let command = Command::new(world.index.to_string(), Millis(world.now_ms), operation.into());
-    world.apply(&command.by_rules_of(|| mailbox::COMMAND_VERSION));
+    world.apply(&command);
 }
 
 fn history(world: &World) -> History {

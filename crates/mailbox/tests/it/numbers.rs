@@ -14,7 +14,7 @@ fn run(world: &mut World, operation: impl Into<Operation>) -> Result<Outcome, Re
     world.fresh_id += 1;
     let (request, now) = (format!("numbers-{}", world.fresh_id), u64::from(NOW) * 1_000);
     let command = Command::new(request, dag_types::Millis(now), operation.into());
-    match world.apply(&command.by_rules_of(|| NUMBERS_TAKEN_OVER)).0.outcome.expect("an outcome") {
+    match world.apply(&command.by_rules_of(NUMBERS_TAKEN_OVER)).0.outcome.expect("an outcome") {
         Outcome::Rejected(refused) => Err(refused.reason()),
         done => Ok(done),
     }

@@ -1,12 +1,12 @@
 //! The probe mailbox: bounded, unlisted, untraced, and absent before its version.
 
 use dag_types::{DatabaseId, MailboxId, Millis, probe};
+use mailbox::command::FlagAction::Add;
 use mailbox::command::{
     Append, ChangeAddresses, CloseDatabase, CopyMessages, CreateFolder, CreateMailbox,
     DeleteMailbox, Deliver, Expunge, Operation, PROBES, Recipient, SettingsChange, StoreFlags,
     Transfer, UpdateMailbox, id_bytes,
 };
-use mailbox::command::{FlagAction::Add, version_in};
 use mailbox::keys::table;
 use mailbox::query::{self, MessageFilter, TraceFilter};
 use mailbox::response::{DeliverCode, Outcome, Reason};
@@ -26,8 +26,7 @@ fn propose(world: &mut World, version: u32, operation: impl Into<Operation>) -> 
     world.fresh_id += 1;
     let id = format!("probe-{}", world.fresh_id);
     let command = Command::new(id, Millis(world.now_ms), operation.into());
-    let command = command.by_rules_of(|| version).traced();
-    assert!(command.version <= version);
+    let command = command.by_rules_of(version).traced();
     let outcome = world.apply(&command).0.outcome.expect("an outcome");
     invariant_digest_equals_recomputation(world);
     outcome
@@ -158,7 +157,7 @@ fn nothing_else_changes_it() {
 #[test]
 fn a_released_version_has_no_probe_mailbox() {
     let mut world = World::default();
-    let released = version_in(dag_types::DagVersion(2));
+    let released = 10;
     assert_eq!(send(&mut world, released, delivery("d", &[], "probe")), DeliverCode::NoMailbox);
     assert_eq!(world.rows(table::MAILBOX), 0);
 }

@@ -17,7 +17,6 @@ fn delete(world: &mut World, name: &str) -> Outcome {
     let request_id = format!("fresh-{}", world.fresh_id);
     let now = dag_types::Millis(world.now_ms);
     let command = Command::new(request_id, now, DeleteMailbox::new(id(name)).into());
-    let command = command.by_rules_of(|| mailbox::COMMAND_VERSION);
     world.apply(&command).0.outcome.expect("an outcome")
 }
 

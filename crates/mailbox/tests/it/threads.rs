@@ -123,7 +123,7 @@ fn the_first_delivery_of_a_thread_has_no_row_of_its_own_once_all_copies_know_tha
         for name in ["question", "answer"] {
             let mut delivery = deliver(name, &[ANNA], name);
             delivery.content.parsed.thread_keys = vec![1; 16].into();
-            world.apply(&Command::new("", Millis(1), delivery.into()).by_rules_of(|| known));
+            world.apply(&Command::new("", Millis(1), delivery.into()).by_rules_of(known));
         }
         assert_eq!(world.rows(table::THREAD), rows);
         assert_eq!(found(&world, &Search { thread_id: Some(1), ..Search::default() }), [1, 2]);

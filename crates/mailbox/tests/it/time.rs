@@ -97,7 +97,7 @@ fn a_correction_continues_page_by_page() {
 fn a_delayed_correction_changes_nothing_and_a_deleted_mailbox_keeps_its_date() {
     let mut world = with_retention();
     let delete = Command::new("delete", Millis(FUTURE), DeleteMailbox::new(id(BEN)).into());
-    world.apply(&delete.by_rules_of(|| mailbox::COMMAND_VERSION));
+    world.apply(&delete);
     world.run(CorrectTime { future_ms: FUTURE - 1 });
     assert_eq!(database(&world).stamp, Millis(FUTURE));
     correct(&mut world);

@@ -109,7 +109,7 @@ fn a_command_that_is_not_traced_is_what_it_always_was() {
     world.run(deliver("d1", &[ANNA], "one"));
     assert!(find(&world, &TraceFilter::default()).is_empty());
     let command = |operation: Operation| Command::new("r", Millis(1), operation).traced();
-    assert_eq!(command(deliver("d", &[ANNA], "x").into()).version, 3);
+    assert!(command(deliver("d", &[ANNA], "x").into()).traced);
     let folder = command(create_folder(ANNA, 0, "x").into());
-    assert!(!folder.traced && folder.version < 3);
+    assert!(!folder.traced);
 }

@@ -168,7 +168,7 @@ fn a_new_folder_has_the_second_of_its_creation_or_more() {
     const NOW: u32 = 1_790_000_000;
     let by_time = |world: &mut World, request: &str, operation: mailbox::Operation| {
         let now = dag_types::Millis(u64::from(NOW) * 1_000 + 999);
-        let command = mailbox::Command::new(request, now, operation).by_rules_of(|| 5);
+        let command = mailbox::Command::new(request, now, operation).by_rules_of(5);
         world.apply(&command).0.outcome.expect("an outcome")
     };
     let mut world = World::default();
@@ -178,14 +178,4 @@ fn a_new_folder_has_the_second_of_its_creation_or_more() {
     assert_eq!(world.folder(ANNA, 2).uid_validity, NOW + 1);
     world.run(create_folder(ANNA, 0, "By an older program"));
     assert_eq!(world.folder(ANNA, 3).uid_validity, NOW + 2);
-}
-
-/// What an older program wrote is carried out by its rules, for ever.
-#[test]
-fn a_copy_that_does_not_know_the_rule_is_not_sent_it() {
-    let create = || mailbox::Operation::from(CreateMailbox::new(id(ANNA), vec![]));
-    let version = |known| {
-        mailbox::Command::new("r", dag_types::Millis(1), create()).by_rules_of(|| known).version
-    };
-    assert_eq!((version(4), version(5), version(6)), (0, 5, 5));
 }

@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
 use dag_format::body::BodyPointer;
-use dag_types::{DagVersion, Write, gap};
+use dag_types::{Write, gap};
 
 use self::damage::DamageLog;
 pub use self::damage::{Damage, DamageKind};
@@ -281,11 +281,9 @@ impl BodyState {
     fn flush_locked(&self, flushing: &mut Flushing) -> Result<(), StateError> {
         let rules = self.volume.options().bodies;
         let unfiled = self.ledger()?.begin_flush(rules.batch_bytes_min.min(FILED_BYTES_MIN));
-        if self.volume.dag_version() >= DagVersion::BODY_FILES {
-            let has_room = |file: &BodyFile| file.open_bytes() < Some(rules.file_bytes);
-            let file = flushing.growing.take().filter(has_room);
-            flushing.growing = self.move_bodies(&unfiled, file)?;
-        }
+        let has_room = |file: &BodyFile| file.open_bytes() < Some(rules.file_bytes);
+        let file = flushing.growing.take().filter(has_room);
+        flushing.growing = self.move_bodies(&unfiled, file)?;
         let before = self.pointed_bytes.load(Ordering::Acquire);
         self.rows.flush()?;
         self.pointed_bytes.fetch_sub(before, Ordering::AcqRel);

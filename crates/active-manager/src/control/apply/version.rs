@@ -12,16 +12,22 @@ use crate::control::response::{NoDag, Rejection};
 pub(super) fn raise<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
+    at_ms: u64,
     order: &RaiseVersion,
 ) -> Result<Verdict, Fault<V::Error>> {
     if let Some(check) = wrong_term("the DAG's version", at, order.term) {
         return Ok(Verdict::failed(check));
     }
-    let Some(dag) = read::<V, DagRecord>(change.before(), DAG, "the DAG's record")? else {
+    let Some(mut dag) = read::<V, DagRecord>(change.before(), DAG, "the DAG's record")? else {
         return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
     };
     if dag.version() >= DagVersion::of(order.version) {
         return Ok(Verdict::was_so());
+    }
+    if dag.version() < DagVersion::RETENTION_FOR_ALL
+        && DagVersion::of(order.version) >= DagVersion::RETENTION_FOR_ALL
+    {
+        dag.retention_due_before_ms = at_ms;
     }
     change.put(DAG, &DagRecord { version: order.version, ..dag });
     Ok(Verdict::changed())

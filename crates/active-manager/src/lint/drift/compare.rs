@@ -80,7 +80,7 @@ fn machines<'a>(state: &'a ControlState, ledger: &'a Ledger, now_ms: u64) -> Vec
 
 fn without_inventory(node: &NodeRecord) -> Observation {
     let found = "no inventory has arrived from this node".into();
-    let advice = "start the node if it is down, or upgrade it if it runs an earlier release";
+    let advice = "start the node if it is down";
     Observation::new(Code::DriftUnknown, &node.name, "inventory", found, advice)
 }
 
@@ -97,7 +97,7 @@ fn unreliable(machine: &Machine<'_>, now_ms: u64) -> Option<Observation> {
             "start the gateway, or check its log; if it is no longer used, run `dagctl lint forget \
              {name}`"
         ),
-        _ => "start the node if it is down, or upgrade it if it runs an earlier release".into(),
+        _ => "start the node if it is down".into(),
     };
     let observation = Observation::new(Code::DriftUnknown, name, "inventory", found, &advice);
     Some(Observation { values: "old".into(), ..observation })

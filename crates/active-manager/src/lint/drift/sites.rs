@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::{DagVersion, Millis};
+use dag_types::Millis;
 
 use super::difference::Observation;
 use super::inventory::Topic;
@@ -26,9 +26,7 @@ pub(super) fn observations(state: &ControlState, ledger: &Ledger, now_ms: u64) -
     let resources = ["cores", "memory", "disk"].into_iter();
     let mut found: Vec<_> = resources.flat_map(|it| smaller(state, ledger, &sites, it)).collect();
     found.extend(sites.iter().filter_map(|site| limited(state, site)));
-    if state.dag.version() >= DagVersion::DRIFT {
-        found.extend(standby_sites(state).map(|site| rehearsal(state, site, now_ms)));
-    }
+    found.extend(standby_sites(state).map(|site| rehearsal(state, site, now_ms)));
     found
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, LogId};
+use dag_types::{DatabaseId, LogId};
 use replication::{Cursor, Group, PinnedView};
 use tokio::time::Instant;
 
@@ -88,7 +88,7 @@ impl Node {
             let wanted = "a mailbox database or the directory";
             return Err(BadMessage { field: "database_id", wanted }.into());
         }
-        self.check_dag_version(DagVersion::BACKUP)
+        self.check_serving_version()
     }
 
     /// A passive copy is read only while nothing suggests that it differs from the active one.

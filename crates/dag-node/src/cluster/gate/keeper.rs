@@ -15,7 +15,7 @@ use dac::keeper::{Action, Heard, Lease, Posture, Seen};
 use dac::listening::{self, Peer};
 use dag_api::admin::v1::GateState;
 use dag_format::links;
-use dag_types::{ActivationId, Candidacy, DagVersion, DatabaseId, GrantId, LineageChain, NodeId};
+use dag_types::{ActivationId, Candidacy, DatabaseId, GrantId, LineageChain, NodeId};
 use replication::{Group, GroupSpec, Role, StartError, gate_wire};
 use tokio::sync::mpsc;
 
@@ -186,15 +186,7 @@ impl Keeper {
     async fn save(&mut self, chain: LineageChain) {
         let root = self.node.store.root.clone();
         let (last, beside) = (chain.last(), links::beside(&chain));
-        let forms = chain.control_link().is_some();
-        let saving = move || {
-            // An older program would run the old control group again.
-            if forms {
-                root.require_version(DagVersion::SITES_CHANGE)?;
-            }
-            root.save_lineage(last, beside)
-        };
-        match self.node.blocking(saving).await {
+        match self.node.blocking(move || root.save_lineage(last, beside)).await {
             Some(Ok(())) => {
                 self.gate.keeper().take_in(Heard::LineageSaved(last));
                 self.node.journal.set_lineage(last);
@@ -346,6 +338,6 @@ pub fn settle(node: &Node, groups: &[Group]) {
             true => eligibility::candidacy(control, node.id(), database, leads(group), led),
             false => Candidacy::Never,
         });
-        group.allow_mount(open);
+        group.allow_mount(open && eligibility::has_serving_version(control));
     }
 }

@@ -2,7 +2,7 @@
 
 use active_manager::control::{ControlState, CopyPolicy, DatabaseRecord, ReplicaRecord};
 use dag_api::admin::v1 as api;
-use dag_types::{CopyStatus, DagVersion, DatabaseId, LogId, Millis, ReplicaId};
+use dag_types::{CopyStatus, DatabaseId, LogId, Millis, ReplicaId};
 use replication::peer::PeerRegistry as _;
 use replication::{GroupStatus, Replay, Role};
 
@@ -62,16 +62,8 @@ fn with_control_failure(node: &Node, copy: api::DatabaseCopy, reason: &str) -> a
              disk, and start the node"
         }
         (None, Some(state)) if state.nodes.len() > 1 => {
-            match state.dag.version() < DagVersion::CONTROL_COPIES_REBUILD {
-                true => {
-                    "keep the data directory and upgrade every node: the copy is rebuilt \
-                     automatically from DAG version 4"
-                }
-                false => {
-                    "keep the data directory: the copy is rebuilt automatically while the control \
-                     group has a majority, and otherwise by `dagctl dag recover`"
-                }
-            }
+            "keep the data directory: the copy is rebuilt automatically while the control group \
+             has a majority, and otherwise by `dagctl dag recover`"
         }
         (None, _) => {
             "keep the data directory, and start a node that has a healthy copy of the control \

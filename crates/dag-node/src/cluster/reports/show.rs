@@ -297,7 +297,7 @@ impl Node {
             response.dag_name = formation.api_definition().name;
         }
         if self.member().is_ok() {
-            // Older clients prefer the youngest response, and a node that has just started has nothing older.
+            // Clients prefer the youngest response, and a node that has just started has nothing older.
             response.age = Some(self.age()).filter(|_| !response.starting);
             response.lineage = Some(self.lineage().into());
         }

@@ -23,7 +23,6 @@ use storage::copy_directory::{LOG, STATE};
 use storage::log::remains::LogRemains;
 use storage::state::{StateError, StateRead, applied};
 
-use crate::copies::seeds;
 use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::{ReadFault, machine};
@@ -120,10 +119,6 @@ async fn ask_for_all(
             let mut client = node.admin_client(source).map_err(|it| it.message)?;
             match tokio::time::timeout(PATIENCE, client.read_body_rows(request)).await {
                 Ok(Ok(response)) => response.into_inner(),
-                Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                    let read = seeds::bodies::read(node, source, database, keys, rows).await;
-                    return read.map(|index| index >= applied.map_or(0, |at| at.index));
-                }
                 Ok(Err(status)) => return Err(status.message().to_owned()),
                 Err(elapsed) => return Err(elapsed.to_string()),
             }

@@ -21,12 +21,6 @@ pub async fn send(pipe: &mut Pipe, frame: pb::Frame) -> Result<(), LinkError> {
     sent.map_err(|_| LinkError::Deadline)?.map_err(|_| broken("the stream ended"))
 }
 
-/// Sends a request that has a single reply, and returns that.
-pub async fn call(pipe: &mut Pipe, frame: pb::Frame) -> Result<Reply, String> {
-    send(pipe, frame).await.map_err(|error| error.to_string())?;
-    receive(pipe).await.map_err(|error| error.to_string())
-}
-
 pub async fn receive(pipe: &mut Pipe) -> Result<Reply, LinkError> {
     let received = tokio::time::timeout(PATIENCE, pipe.receiver.next()).await;
     let received = received.map_err(|_| LinkError::Deadline)?;

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use active_manager::control::ControlState;
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use directory::accounts::merge::Reader;
 use directory::accounts::release::OwnerReader;
 use directory::accounts::{MergeAccounts, Merged};
 use directory::merge::{EntryReader, OldEntry, Step};
 use directory::report::{ChangeKind, UnmergedChange};
-use directory::{Forget, Order, Outcome, query};
+use directory::{Forget, Order, Outcome};
 use futures::{StreamExt as _, stream};
 use mailbox::command::PurgeMailbox;
 use mailbox::response::Presence;
@@ -50,21 +50,11 @@ fn ids(list: &[Bytes]) -> impl Iterator<Item = MailboxId> {
 impl OldDirectory<'_> {
     /// Returns whether it has mailboxes that are not listed yet. A database that is down keeps no account waiting.
     pub async fn merge(&self, progress: &mut Progress) -> Result<bool, MergeError> {
-        let mut rest = match self.state.dag.version() >= DagVersion::PROPERTIES {
-            true => self.merge_entries(progress).await?,
-            false => Remainder::default(),
-        };
+        let rest = self.merge_entries(progress).await?;
         progress.lost.get_or_insert_default().extend(rest.unlisted.clone());
         // A purge removes the forwards of its addresses, so it comes before those that were set after it.
         let spared = each(&rest.purged, |id| self.purge_or_spare(id)).await;
         let mut accounts = self.merge_accounts(progress).await?;
-        for id in
-            ids(&accounts.unlisted).filter(|_| self.state.dag.version() < DagVersion::PROPERTIES)
-        {
-            let Some(record) = query::by_id(&self.view, id)? else { continue };
-            let entry = OldEntry::unstamped(id, record.texts().map(String::from).collect(), 0);
-            rest.unlisted.insert(id, OldEntry { database: record.database, ..entry });
-        }
         let deleted = &rest.deleted - &rest.purged;
         let followed = each(&rest.changed, |id| self.follow(id, deleted.contains(&id))).await;
         let listed = each(rest.unlisted.keys(), |id| self.list_again(&rest.unlisted[&id])).await;
@@ -108,14 +98,10 @@ impl OldDirectory<'_> {
         let parted_ms = losses.iter().map(|loss| loss.after_ms).min().unwrap_or(u64::MAX);
         let ignores_eras = self.state.ignores_eras();
         let (mut total, mut reader) = (Merged::default(), Reader::default());
-        let has_owners = self.state.dag.version() >= DagVersion::PROPERTIES;
         let continued_ms = self.state.continued_ms(DatabaseId::DIRECTORY).unwrap_or(0);
-        let finder = has_owners.then(|| OwnerReader::new(&self.view)).transpose()?;
+        let finder = OwnerReader::new(&self.view)?;
         while let Some(order) = reader.next_order(&self.view)? {
-            let owners = match &finder {
-                Some(finder) => finder.owners(&self.view, &order.forwards)?,
-                None => Vec::new(),
-            };
+            let owners = finder.owners(&self.view, &order.forwards)?;
             let order = MergeAccounts { parted_ms, continued_ms, ignores_eras, owners, ..order };
             let order = Order::MergeAccounts(order);
             let Outcome::Merged(merged) = self.anywhere.directory(order, by()).await? else {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use active_manager::control::ControlState;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use directory::Altered;
 use directory::merge::OldEntry;
 use directory::report::{ChangeKind, UnmergedChange};
 use mailbox::Outcome;
-use mailbox::command::{BRANCHES_CONVERGE, CreateMailbox, JumpMailbox, PROPERTIES_MERGE, id_bytes};
+use mailbox::command::{CreateMailbox, JumpMailbox, id_bytes};
 use mailbox::query::{self, MergeCount, OldMailbox};
 use mailbox::response::{EmailMerged, History, Presence, Unmerged, UnmergedKind};
 use mailbox::salvage::Fidelity;
@@ -114,15 +114,12 @@ impl OldCopy<'_> {
                 .into());
             }
         }
-        if self.has_properties() && old.presence() != now.presence() {
+        if old.presence() != now.presence() {
             self.anywhere.follow(id).await?;
         }
         let Some(common) = old.common_past(&now) else {
             // Only the source of a forgotten move is behind without a jump. It rejects this one while it is sealed.
-            if self.has_properties()
-                && database != self.database
-                && old.highest_modseq > now.highest_modseq
-            {
+            if database != self.database && old.highest_modseq > now.highest_modseq {
                 self.jump_above(id, database, old.highest_modseq).await?;
                 let text = "the mailbox had not raised its UIDs and MODSEQs yet";
                 return Err(Problem::new(Reason::Overloaded, text).into());
@@ -133,16 +130,10 @@ impl OldCopy<'_> {
         if common.modseq > 0 && last_jump(&old) > last_jump(&now) {
             self.jump_above(id, database, old.highest_modseq).await?;
         }
-        let mut mailbox = OldMailbox::read(&self.view, (id, id), common)?;
-        if self.node.mailbox_commands() >= BRANCHES_CONVERGE {
-            mailbox = mailbox.with_expunges(&self.view)?;
-        }
-        if self.has_properties() {
-            mailbox = mailbox.with_properties(&self.view, self.state.ignores_eras())?;
-            mailbox = mailbox.with_lost_rows(&self.view, &now)?;
-        } else if (old.presence(), now.presence()) == (Presence::Deleted, Presence::Live) {
-            mailbox.count.conflicts += 1;
-        }
+        let mut mailbox = OldMailbox::read(&self.view, (id, id), common)?
+            .with_expunges(&self.view)?
+            .with_properties(&self.view, self.state.ignores_eras())?
+            .with_lost_rows(&self.view, &now)?;
         mailbox.count.conflicts += entry_conflicts;
         loop {
             *count = mailbox.count;
@@ -154,7 +145,7 @@ impl OldCopy<'_> {
             mailbox.answered(&self.view, &outcome)?;
         }
         self.report(mailbox.unmerged.into_iter().map(|it| entry(id, it)).collect()).await?;
-        if self.has_properties() && old.presence() == Presence::Live {
+        if old.presence() == Presence::Live {
             // It may also have been deleted while its mail was merged.
             if count.messages > 0 {
                 now = self.anywhere.history(database, id).await?;
@@ -164,17 +155,12 @@ impl OldCopy<'_> {
                 count.conflicts += 1;
             }
         }
-        if is_news && self.has_properties() && self.anywhere.history(database, id).await?.is_on_hold
-        {
+        if is_news && self.anywhere.history(database, id).await?.is_on_hold {
             // A deleted mailbox no longer expires.
             self.anywhere.follow(id).await?;
             self.anywhere.record_holds(&[id], true, by()).await?;
         }
         Ok(())
-    }
-
-    fn has_properties(&self) -> bool {
-        self.node.mailbox_commands() >= PROPERTIES_MERGE
     }
 
     /// Raises a mailbox's counters above a mod-sequence of this copy, and new UIDVALIDITYs above all of this copy.
@@ -184,12 +170,10 @@ impl OldCopy<'_> {
         database: DatabaseId,
         modseq: u64,
     ) -> Result<(), MergeError> {
-        if self.node.mailbox_commands() >= BRANCHES_CONVERGE {
-            let uid_validity = query::get_database(&self.view)?.last_uid_validity;
-            let (mailbox_id, random) = (id_bytes(id), self.node.random() as u32);
-            let jump = JumpMailbox { mailbox_id, modseq, uid_validity, random };
-            self.anywhere.merge_step(database, jump.into()).await?;
-        }
+        let uid_validity = query::get_database(&self.view)?.last_uid_validity;
+        let (mailbox_id, random) = (id_bytes(id), self.node.random() as u32);
+        let jump = JumpMailbox { mailbox_id, modseq, uid_validity, random };
+        self.anywhere.merge_step(database, jump.into()).await?;
         Ok(())
     }
 
@@ -213,9 +197,9 @@ impl OldCopy<'_> {
             old.created.0 >= parted_ms || listed.is_some_and(|it| !it.stamps.addresses.is_empty());
         // A salvage may have found no row of a mailbox that the directory lists.
         let lives_here = |it: &Altered| (it.database, it.deleted_until_ms) == (self.database.0, 0);
-        let is_lost = is_lost || (self.has_properties() && entry.as_ref().is_some_and(lives_here));
+        let is_lost = is_lost || entry.as_ref().is_some_and(lives_here);
         let is_deleted = old.deleted.is_some();
-        if !is_lost || (is_deleted && self.state.dag.version() < DagVersion::PROPERTIES) {
+        if !is_lost {
             return Ok(entry);
         }
         let unlisted =

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use active_manager::control::{Conflicts, ControlState, KeptCopy, MergeResult};
 use dag_api::Problem;
-use dag_types::{DagVersion, MailboxId};
+use dag_types::MailboxId;
 use directory::merge::OldEntry;
 use directory::report::{ChangeKind, OldCopyPlace, ReportChanges, UnmergedChange};
 use mailbox::command::id_bytes;
@@ -152,9 +152,7 @@ impl Progress {
 
     pub fn save(&mut self, node: &Node) {
         self.saved_at = Some(Instant::now());
-        if node.dag_version() >= DagVersion::PROPERTIES
-            && let Err(error) = node.store.write_record(FILE, &self.tally)
-        {
+        if let Err(error) = node.store.write_record(FILE, &self.tally) {
             tracing::warn!(%error, "failed to save the counts of the merge");
         }
     }
@@ -174,33 +172,25 @@ impl Progress {
         for id in self.account_conflicts.iter().chain(&self.entry_conflicts) {
             *conflicts.entry(*id).or_default() += 1;
         }
-        let mut result = MergeResult {
+        MergeResult {
             messages: self.tally.messages,
             changes: self.tally.changes,
             conflicts: conflicts.iter().take(MergeResult::LISTED).map(listed).collect(),
             unlisted: conflicts.len().saturating_sub(MergeResult::LISTED) as u64,
             unreadable: self.unreadable.iter().map(unreadable).collect(),
-            ..MergeResult::default()
-        };
-        if node.dag_version() < DagVersion::PROPERTIES {
-            result.unreadable.extend(self.kept().map(|copy| copy.note()));
-            return result;
-        }
-        MergeResult {
             was_interrupted: self.tally.was_interrupted,
             has_report: self.has_dag_changes == Some(true)
                 || self.has_forward_conflicts
                 || !conflicts.is_empty(),
             kept: self.kept().collect(),
-            ..result
+            ..MergeResult::default()
         }
     }
 }
 
-/// Adds changes to the directory's report. Before DAG version 4 there is none, and they are only counted.
+/// Adds changes to the directory's report.
 pub(super) async fn report(anywhere: &Anywhere, changes: &[UnmergedChange]) -> Result<(), Problem> {
-    let has_report = anywhere.node().dag_version() >= DagVersion::PROPERTIES;
-    for some in changes.chunks(REPORTED_AT_ONCE).filter(|_| has_report) {
+    for some in changes.chunks(REPORTED_AT_ONCE) {
         let order = directory::Order::ReportChanges(ReportChanges { changes: some.to_vec() });
         anywhere.directory(order, by()).await?;
     }

@@ -3,7 +3,7 @@
 use active_manager::control::lost_settings::{self, LostSetting};
 use active_manager::control::{ControlState, LinkKind};
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use directory::report::{ChangeKind, UnmergedChange};
 use seeding::SeedFault;
 
@@ -20,7 +20,7 @@ pub(super) async fn lost(
 ) -> Result<Vec<UnmergedChange>, Problem> {
     // A site that the control group has outlasted could not change anything.
     let is_fenced = state.lineage.last().is_none_or(|link| link.kind() == LinkKind::ActivateFenced);
-    if is_fenced || state.dag.version() < DagVersion::PROPERTIES {
+    if is_fenced {
         return Ok(Vec::new());
     }
     let passing = |why: String| Problem::new(Reason::Overloaded, why);

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use active_manager::control::{ControlState, DatabaseRecord};
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
+use dag_types::{DatabaseId, Generation, MailboxId};
 use directory::strays::{self, MoveMarks, Placement};
 use directory::{Order, Place, PlacedMailbox, moves};
 use mailbox::Outcome;
@@ -61,9 +61,6 @@ struct Searches(BTreeMap<DatabaseId, Search>);
 impl Searches {
     async fn repeat_due(&mut self, node: &Arc<Node>, state: &ControlState) {
         let generation = state.directory_generation();
-        if state.dag.version() < DagVersion::PROPERTIES {
-            return;
-        }
         let may_have_strays = |it: &&DatabaseRecord| {
             it.is_mailbox_database()
                 && !it.holding

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, Generation, NodeId};
+use dag_types::{DatabaseId, Generation, NodeId};
 use directory::{EndMove, MoveRecord, Order};
 use mailbox::backup::{State, state_of};
 use mailbox::command::{ChangeAddresses, LeaveMailbox, UndeleteMailbox};
@@ -48,7 +48,6 @@ pub fn is_stranded(node: &Node, moving: &MoveRecord) -> bool {
     let mut copies = control.database(from).into_iter().flat_map(|it| &it.replicas);
     moving.is_relocated
         && moving.snapshot.is_empty()
-        && control.dag.version() >= DagVersion::PROPERTIES
         && (control.is_fenced(from) || !copies.any(|it| responds(node, it.node())))
 }
 
@@ -132,9 +131,6 @@ impl Relocation<'_> {
 
     /// Whether the source may have mail that the target's mailbox lacks, because one of them has started again.
     async fn needs_merge(&self, record: &MailboxRecord, is_stray: bool) -> Result<bool, Problem> {
-        if !is_stray && self.node.dag_version() < DagVersion::PROPERTIES {
-            return Ok(false);
-        }
         let there = self.anywhere.history(self.to, self.mailbox).await?;
         let is_replaced =
             there.presence() != Presence::Absent && there.created_ms != record.created_ms;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use mailbox::backup::{self, BodyReference, Checker, Damage, State};
 use mailbox::command::{
     AdoptMailbox, AdoptRows, AdoptedRow, Content, Parsed, StageChunk, id_bytes,
@@ -79,10 +79,8 @@ impl Restore {
         let id = mailbox_id(&request.mailbox_id)?;
         let database = self.active(request.database_id, Purpose::Target).await?;
         let _permit = self.admit(database, request.encoded_len())?;
-        let (view, compresses) = (self.node.group(database)?.view(), self.node.compresses());
-        if !request.lost_bodies.is_empty() {
-            self.node.check_dag_version(DagVersion::GAPS)?;
-        }
+        let (view, compresses) =
+            (self.node.group(database)?.view(), self.node.settings.compression);
         let node = self.node.clone();
         let commands = self.apart(move || {
             let view = View(&*view);
@@ -92,7 +90,7 @@ impl Restore {
             }
             check_rows(view, (database, id), &request.rows)?;
             let mut chunks = chunks_of(request.bodies, compresses)?;
-            for chunk in chunks.iter_mut().filter(|_| node.dag_version() >= DagVersion::GAPS) {
+            for chunk in &mut chunks {
                 // A restored message would otherwise share the damage of an equal one.
                 chunk.replaces = node.bad_bodies.contains(database, &chunk.blake3);
             }
@@ -176,9 +174,6 @@ impl Restore {
     async fn propose(&self, database: DatabaseId, rows: AdoptRows) -> Result<(), Problem> {
         let id = mailbox_id(&rows.mailbox_id)?;
         let command = self.node.mailbox_command(database, "", rows.into()).await;
-        if command.version >= mailbox::command::PROPERTIES_MERGE {
-            self.node.check_dag_version(dag_types::DagVersion::PROPERTIES)?;
-        }
         let command = self.node.by_current_rules(command).encode_to_bytes();
         let answer = self.node.propose_bulk(database, command, self.deadline).await?;
         match Response::decode_from(answer.reply).ok().and_then(|response| response.outcome) {

@@ -4,7 +4,7 @@ use active_manager::damage::BodyVerdict;
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId};
 use mailbox::backup::{self, HeldMessage};
 use mailbox::command::{ChangeAddresses, Content, DeleteMailbox, SealMailbox, StageChunk};
 use mailbox::response::Merged;
@@ -215,16 +215,13 @@ impl Restore {
         message: HeldMessage,
         body: Option<Bytes>,
     ) -> Result<(), Problem> {
-        let (id, at, compresses) = (message.id, *transfer, self.node.compresses());
-        match &body {
-            None => self.node.check_dag_version(DagVersion::GAPS)?,
-            // The message would otherwise share the damage of an equal one.
-            Some(body) if self.node.bad_bodies.contains(at.target, &message.email.blake3) => {
-                let body = body.clone();
-                let chunks = self.apart(move || Ok(content_of(body)?.stage_any_size())).await?;
-                self.anywhere.put_body_back(at.target, &chunks).await?;
-            }
-            Some(_) => {}
+        let (id, at, compresses) = (message.id, *transfer, self.node.settings.compression);
+        // The message would otherwise share the damage of an equal one.
+        if let Some(body) = body.clone()
+            && self.node.bad_bodies.contains(at.target, &message.email.blake3)
+        {
+            let chunks = self.apart(move || Ok(content_of(body)?.stage_any_size())).await?;
+            self.anywhere.put_body_back(at.target, &chunks).await?;
         }
         for command in self.apart(move || commands(&message, body, at, compresses)).await? {
             match self.ask(at.target, command).await? {

@@ -61,19 +61,14 @@ fn engine(rig: &Rig) -> BodyEngine {
 
 impl Store {
     fn new(seed: u64) -> Self {
-        Self::of_version(seed, DagVersion::BODY_FILES)
-    }
-
-    fn of_version(seed: u64, version: DagVersion) -> Self {
         let rig = Rig::new(seed, VolumeOptions { bodies: RULES, ..small_segments() });
         let state = engine(&rig).create(Path::new(STATE)).unwrap();
         let store = Self { rig, state, model: Model::new() };
-        store.connect(version);
+        store.connect();
         store
     }
 
-    fn connect(&self, version: DagVersion) {
-        self.rig.volume().raise_dag_version(version);
+    fn connect(&self) {
         self.rig.log().share_bodies(Arc::new(Consumer(Arc::downgrade(&self.state))));
     }
 
@@ -82,7 +77,7 @@ impl Store {
         self.rig.crash();
         self.rig.open(expected).unwrap();
         self.state = engine(&self.rig).open(Path::new(STATE)).unwrap();
-        self.connect(DagVersion::BODY_FILES);
+        self.connect();
     }
 
     fn next(&self, bytes: usize) -> LogEntry {
@@ -187,18 +182,6 @@ fn a_checkpoint_ends_the_growth_of_the_file_that_it_shares() {
     store.deliver(1_500, false);
     store.state.flush().unwrap();
     assert_eq!((store.bytes_in("/checkpoint"), store.files(STATE).len()), (before, 2));
-}
-
-#[test]
-fn no_body_file_is_written_before_the_version_is_raised() {
-    let mut store = Store::of_version(1, DagVersion::FIRST);
-    store.deliver(50_000, false);
-    store.state.flush().unwrap();
-    assert!(store.files("/").is_empty());
-    store.connect(DagVersion::BODY_FILES);
-    store.deliver(50_000, false);
-    assert_eq!(store.files(STATE).len(), 1);
-    assert!(rows(&*store.state) == store.model);
 }
 
 #[test]
