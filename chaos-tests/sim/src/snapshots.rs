@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dag_node::access::Caller;
+use dag_node::cluster::access::Caller;
 use dag_node::copies::snapshots::Wish;
 use dag_node::node::Node;
 use dag_node::store::machine::View;

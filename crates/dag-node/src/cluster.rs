@@ -19,13 +19,17 @@
 //! | [`notes`], [`failovers`] | sends events to the control leader |
 
 pub mod absences;
+pub mod access;
 pub mod backups;
 pub mod consoles;
+pub mod control_rebuild;
 pub mod drift;
 pub mod duplicates;
 pub mod failovers;
 pub mod gate;
+pub(crate) mod jump;
 pub mod machines;
+pub mod missing_copy;
 pub mod notes;
 pub mod outages;
 pub mod peer_calls;

@@ -14,7 +14,9 @@
 //! | [`space`] | measures the free space of each copy's volume |
 //! | [`leave`], [`turned_back`] | hands over before a shutdown, and detects a disk that was rolled back |
 
+mod close;
 pub mod compare;
+pub(crate) mod control_copy;
 pub mod driver;
 pub mod erasure;
 pub mod examination;
@@ -23,9 +25,12 @@ pub mod indexer;
 pub mod leave;
 pub mod marks;
 pub mod presence;
+pub mod readable;
 pub mod rebuild;
 pub mod repair;
+pub mod reports;
 pub mod retention;
+pub mod salvage;
 pub mod scrub;
 pub mod seeds;
 pub mod snapshots;

@@ -62,9 +62,9 @@ use dag_types::{DagVersion, DatabaseId};
 use replication::{Group, Role};
 use tokio::time::Instant;
 
-pub use crate::access::Caller;
-use crate::cluster::reports::copies::FOLLOWED;
+pub use crate::cluster::access::Caller;
 use crate::cluster::reports::{INTERVAL, STALE};
+use crate::copies::reports::copies::FOLLOWED;
 use crate::mailboxes::dry_run::DryRun;
 use crate::node::Node;
 

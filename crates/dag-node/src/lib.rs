@@ -28,7 +28,6 @@
 //! [`formation`] and [`addresses`] record which DAG this node belongs to, [`settings`] is its
 //! configuration, and [`journal`] is the record that tests check.
 
-pub mod access;
 pub mod addresses;
 pub mod admin;
 pub mod cluster;

@@ -28,7 +28,6 @@ mod follow;
 pub(crate) mod future_time;
 pub(crate) mod holds;
 mod join;
-pub(crate) mod jump;
 pub mod merge;
 pub mod outgoing;
 pub(crate) mod reconcile;

@@ -3,6 +3,14 @@
 //! A node is first [`Stage::Unprovisioned`], and answers only who it is. Once it is a member it has
 //! a [`Member`]: what it knows of the others, and the groups of its copies.
 
+mod access;
+pub mod certificates;
+mod duplicates;
+mod poll;
+pub mod rehearsals;
+pub mod show;
+pub mod sites;
+
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -26,11 +34,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::Access;
-use crate::access::audit_outbox::Outbox;
 use crate::cluster::absences::Absences;
+use crate::cluster::access::Access;
+use crate::cluster::access::audit_outbox::Outbox;
 use crate::cluster::backups::OwnReports;
 use crate::cluster::consoles::Consoles;
+use crate::cluster::control_rebuild::ControlRebuild;
 use crate::cluster::drift::Drift;
 use crate::cluster::failovers::Failover;
 use crate::cluster::gate::{self, NodeGate};
@@ -65,7 +74,6 @@ use crate::request::status::{self, Hint};
 use crate::request::turns::Turns;
 use crate::settings::NodeSettings;
 use crate::store::Store;
-use crate::store::control_rebuild::ControlRebuild;
 use crate::store::failures::Failures;
 use crate::store::watchers::Watchers;
 

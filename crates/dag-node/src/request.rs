@@ -8,7 +8,6 @@
 //! | [`text`], [`named`] | parses identifiers, page tokens and names |
 //! | [`status`], [`absence`] | turns a failure into a gRPC status with its reason |
 
-pub mod absence;
 pub mod admission;
 pub mod calls;
 pub mod deadline;

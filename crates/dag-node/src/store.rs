@@ -17,17 +17,12 @@
 pub(crate) mod acknowledged;
 pub mod bodies;
 pub(crate) mod changes;
-mod close;
 pub mod closed;
-pub(crate) mod control_copy;
-pub mod control_rebuild;
 pub mod failures;
 pub mod index;
 pub mod machine;
 pub mod parsed;
 pub mod paths;
-pub mod readable;
-pub mod salvage;
 pub(crate) mod strays;
 pub mod summary;
 pub mod watchers;
@@ -96,7 +91,7 @@ pub struct Store {
     pub disk: Arc<dyn Disk>,
     volume: Volume,
     cache: Arc<EntryCache>,
-    engine: Arc<dyn StateEngine>,
+    pub(crate) engine: Arc<dyn StateEngine>,
     /// The engine below `engine`, in which a body is only a pointer to its file.
     pub(crate) row_engine: Arc<dyn StateEngine>,
     flusher: Arc<Flusher>,
@@ -112,13 +107,13 @@ pub struct Store {
     copies: Mutex<HashMap<DatabaseId, Held>>,
 }
 
-struct Held {
-    copy: Arc<OpenCopy>,
+pub(crate) struct Held {
+    pub copy: Arc<OpenCopy>,
     /// Only copies that hold mail have one.
-    index: Option<Arc<IndexFolder>>,
-    attached: Attached,
-    identity: CopyIdentity,
-    path: PathBuf,
+    pub index: Option<Arc<IndexFolder>>,
+    pub attached: Attached,
+    pub identity: CopyIdentity,
+    pub path: PathBuf,
 }
 
 /// What a store writes to and is written by.
@@ -277,7 +272,11 @@ impl Store {
     }
 
     /// Whether the first copy of a generation stands. One that stood once is not made again.
-    fn is_installed(&self, place: &CopyPlace, new: &CopyIdentity) -> Result<bool, SeedFault> {
+    pub(crate) fn is_installed(
+        &self,
+        place: &CopyPlace,
+        new: &CopyIdentity,
+    ) -> Result<bool, SeedFault> {
         let installed = install::is_installed(place, new)?;
         if !installed && self.root.remembered(new.database, new.replica).is_some() {
             let folder = install::copy_folder(place, new).display().to_string();
@@ -311,7 +310,7 @@ impl Store {
         self.disk.guard()?.pinned_device(&self.folder_of(database)?)
     }
 
-    fn keep(&self, directory: CopyDirectory, born: Option<&'static str>) -> Opened {
+    pub(crate) fn keep(&self, directory: CopyDirectory, born: Option<&'static str>) -> Opened {
         let CopyIdentity { database, generation, .. } = *directory.identity();
         let index = (database >= DatabaseId::FIRST_MAILBOX_DATABASE).then(|| {
             let (disk, wake) = (self.disk.clone(), self.index_wake.clone());
@@ -393,7 +392,7 @@ impl Store {
     }
 
     /// Lets go of a copy, to be closed.
-    fn release(&self, database: DatabaseId) -> Option<Held> {
+    pub(crate) fn release(&self, database: DatabaseId) -> Option<Held> {
         self.held().remove(&database)
     }
 

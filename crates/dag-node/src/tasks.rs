@@ -6,18 +6,16 @@ use futures::FutureExt as _;
 use tokio::sync::oneshot;
 
 use crate::cluster::failovers::Failover;
-use crate::cluster::{absences, drift, duplicates, gate, notes, time, timing};
-use crate::copies::snapshots::SnapshotEvent;
+use crate::cluster::{absences, drift, duplicates, gate, jump, notes, time, timing};
+use crate::copies::snapshots::{self, SnapshotEvent};
 use crate::copies::{
-    compare, driver, erasure, indexer, marks, presence, rebuild, repair, scrub, seeds, snapshots,
-    space, tidy,
+    compare, driver, erasure, indexer, marks, presence, rebuild, repair, scrub, seeds, space, tidy,
 };
-use crate::leader;
 use crate::mailboxes::{
-    accounts, autoexpunge, future_time, holds, jump, merge, reconcile, relocation, sweep,
+    accounts, autoexpunge, future_time, holds, merge, reconcile, relocation, sweep,
 };
 use crate::node::Node;
-use crate::upgrade;
+use crate::{leader, upgrade};
 
 /// Starts everything. The answer is closed when what holds copies and the gate has ended, after a stop.
 pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use active_manager::access::{Identity, Name, Nameless, Policy, Requirement};
 use dag_api::{Method, PERSON_HEADER, Problem};
-use dag_node::access::caller::CLAIMING_HEADER;
-use dag_node::access::seen::Seen;
-use dag_node::access::{Access, Admitted, refusal};
+use dag_node::cluster::access::caller::CLAIMING_HEADER;
+use dag_node::cluster::access::seen::Seen;
+use dag_node::cluster::access::{Access, Admitted, refusal};
 use dag_types::{Millis, Mutant, NodeId, Role, Roles};
 use futures::future::{Either, Ready, ready};
 use futures::task::AtomicWaker;

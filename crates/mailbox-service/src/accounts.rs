@@ -22,7 +22,7 @@ use std::time::Duration;
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::account_service_server::{AccountService, AccountServiceServer};
-use dag_node::access::Caller;
+use dag_node::cluster::access::Caller;
 use dag_node::request::deadline;
 use dag_node::store::machine::View;
 use dag_types::{DatabaseId, Role};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
-use dag_node::access::audit_outbox::BegunChange;
-use dag_node::access::{Admitted, Caller};
+use dag_node::cluster::access::audit_outbox::BegunChange;
+use dag_node::cluster::access::{Admitted, Caller};
 use dag_node::node::Node;
 use dag_types::{DatabaseId, MailboxId, Role};
 use tokio::time::Instant;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::{Problem, Reason, Retry, Token};
-use dag_node::access::Caller;
+use dag_node::cluster::access::Caller;
 use dag_node::request::admission::Kind;
 use dag_node::request::status;
 use dag_types::{DatabaseId, MailboxId, Role};

@@ -74,7 +74,7 @@ use active_manager::damage::BodyVerdict;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::mailbox_service_server::{MailboxService, MailboxServiceServer};
 use dag_api::{Problem, Reason, Token};
-use dag_node::access::Caller;
+use dag_node::cluster::access::Caller;
 use dag_node::mailboxes::anywhere::Anywhere;
 use dag_node::node::Node;
 use dag_node::request::admission::Kind;

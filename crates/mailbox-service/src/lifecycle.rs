@@ -5,8 +5,8 @@
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason, Token};
-use dag_node::access::Caller;
-use dag_node::access::audit_outbox::BegunChange;
+use dag_node::cluster::access::Caller;
+use dag_node::cluster::access::audit_outbox::BegunChange;
 use dag_node::request::status;
 use dag_node::store::machine::View;
 use dag_types::{DatabaseId, Millis};

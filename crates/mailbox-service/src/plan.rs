@@ -3,7 +3,7 @@
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
 use dag_api::{Problem, Reason};
-use dag_node::access::Caller;
+use dag_node::cluster::access::Caller;
 use dag_types::Role;
 use tokio::time::Instant;
 

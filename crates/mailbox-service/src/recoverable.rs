@@ -2,7 +2,7 @@
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_node::access::Caller;
+use dag_node::cluster::access::Caller;
 use dag_node::request::text::{PageToken, email_id, folder_id, page_size, parse_folder_id};
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::Role;

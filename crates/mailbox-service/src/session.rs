@@ -9,7 +9,7 @@ use std::sync::Arc;
 use dag_api::Problem;
 use dag_api::limits::SINGLE_FRAME_BYTES_MAX;
 use dag_api::mailbox::v1 as api;
-use dag_node::access::Caller;
+use dag_node::cluster::access::Caller;
 use dag_node::node::Node;
 use dag_node::request::admission::{Kind, Permit};
 use dag_node::request::calls;

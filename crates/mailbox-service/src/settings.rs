@@ -3,7 +3,7 @@
 use active_manager::control::describe::Differences;
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_node::access::Caller;
+use dag_node::cluster::access::Caller;
 use mailbox::command::{SettingsChange, UpdateMailbox};
 use mailbox::records::MailboxSettings;
 use mailbox::{Outcome, query};

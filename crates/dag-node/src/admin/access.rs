@@ -9,7 +9,7 @@ use dag_types::{NodeId, Role};
 use tonic::Request;
 
 use super::AdminService;
-use crate::access::{Admitted, Caller, refusal};
+use crate::cluster::access::{Admitted, Caller, refusal};
 use crate::leader::access::show;
 use crate::node::Node;
 

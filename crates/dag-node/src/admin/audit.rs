@@ -11,8 +11,8 @@ use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
 use directory::query;
 
-use crate::access::caller::involves;
-use crate::cluster::reports::seeds;
+use crate::cluster::access::caller::involves;
+use crate::copies::reports::seeds;
 use crate::leader::ELECTION;
 use crate::leader::operation::{Plan, begun_by};
 use crate::node::Node;

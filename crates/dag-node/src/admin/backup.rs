@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::respond;
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::formation::current_definition;
 use crate::leader::Leader;
 use crate::node::Node;

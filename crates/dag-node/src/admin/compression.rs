@@ -17,7 +17,7 @@ use mailbox::{Outcome, Response};
 use storage::state::StateError;
 use tokio::time::Instant;
 
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::node::Node;
 use crate::request::admission::Kind;
 use crate::request::named::named;

@@ -7,7 +7,7 @@ use dag_api::admin::v1 as api;
 use dag_api::admin::v1::console_service_server::{ConsoleService, ConsoleServiceServer};
 use tonic::{Request, Response, Status};
 
-use crate::access::caller::Caller;
+use crate::cluster::access::caller::Caller;
 use crate::node::Node;
 
 /// The service of one node.

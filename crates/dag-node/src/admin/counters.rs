@@ -3,7 +3,7 @@
 use dag_api::admin::v1 as api;
 use storage::durations::Durations;
 
-use crate::cluster::reports::copies::known_copies;
+use crate::copies::reports::copies::known_copies;
 use crate::node::Node;
 
 impl Node {

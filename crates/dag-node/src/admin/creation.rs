@@ -4,7 +4,7 @@ use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 
 use super::AdminService;
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::formation::{Own, Refusal, Stage};
 use crate::request::status;
 

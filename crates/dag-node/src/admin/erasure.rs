@@ -12,7 +12,7 @@ use prost::Message as _;
 use storage::state::StateRead;
 use tokio::time::Instant;
 
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::copies::erasure::{Subject, leftovers};
 use crate::mailboxes::sweep;
 use crate::node::Node;

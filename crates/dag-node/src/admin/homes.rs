@@ -9,7 +9,7 @@ use directory::{MailboxRecord, query};
 use tonic::Request;
 
 use super::AdminService;
-use crate::access::Admitted;
+use crate::cluster::access::Admitted;
 use crate::request::text::{PageToken, page_size};
 use crate::store::machine::View;
 

@@ -6,7 +6,7 @@ use dag_api::admin::v1 as api;
 use dag_api::admin::v1::machine_service_server::{MachineService, MachineServiceServer};
 use tonic::{Request, Response, Status};
 
-use crate::access::caller::Caller;
+use crate::cluster::access::caller::Caller;
 use crate::node::Node;
 
 const REPORT_BYTES_MAX: usize = 2 << 20;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
 
-use crate::access::Caller;
-use crate::cluster::reports::copies::index_status;
+use crate::cluster::access::Caller;
 use crate::copies::indexer;
+use crate::copies::reports::copies::index_status;
 use crate::node::Node;
 use crate::request::named::named;
 

@@ -14,7 +14,7 @@ use mailbox::limits::BODY_CHUNK_BYTES;
 use mailbox::query;
 use tokio::time::Instant;
 
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::copies::repair::census::PAGE_ROWS;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::node::Node;

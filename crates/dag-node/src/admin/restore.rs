@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::{caller, respond};
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::leader::Leader;
 use crate::mailboxes::restore::Restore;
 use crate::node::Node;

@@ -17,7 +17,7 @@ use dag_api::{BadMessage, Problem, Reason};
 use dag_types::{DatabaseId, Millis, Role};
 use tokio::time::Instant;
 
-use crate::access::caller::one_line;
+use crate::cluster::access::caller::one_line;
 use crate::node::Node;
 
 /// The end of the year 9999, after which RFC 3339 has no dates.

@@ -16,7 +16,7 @@ use dag_types::Role;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use crate::access::caller::{Caller, one_line};
+use crate::cluster::access::caller::{Caller, one_line};
 use crate::node::Node;
 
 /// A report counts for this long.

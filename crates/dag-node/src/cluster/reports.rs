@@ -3,36 +3,9 @@
 //! Any node has to answer `status` by itself, without a quorum, so each keeps the last word of each
 //! other, with its age. Operators see it, clients get hints from it on where a database may be active, and the
 //! control leader decides by it; what could lose mail is confirmed by a quorum or by the gates besides.
-//!
-//! | module | what it makes of that |
-//! | --- | --- |
-//! | [`cluster`] | how everything stands, for decisions |
-//! | [`copies`], [`seeds`], `queues` | each copy, for people |
-//! | `access` | warnings on who may call |
-//! | `active` | which copy is active now, and which one is only remembered |
-//! | [`certificates`] | warnings on the certificates of nodes and front ends |
-//! | `duplicates` | warnings about clones |
-//! | `witness` | the witness's logs |
-//! | [`gates`] | each node's gate |
-//! | [`sites`] | each site, what is missing and what came back |
-//! | [`rehearsals`] | the reports of rehearsals |
-//! | [`show`] | a whole status |
-//! | `poll` | whether the status has changed |
 
-mod access;
 mod active;
-pub mod certificates;
-pub mod cluster;
-pub mod copies;
-mod duplicates;
 pub mod gates;
-mod poll;
-mod queues;
-pub mod rehearsals;
-pub mod seeds;
-pub mod show;
-pub mod sites;
-mod witness;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -268,7 +241,7 @@ impl PeerReports {
     }
 
     /// The same durations for all databases.
-    fn idle(&self) -> BTreeMap<DatabaseId, Millis> {
+    pub(crate) fn idle(&self) -> BTreeMap<DatabaseId, Millis> {
         let all = self.last_active.lock().expect(UNPOISONED);
         all.iter().map(|(id, (_, at))| (*id, Millis(at.elapsed().as_millis() as u64))).collect()
     }

@@ -12,7 +12,7 @@ use dag_types::{DatabaseId, Millis, NodeId};
 use mailbox::{Command, Operation};
 use tokio::sync::OnceCell;
 
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::host::{Host, NANOS};
 use crate::node::Node;
 use crate::store::Store;

@@ -5,7 +5,7 @@
 //! | a running copy, for a plan | its rows |
 //! | a stopped or an old copy | it is opened and its log is applied, as the reform will do; then its rows |
 //! | a snapshot | every file, against its manifest |
-//! | a failed copy | everything; see [`crate::store::salvage`] |
+//! | a failed copy | everything; see [`crate::copies::salvage`] |
 //!
 //! A bad body never rejects a source, so bodies are only counted, and only for a plan. The work continues while the
 //! leader keeps asking for its result.
@@ -31,11 +31,11 @@ use storage::state::{StateError, StateRead as _};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::copies::readable::{Viewer, behind, bytes_of, read_rows, verify_rows};
+use crate::copies::salvage::{Purpose, SALVAGED, salvaged_folder};
 use crate::journal::{CopyOf, Event};
 use crate::node::Node;
 use crate::store::closed::{CopyFolder, passes};
-use crate::store::readable::{Viewer, behind, bytes_of, read_rows, verify_rows};
-use crate::store::salvage::{Purpose, SALVAGED, salvaged_folder};
 
 /// Where a source is unpacked, in its database's folder.
 const SCRATCH: &str = "examined";

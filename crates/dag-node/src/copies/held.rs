@@ -15,8 +15,8 @@ use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, Generation, LogId};
 use replication::reform::Loss;
 
-use crate::cluster::reports::cluster::whole;
 use crate::cluster::steps::is_over;
+use crate::copies::reports::cluster::whole;
 use crate::node::Node;
 
 /// The check with which a node answers for a suspended copy. The copy is held, so resuming it does not start it.

@@ -22,10 +22,10 @@ use replication::peer::PeerRegistry as _;
 use seeding::{SeedFault, install, trash};
 use storage::state::{Row, StateError, StateRead};
 
+use crate::cluster::control_rebuild::RebuiltCopy;
 use crate::cluster::reports::STALE;
 use crate::node::{Member, Node};
 use crate::request::status;
-use crate::store::control_rebuild::RebuiltCopy;
 use crate::store::machine::View;
 
 const CONTROL: DatabaseId = DatabaseId::CONTROL;

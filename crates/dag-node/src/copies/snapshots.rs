@@ -31,7 +31,7 @@ use storage::state::StateRead;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::cluster::notes::Notes;
 use crate::cluster::reports::STALE;
 use crate::copies::seeds::giver;

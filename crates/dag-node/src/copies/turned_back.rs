@@ -30,7 +30,7 @@ use replication::{GroupStatus, Role, reform};
 use seeding::snapshot::SnapshotId;
 use tokio::time::Instant;
 
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::copies::snapshots::{KEEPER, Wish};
 use crate::node::{Member, Node};
 use crate::store::acknowledged::WHOLE_GROUP;

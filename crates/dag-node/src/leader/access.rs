@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::orders::{peer_error, refuse, show_checks};
 use super::{CONTROL, Caller, Leader, Look};
-use crate::access::caller::one_line;
+use crate::cluster::access::caller::one_line;
 use crate::cluster::peer_calls::HEARING;
 use crate::request::status::{self, WHOAMI};
 use crate::store::machine::View;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::orders::peer_error;
 use super::{CONTROL, Caller, Leader, Look};
-use crate::access::caller::one_line;
+use crate::cluster::access::caller::one_line;
 use crate::cluster::backups::shown;
 use crate::host::Connection;
 use crate::request::status;

@@ -10,7 +10,7 @@ use dag_api::{BadMessage, Problem};
 use tokio::time::Instant;
 
 use super::{Caller, Leader};
-use crate::access::caller::one_line;
+use crate::cluster::access::caller::one_line;
 use crate::request::status;
 
 impl Leader {

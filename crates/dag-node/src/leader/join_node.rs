@@ -41,7 +41,7 @@ use super::operation::{Execution, Plan, StepError, StepResult, Steps, list, step
 use super::orders::{Leadership, peer_error, refuse, show_checks, unreadable};
 use super::{CONTROL, Caller, Leader};
 use crate::cluster::reports::STALE;
-use crate::cluster::reports::show::VERSION;
+use crate::node::show::VERSION;
 use candidate::{Found, HEARING, formation};
 
 /// How long a node may take to receive the control group's log.

@@ -1,7 +1,7 @@
 use active_manager::control::{DatabaseRecord, NodeRecord, ReplicaRecord};
 
 use super::*;
-use crate::cluster::reports::copies::a_status;
+use crate::copies::reports::copies::a_status;
 
 /// Nodes 1 to 3 of a site, and the last of them is leaving since entry 10.
 pub(in crate::leader) fn leaving(site: &[u64]) -> ControlState {

@@ -36,8 +36,8 @@ use super::orders::{Leadership, peer_error, refuse, show_checks};
 use super::source::{self, BEING_READ};
 use super::{Caller, Leader, Look};
 use crate::cluster::reports::STALE;
-use crate::cluster::reports::cluster::whole;
 use crate::copies::held::SUSPENDED_AND_HELD;
+use crate::copies::reports::cluster::whole;
 use crate::request::named::named;
 
 /// How long a node may take to stop a copy.

@@ -21,7 +21,7 @@ use super::operation::{Execution, Plan};
 use super::orders::{Leadership, unreadable};
 use super::{Caller, Leader, Look};
 use crate::cluster::reports::STALE;
-use crate::cluster::reports::rehearsals::shown;
+use crate::node::rehearsals::shown;
 use crate::request::named::site_named;
 
 /// A new leader may not have heard from every node and console yet, so its first scheduled check waits this long.

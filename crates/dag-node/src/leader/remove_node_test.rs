@@ -1,6 +1,6 @@
 use super::super::members::tests::leaving;
 use super::*;
-use crate::cluster::reports::copies::a_status;
+use crate::copies::reports::copies::a_status;
 
 #[test]
 fn a_list_counts_once_more_than_half_of_the_old_and_of_the_new_one_have_it() {

@@ -38,7 +38,7 @@ use super::orders::{Leadership, refuse, show_checks, unreadable};
 use super::reform::Reform;
 use super::{CONTROL, Caller, Leader};
 use crate::cluster::reports::STALE;
-use crate::cluster::reports::sites::show_losses;
+use crate::node::sites::show_losses;
 use crate::request::named::{nodes_named, site_named};
 
 /// How long databases may take to go on, beyond the takeover wait.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::orders::{refuse, show_checks};
 use super::{Caller, Leader, Look};
-use crate::access::caller::one_line;
+use crate::cluster::access::caller::one_line;
 use crate::cluster::reports::STALE;
 use crate::request::named::named;
 

@@ -21,7 +21,7 @@ use mailbox::response::{Presence, UnmergedKind};
 use storage::state::StateRead;
 use tokio::time::Instant;
 
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::follow::by;
 use crate::node::Node;

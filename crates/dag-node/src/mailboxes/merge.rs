@@ -40,11 +40,11 @@ use self::entries::OldDirectory;
 use self::mail::OldCopy;
 use self::progress::{MergeError, Progress, damaged_entry, report};
 use crate::cluster::reports::STALE;
+use crate::copies::readable::ReadFailure;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::node::Node;
 use crate::store::closed::CopyFolder;
 use crate::store::machine::{ReadFault, View};
-use crate::store::readable::ReadFailure;
 use crate::store::strays::{is_stray, may_be_ahead};
 
 const LOOK: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use active_manager::access::Nameless;
 use dag_api::access::v1 as api;
 use dag_api::access::v1::identity_service_server::{IdentityService, IdentityServiceServer};
-use dag_node::access::{Admitted, Caller};
+use dag_node::cluster::access::{Admitted, Caller};
 use dag_node::node::Node;
 use dag_types::Role;
 use tonic::{Request, Response, Status};

@@ -62,7 +62,7 @@ impl TlsSettings {
 }
 
 /// A certificate that ends within this time is warned of.
-const SOON: Duration = dag_node::cluster::reports::certificates::EXPIRY_NOTICE;
+const SOON: Duration = dag_node::node::certificates::EXPIRY_NOTICE;
 
 /// Something to do about the files that does not keep them from being used.
 #[derive(Debug, Clone, PartialEq, Eq)]

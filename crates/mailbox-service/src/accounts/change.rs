@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_node::access::Caller;
+use dag_node::cluster::access::Caller;
 use dag_node::host::Host;
 use dag_node::request::{deadline, status};
 use dag_node::store::machine::View;

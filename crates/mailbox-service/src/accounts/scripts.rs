@@ -2,7 +2,7 @@
 
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
-use dag_node::access::Caller;
+use dag_node::cluster::access::Caller;
 use dag_node::request::status;
 use dag_node::store::machine::View;
 use dag_types::MailboxId;

@@ -13,7 +13,7 @@ use dag_types::{Millis, NodeId};
 use units::show;
 
 use super::Entry;
-use crate::access::caller::one_line;
+use crate::cluster::access::caller::one_line;
 use crate::node::Node;
 
 /// The upkeep service reports every five seconds.

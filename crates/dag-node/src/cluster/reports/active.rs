@@ -8,8 +8,8 @@ use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, NodeId};
 use replication::{GroupStatus, Role};
 
-use super::Report;
-use super::copies::FOLLOWED;
+use crate::cluster::reports::Report;
+use crate::copies::reports::copies::FOLLOWED;
 use crate::node::Node;
 
 /// A leader that has not mounted its database after this time is not about to.
@@ -62,7 +62,7 @@ impl Node {
     }
 
     /// The groups that have no active copy. `databases` are the mailbox databases as they are reported.
-    pub(super) fn interruptions(
+    pub(crate) fn interruptions(
         &self,
         state: &ControlState,
         databases: &[api::Database],
@@ -84,7 +84,7 @@ impl Node {
     }
 
     /// How long ago this node last saw a control leader that had its majority.
-    pub(super) fn control_age_ms(&self) -> u64 {
+    pub(crate) fn control_age_ms(&self) -> u64 {
         let heard = self.current_active(DatabaseId::CONTROL).and_then(|leader| match leader {
             own if own == self.id() => Some(0),
             other => self.reports.of(other).map(|report| report.age_ms()),

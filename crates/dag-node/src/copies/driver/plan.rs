@@ -10,8 +10,8 @@ use active_manager::eligibility;
 use dag_types::{Boot, DatabaseId, Generation, LineageChain, NodeId, ReplicaId, Series, StoreId};
 use seeding::snapshot::SnapshotId;
 
+use crate::cluster::control_rebuild::RebuiltCopy;
 use crate::formation::Formation;
-use crate::store::control_rebuild::RebuiltCopy;
 
 /// Everything that a decision is made from.
 pub struct Situation<'a> {

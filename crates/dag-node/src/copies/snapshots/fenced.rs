@@ -14,10 +14,10 @@ use seeding::snapshot::{SnapshotId, SnapshotOrder};
 use seeding::{SeedFault, install};
 
 use super::{FENCE, breathe};
-use crate::access::Caller;
+use crate::cluster::access::Caller;
+use crate::copies::readable::ReadFailure;
 use crate::node::Node;
 use crate::store::closed::CopyFolder;
-use crate::store::readable::ReadFailure;
 
 /// Where a copy's log is applied to its state.
 const FOLDER: &str = "fenced";

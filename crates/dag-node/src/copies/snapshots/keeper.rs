@@ -11,7 +11,7 @@ use seeding::snapshot::{Kept, Shelf, SnapshotId};
 use seeding::trash;
 
 use super::{FENCE, KEEPER, Wish, fenced, floor, runs};
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::cluster::reports::STALE;
 use crate::node::Node;
 

@@ -19,7 +19,7 @@ use mailbox::{Outcome, Response, keys, limits, query};
 use prost::Message as _;
 
 use super::{Purpose, Restore, mailbox_id, unexpected, unreadable};
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::request::admission::{Kind, Permit};
 use crate::request::status;
 use crate::store::bodies::{compress_chunk, damaged};

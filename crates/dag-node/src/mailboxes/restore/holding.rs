@@ -10,7 +10,7 @@ use mailbox::command::{CreateMailbox, LeaveMailbox, SealMailbox, id_bytes};
 use mailbox::{Outcome, query};
 
 use super::{DIRECTORY, Entry, Purpose, Restore, directory_fault, taken_addresses, unreadable};
-use crate::access::Caller;
+use crate::cluster::access::Caller;
 use crate::request::status;
 use crate::store::machine::View;
 

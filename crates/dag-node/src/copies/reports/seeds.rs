@@ -9,7 +9,7 @@ use dag_types::{CopyStatus, DatabaseId, Generation, Millis, NodeId, ReplicaId};
 use seeding::progress::Phase;
 use seeding::target::Way;
 
-use super::copies::{blank_copy, others_copy, with_status};
+use crate::copies::reports::copies::{blank_copy, others_copy, with_status};
 use crate::node::Node;
 
 /// The lines of copies that nodes are to have and have not yet.
@@ -115,7 +115,7 @@ fn progress(node: &Node, seed: &SeedRecord) -> api::SeedProgress {
 }
 
 /// Has the lines of copies that are built say what they wait for.
-pub(super) fn explain(
+pub(crate) fn explain(
     state: &ControlState,
     reports: &Reports,
     mut copies: Vec<api::DatabaseCopy>,
@@ -135,7 +135,7 @@ pub(super) fn explain(
 }
 
 /// The progress of a new copy that is built, and not in its place yet.
-pub(super) fn built(copy: &api::DatabaseCopy) -> Option<&api::SeedProgress> {
+pub(crate) fn built(copy: &api::DatabaseCopy) -> Option<&api::SeedProgress> {
     copy.seed.as_ref().filter(|seed| seed.phase() == api::SeedPhase::Built && !seed.failed)
 }
 

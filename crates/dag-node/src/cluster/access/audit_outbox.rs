@@ -17,8 +17,8 @@ use dag_api::{Problem, Reason};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::access::Caller;
-use crate::access::caller::one_line;
+use crate::cluster::access::Caller;
+use crate::cluster::access::caller::one_line;
 use crate::node::Node;
 use crate::store::Store;
 

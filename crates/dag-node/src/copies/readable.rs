@@ -9,9 +9,9 @@ use storage::copy_directory::OpenFault;
 use storage::state::salvage::{END_KEY, Pace, advance};
 use storage::state::{Row, StateError, StateRead};
 
-use super::closed::{CopyFolder, passes};
-use super::salvage::Purpose;
+use crate::copies::salvage::Purpose;
 use crate::node::Node;
+use crate::store::closed::{CopyFolder, passes};
 
 /// Why nothing was read of a copy.
 #[derive(Debug)]

@@ -27,10 +27,10 @@ use storage::state::gaps::scan_with_gaps;
 use storage::state::salvage::{Pace, advance, write_bounded};
 use storage::state::{self, Row, StateStore, gaps};
 
-use super::Opened;
-use super::closed::CopyFolder;
-use super::machine::{ReadFault, View, machine};
 use crate::node::Node;
+use crate::store::Opened;
+use crate::store::closed::CopyFolder;
+use crate::store::machine::{ReadFault, View, machine};
 
 /// The beginning of the name of a salvaged state, in its database's folder.
 pub const SALVAGED: &str = "salvaged-";

@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard};
 use active_manager::control::ControlState;
 use dag_types::{DatabaseId, Generation, ReplicaId};
 
-use super::Store;
 use crate::node::Node;
+use crate::store::Store;
 
 const CONTROL: DatabaseId = DatabaseId::CONTROL;
 const FILE: &str = "control-copy";

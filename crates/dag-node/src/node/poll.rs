@@ -8,7 +8,7 @@ use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
 
-use super::copies::judge;
+use crate::copies::reports::copies::judge;
 use crate::node::{Member, Node};
 
 impl Node {

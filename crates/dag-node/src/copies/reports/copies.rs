@@ -6,9 +6,9 @@ use dag_types::{CopyStatus, DatabaseId, LogId, Millis, ReplicaId};
 use replication::peer::PeerRegistry as _;
 use replication::{GroupStatus, Replay, Role};
 
-use super::{queues, seeds};
+use crate::cluster::control_rebuild::RebuildObstacle;
+use crate::copies::reports::{queues, seeds};
 use crate::node::Node;
-use crate::store::control_rebuild::RebuildObstacle;
 
 /// Every copy that this node can tell of.
 pub fn known_copies(node: &Node) -> Vec<api::DatabaseCopy> {
@@ -16,7 +16,7 @@ pub fn known_copies(node: &Node) -> Vec<api::DatabaseCopy> {
 }
 
 /// This node's copies for the report to another node, which works out their queues itself.
-pub(super) fn own_copies(node: &Node) -> Vec<api::DatabaseCopy> {
+pub(crate) fn own_copies(node: &Node) -> Vec<api::DatabaseCopy> {
     copies_where(node, |replica| replica.node() == node.id())
 }
 
@@ -266,7 +266,7 @@ pub(crate) const FOLLOWED: Millis = Millis(5_000);
 const BLANK: &str = "it cannot reach an active copy, and has never received anything";
 
 /// A copy's state in Exchange's words, and why it is not mounted or healthy.
-pub(super) fn judge(status: &GroupStatus, leading_is_mounted: bool) -> (CopyStatus, &'static str) {
+pub(crate) fn judge(status: &GroupStatus, leading_is_mounted: bool) -> (CopyStatus, &'static str) {
     let led = status.leader.is_some() && status.leader_silent < FOLLOWED;
     let behind =
         status.last.map_or(0, |at| at.index) > status.applied.map_or(0, |at| at.index) + 100;

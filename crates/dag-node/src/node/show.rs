@@ -14,9 +14,10 @@ use dag_types::{DatabaseId, Millis, NodeId, ReadableVersions};
 use prost::Message as _;
 use replication::peer::PeerRegistry as _;
 
-use super::copies::known_copies;
-use super::{STALE, gates, seeds};
 use crate::cluster::peers;
+use crate::cluster::reports::{STALE, gates};
+use crate::copies::reports::copies::known_copies;
+use crate::copies::reports::seeds;
 use crate::formation::Stage;
 use crate::host::Protection;
 use crate::node::{Member, Node};
@@ -211,8 +212,11 @@ impl Node {
             return Ok(api::ListCopiesResponse { marks, ..Default::default() });
         }
         let is_report = asking.0 != 0 && request.node_id == self.id().0 && !self.is_seeding();
-        let mut copies =
-            if is_report { super::copies::own_copies(self) } else { self.explained_copies() };
+        let mut copies = if is_report {
+            crate::copies::reports::copies::own_copies(self)
+        } else {
+            self.explained_copies()
+        };
         let name = &request.database_name;
         copies.retain(|copy| {
             (name.is_empty() || copy.database_name.eq_ignore_ascii_case(name))

@@ -3,13 +3,13 @@
 use dag_api::admin::v1 as api;
 use dag_types::NodeId;
 
-use super::show::warning;
 use crate::cluster::peers::Member;
 use crate::node::Node;
+use crate::node::show::warning;
 
 impl Node {
     /// The operator that this node's settings name; empty: none.
-    pub(super) fn settings_operator(&self) -> String {
+    pub(crate) fn settings_operator(&self) -> String {
         self.access.policy().settings_operator.as_ref().map(ToString::to_string).unwrap_or_default()
     }
 

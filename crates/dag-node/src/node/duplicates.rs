@@ -4,8 +4,8 @@ use active_manager::access::Refusal;
 use dag_api::admin::v1 as api;
 use dag_types::{NodeId, Role};
 
-use super::show::warning;
 use crate::addresses::DUPLICATE_NODE;
+use crate::node::show::warning;
 use crate::node::{Member, Node};
 
 impl Node {

@@ -6,12 +6,12 @@ use active_manager::witness::held_for;
 use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, ReplicaId};
 
-use super::STALE;
+use crate::cluster::reports::STALE;
 use crate::node::{Member, Node};
 
 impl Node {
     /// One for each database that has one.
-    pub(super) fn witness_logs(&self) -> Vec<api::WitnessLog> {
+    pub(crate) fn witness_logs(&self) -> Vec<api::WitnessLog> {
         let state = self.control();
         let records = state.iter().flat_map(|state| &state.databases);
         records
@@ -20,7 +20,7 @@ impl Node {
     }
 
     /// The same with whom each holds mail for.
-    pub(super) fn explained_witness_logs(
+    pub(crate) fn explained_witness_logs(
         &self,
         member: &Member,
         status: &api::GetStatusResponse,

@@ -5,9 +5,9 @@ use std::time::Duration;
 use dag_api::admin::v1 as api;
 use dag_types::{Millis, NodeId};
 
-use super::show::warning;
 use crate::cluster::peers::Member;
 use crate::node::Node;
+use crate::node::show::warning;
 
 /// A certificate is reported this long before it expires.
 pub const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 86_400);

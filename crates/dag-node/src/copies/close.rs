@@ -5,9 +5,9 @@ use storage::copy_directory::CopyDirectory;
 use storage::log::LogFault;
 use tokio::sync::oneshot;
 
-use super::Held;
 use crate::journal::{CopyOf, Event};
 use crate::node::Node;
+use crate::store::Held;
 
 type Done = Box<dyn FnOnce(Result<(), LogFault>) + Send>;
 

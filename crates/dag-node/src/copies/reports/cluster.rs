@@ -12,10 +12,10 @@ use dag_types::{
     CopyStatus, DatabaseId, Generation, Lineage, LogId, Millis, NodeId, ReadableVersions, ReplicaId,
 };
 
-use super::Facts;
-use super::copies::known_copies;
-use super::show::VERSION;
 use crate::cluster::gate::show::awaits_grant;
+use crate::cluster::reports::Facts;
+use crate::copies::reports::copies::known_copies;
+use crate::node::show::VERSION;
 use crate::node::{Member, Node};
 
 impl Node {
