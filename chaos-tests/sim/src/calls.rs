@@ -14,6 +14,7 @@ use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::dag_admin_service_server::DagAdminServiceServer;
 use dag_node::admin::AdminService;
 use dag_node::host::{CallFault, Connection};
+use dag_node::leader::Leader;
 use dag_node::node::Node;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -72,8 +73,9 @@ impl Calls {
     }
 
     /// From now on a node can be asked.
-    pub fn open(&self, id: u64, runtime: tokio::runtime::Handle, node: Arc<Node>, dice: Dice) {
-        let admin = AdminService::service(node.clone());
+    pub fn open(&self, id: u64, runtime: tokio::runtime::Handle, leader: Leader, dice: Dice) {
+        let node = leader.node().clone();
+        let admin = AdminService::service(leader);
         let door = Door {
             runtime,
             server: Server::new(node),

@@ -5,9 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use dag_node::cluster::gate::NodeGate;
-use dag_node::cluster::peers::Peers;
-use dag_node::host::{Connection, Host, Protection, Threads, Work};
+use dag_node::host::{Connection, Host, PeerAddresses, Protection, Threads, Work};
 use dag_node::journal::{Event, Journal};
 use dag_node::node::Node;
 use dag_types::{DatabaseId, Generation, Lineage, LogId, Millis, ReplicaId};
@@ -16,6 +14,8 @@ use history::journal::{self, LineageText};
 use openraft_rt::AsyncRuntime;
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
+use replication::ServingGate;
+use replication::peer::PeerRegistry;
 use replication::{EventSink, GroupEvent, Offload, Options, Purge, Registry, Rounds};
 use tokio_util::sync::CancellationToken;
 
@@ -277,9 +277,10 @@ impl Host for SimHost {
     fn registry(
         &self,
         options: Options,
-        peers: Arc<Peers>,
+        peers: Arc<dyn PeerRegistry>,
+        _: PeerAddresses,
         events: EventSink,
-        gate: Arc<NodeGate>,
+        gate: Arc<dyn ServingGate>,
     ) -> Registry {
         let notes = self.notes.clone();
         let sink = Arc::new(move |event: GroupEvent| {

@@ -145,7 +145,7 @@ impl Scene<'_> {
     fn order(&mut self, order: Order) -> Result<(), Missing> {
         let done = self.world.ask(1, LIMIT_MS, |node| async move {
             let deadline = Instant::now() + Duration::from_millis(LIMIT_MS);
-            Anywhere::new(node).directory(order, deadline).await.is_ok()
+            Anywhere::new(&node).directory(order, deadline).await.is_ok()
         });
         (done == Some(true)).then_some(()).ok_or("the directory rejects a change")
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use dag_node::cluster::gate::NodeGate;
 use dag_node::formation::Stage;
 use dag_node::journal::Event;
+use dag_node::leader::Leader;
 use dag_node::node::Node as DagNode;
 use dag_node::settings::{Budget, Erasure, Indexing, Listen, NodeSettings, Scrubbing, Size};
 use dag_node::store::{Store, StoreParts, start_root};
@@ -122,13 +123,14 @@ impl Node {
         host.clock.set_wall_offset(self.wall_offset_ms);
         calls.network.back(self.id);
         let boot = Boot { host: host.clone(), disk: self.disk.clone(), weather: &self.weather };
-        let node = runtime.block_on(Rt::scope(dice.bits(), boot.run(dice.fork("pace"))));
-        match &node {
-            Ok(node) => {
-                calls.open(self.id, runtime.handle().clone(), node.clone(), dice.fork("door"));
+        let leader = runtime.block_on(Rt::scope(dice.bits(), boot.run(dice.fork("pace"))));
+        match &leader {
+            Ok(leader) => {
+                calls.open(self.id, runtime.handle().clone(), leader.clone(), dice.fork("door"));
             }
             Err(why) => self.trace.tell(format!("node {} not started: {why}", self.id)),
         }
+        let node = leader.map(|leader| leader.node().clone());
         self.life = Some(Life { runtime, host, node });
     }
 
@@ -252,7 +254,7 @@ struct Boot<'a> {
 }
 
 impl Boot<'_> {
-    async fn run(self, dice: Dice) -> Result<Arc<DagNode>, String> {
+    async fn run(self, dice: Dice) -> Result<Leader, String> {
         let (id, folder) = (self.host.id, root_folder(self.host.id));
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let random = || dag_node::host::Host::random(&*self.host);
@@ -278,10 +280,12 @@ impl Boot<'_> {
         node.journal.write(&Event::Started { store: node.store_id().to_string() });
         node.join()?;
         drop(tasks::start(&node));
+        let leader = Leader::new(node.clone());
+        leader.start_tasks();
         if self.weather.body_bytes_min.is_some() {
-            drop(Rt::spawn(tidy(node.clone())));
+            drop(Rt::spawn(tidy(node)));
         }
-        Ok(node)
+        Ok(leader)
     }
 }
 

@@ -8,7 +8,6 @@ pub(crate) mod audit;
 pub mod backup;
 mod compression;
 pub mod consoles;
-mod counters;
 mod creation;
 mod domains;
 mod erasure;
@@ -19,7 +18,7 @@ pub mod machines;
 mod reindex;
 mod repair;
 pub mod restore;
-mod unmerged;
+pub(crate) mod unmerged;
 
 use std::sync::Arc;
 
@@ -49,8 +48,9 @@ pub struct AdminService {
 
 impl AdminService {
     /// The service to add to a server.
-    pub fn service(node: Arc<Node>) -> DagAdminServiceServer<Self> {
-        DagAdminServiceServer::new(Self { leader: Leader::of(&node), node })
+    pub fn service(leader: Leader) -> DagAdminServiceServer<Self> {
+        let node = leader.node().clone();
+        DagAdminServiceServer::new(Self { leader, node })
             // A command with the largest chunk of a body, and what is around it.
             .max_decoding_message_size(2 * dag_api::limits::WIRE_BYTES_MAX)
             // The status of hundreds of databases.
@@ -189,7 +189,7 @@ impl DagAdminService for AdminService {
         &self,
         _: Request<api::LintDagRequest>,
     ) -> Result<Response<api::LintDagResponse>, Status> {
-        respond(self.node.lint().await)
+        respond(lint::findings(&self.node).await)
     }
 
     async fn change_drift(
@@ -220,7 +220,9 @@ impl DagAdminService for AdminService {
         request: Request<api::CompressBodiesRequest>,
     ) -> Result<Response<api::CompressBodiesResponse>, Status> {
         let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.node.compress_bodies(request.into_inner(), &caller, deadline).await)
+        respond(
+            compression::compress_bodies(&self.node, request.into_inner(), &caller, deadline).await,
+        )
     }
 
     async fn prepare_erasure(
@@ -228,7 +230,7 @@ impl DagAdminService for AdminService {
         request: Request<api::PrepareErasureRequest>,
     ) -> Result<Response<api::PrepareErasureResponse>, Status> {
         let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.node.prepare_erasure(request.into_inner(), &caller, deadline).await)
+        respond(erasure::prepare_erasure(&self.node, request.into_inner(), &caller, deadline).await)
     }
 
     async fn erase_copy(
@@ -236,7 +238,7 @@ impl DagAdminService for AdminService {
         request: Request<api::EraseCopyRequest>,
     ) -> Result<Response<api::EraseCopyResponse>, Status> {
         let caller = caller(&request, |request| &request.reason);
-        respond(self.node.erase_copy(request.into_inner(), &caller).await)
+        respond(erasure::erase_copy(&self.node, request.into_inner(), &caller).await)
     }
 
     async fn rebuild_index(
@@ -244,7 +246,7 @@ impl DagAdminService for AdminService {
         request: Request<api::RebuildIndexRequest>,
     ) -> Result<Response<api::RebuildIndexResponse>, Status> {
         let caller = caller(&request, |request| &request.reason);
-        respond(self.node.rebuild_index(request.into_inner(), &caller).await)
+        respond(reindex::rebuild_index(&self.node, request.into_inner(), &caller).await)
     }
 
     async fn get_copy_digest(
@@ -380,7 +382,7 @@ impl DagAdminService for AdminService {
         &self,
         _: Request<api::GetSettingsRequest>,
     ) -> Result<Response<api::GetSettingsResponse>, Status> {
-        respond(self.node.dag_settings())
+        respond(crate::leader::policies::dag_settings(&self.node))
     }
 
     async fn change_settings(
@@ -517,7 +519,7 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::TakePartResponse>, Status> {
         let request = request.into_inner();
         self.check_dag(&request.dag_id).map_err(|problem| problem.to_status())?;
-        respond(self.node.take_part(&request).await)
+        respond(crate::leader::takeover::take_part(&self.node, &request).await)
     }
 
     async fn accept_time(
@@ -557,7 +559,7 @@ impl DagAdminService for AdminService {
         request: Request<api::ListUnmergedChangesRequest>,
     ) -> Result<Response<api::ListUnmergedChangesResponse>, Status> {
         let deadline = self.deadline(&request);
-        respond(self.node.list_unmerged_changes(request.into_inner(), deadline).await)
+        respond(unmerged::list_unmerged_changes(&self.node, request.into_inner(), deadline).await)
     }
 
     async fn release_old_copies(
@@ -597,7 +599,7 @@ impl DagAdminService for AdminService {
         request: Request<api::RequireDagVersionRequest>,
     ) -> Result<Response<api::RequireDagVersionResponse>, Status> {
         self.node.check_leader(&request, request.get_ref().control_term)?;
-        respond(self.node.require_version(request.into_inner()).await)
+        respond(self.leader.require_version(request.into_inner()).await)
     }
 
     async fn examine_source(
@@ -636,7 +638,7 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::CheckPathRequest>,
     ) -> Result<Response<api::CheckPathResponse>, Status> {
-        respond(self.node.check_path(request.into_inner()).await)
+        respond(crate::leader::move_path::check_path(&self.node, request.into_inner()).await)
     }
 
     async fn plan_balance(
@@ -650,7 +652,7 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::ListEventsRequest>,
     ) -> Result<Response<api::ListEventsResponse>, Status> {
-        respond(self.node.events(&request.into_inner()))
+        respond(audit::events(&self.node, &request.into_inner()))
     }
 
     async fn note_failover(
@@ -730,14 +732,14 @@ impl DagAdminService for AdminService {
         &self,
         _: Request<api::ListOperationsRequest>,
     ) -> Result<Response<api::ListOperationsResponse>, Status> {
-        respond(self.node.operations())
+        respond(audit::operations(&self.node))
     }
 
     async fn find_operation(
         &self,
         request: Request<api::FindOperationRequest>,
     ) -> Result<Response<api::FindOperationResponse>, Status> {
-        respond(self.node.find_operation(&request.get_ref().request_id))
+        respond(audit::find_operation(&self.node, &request.get_ref().request_id))
     }
 
     async fn list_domains(

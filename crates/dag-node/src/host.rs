@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dag_api::mailbox::v1::InventoryItem;
-use dag_types::Millis;
+use dag_types::{Millis, NodeId};
 use futures::future::BoxFuture;
-use replication::{EventSink, Options, Registry};
+use replication::peer::PeerRegistry;
+use replication::{EventSink, Options, Registry, ServingGate};
 use storage::disk::Disk;
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
@@ -18,12 +19,14 @@ use tonic::body::Body;
 use tonic::codegen::{StdError, http};
 use tower::util::BoxCloneSyncService;
 
-use crate::cluster::gate::{Clock, NodeGate};
-use crate::cluster::peers::Peers;
-use crate::node::Node;
-
 /// Work that blocks its thread.
 pub type Work = Box<dyn FnOnce() + Send>;
+
+/// Reads BOOTTIME, by which leases are counted.
+pub type Clock = Arc<dyn Fn() -> Millis + Send + Sync>;
+
+/// Looks up the current address of another node's peer listener.
+pub type PeerAddresses = Arc<dyn Fn(NodeId) -> Option<String> + Send + Sync>;
 
 /// Takes the inventory of the machine, whose data is in these directories. It blocks.
 pub type Surveyor = Arc<dyn Fn(&[PathBuf]) -> Vec<InventoryItem> + Send + Sync>;
@@ -108,9 +111,10 @@ pub trait Host: Send + Sync {
     fn registry(
         &self,
         options: Options,
-        peers: Arc<Peers>,
+        peers: Arc<dyn PeerRegistry>,
+        addresses: PeerAddresses,
         events: EventSink,
-        gate: Arc<NodeGate>,
+        gate: Arc<dyn ServingGate>,
     ) -> Registry;
 
     /// Lets the groups of other nodes in, until the node is stopped.
@@ -137,88 +141,6 @@ pub trait Host: Send + Sync {
         input: String,
         limit: Duration,
     ) -> BoxFuture<'static, Result<String, String>>;
-}
-
-impl Node {
-    /// Milliseconds since the machine started, sleep included.
-    pub fn boottime(&self) -> Millis {
-        Millis(self.host.boottime_ns() / NANOS)
-    }
-
-    /// The same, to be read without the node.
-    pub(crate) fn clock(&self) -> Clock {
-        let host = self.host.clone();
-        Arc::new(move || Millis(host.boottime_ns() / NANOS))
-    }
-
-    /// A number that nobody has drawn before.
-    pub fn random(&self) -> u128 {
-        self.host.random()
-    }
-
-    /// An id that nobody has used before.
-    pub fn new_id(&self) -> String {
-        uuid::Uuid::from_u128(self.random()).to_string()
-    }
-
-    /// Runs a task beside others.
-    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.host.spawn(Box::pin(task));
-    }
-
-    /// Does work on a thread that may wait for the disk; nothing comes of it where the process ends.
-    pub fn blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = Option<T>> + Send + 'static {
-        self.blocking_on(Threads::Mail, work)
-    }
-
-    /// The same on threads that leave the processor to mail.
-    pub fn background<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = Option<T>> + Send + 'static {
-        self.blocking_on(Threads::Background, work)
-    }
-
-    fn blocking_on<T: Send + 'static>(
-        &self,
-        threads: Threads,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = Option<T>> + Send + 'static {
-        let (done, result) = tokio::sync::oneshot::channel();
-        let working = self.host.blocking(threads, Box::new(move || drop(done.send(work()))));
-        async move {
-            working.await;
-            result.await.ok()
-        }
-    }
-
-    /// Runs a task that may block its thread, in the background.
-    pub fn spawn_blocking(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.host.spawn_blocking(Box::pin(task));
-    }
-
-    /// Waits as long as the last calls of a simulated disk took.
-    pub async fn disk_took(&self) {
-        if let Some(took) = self.host.disk_took() {
-            took.await;
-        }
-    }
-
-    /// The pause of a chore that visits every database and is not urgent. It grows with their number, up to eight times.
-    pub fn paced(&self, pause: Duration) -> Duration {
-        pause * self.control().map_or(1, |state| (state.databases.len() / 16).clamp(1, 8) as u32)
-    }
-
-    /// Waits; `false` where the node is being stopped.
-    pub async fn pause(&self, pause: Duration) -> bool {
-        tokio::select! {
-            () = tokio::time::sleep(pause) => true,
-            () = self.stopping.cancelled() => false,
-        }
-    }
 }
 
 /// Nanoseconds of a millisecond.

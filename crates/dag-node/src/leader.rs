@@ -25,13 +25,13 @@ mod hook_health;
 mod hook_history;
 mod join_node;
 mod members;
-mod move_path;
+pub mod move_path;
 pub(crate) mod notes;
 mod old_copy;
 pub(crate) mod operation;
 pub(crate) mod orders;
 mod plans;
-mod policies;
+pub mod policies;
 mod raise_version;
 mod reach;
 mod rebuild;
@@ -47,7 +47,7 @@ mod site_failover;
 mod site_return;
 mod source;
 mod switchover;
-mod takeover;
+pub mod takeover;
 mod timeouts;
 mod upgrade;
 mod witness;
@@ -57,14 +57,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use active_manager::control::{ControlState, Order};
+use active_manager::raising::TentativeRaise;
 use active_manager::report::Reports;
 use dag_types::{DagVersion, DatabaseId};
 use replication::{Group, Role};
 use tokio::time::Instant;
 
 pub use crate::cluster::access::Caller;
-use crate::cluster::reports::{INTERVAL, STALE};
-use crate::copies::reports::copies::FOLLOWED;
+use crate::cluster::failovers::Failover;
+use crate::cluster::reports::{FOLLOWED, INTERVAL, STALE};
+use crate::copies::snapshots::SnapshotEvent;
 use crate::mailboxes::dry_run::DryRun;
 use crate::node::Node;
 
@@ -81,14 +83,40 @@ const SOON: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct Leader {
     node: Arc<Node>,
+    state: Arc<State>,
     /// Set for a plan, whose commands go here instead of into a log.
     dry_run: Option<Arc<DryRun>>,
 }
 
+/// What all clones of a [`Leader`] share. The control log has everything that must outlive the process.
+#[derive(Default)]
+struct State {
+    /// The long operations that this process is executing.
+    operations: operation::Operations,
+    /// The raise of the DAG's version that its leader may still withdraw.
+    tentative_raise: Mutex<TentativeRaise>,
+    /// Held during a raise, so that one that fails does not withdraw another.
+    raising: tokio::sync::Mutex<()>,
+    /// Held while this node re-forms the control group.
+    forming: tokio::sync::Mutex<()>,
+}
+
 impl Leader {
-    /// That of a node.
-    pub fn of(node: &Arc<Node>) -> Self {
-        Self { node: node.clone(), dry_run: None }
+    /// Create one for each node, and clone it for each service.
+    pub fn new(node: Arc<Node>) -> Self {
+        Self { node, state: Arc::default(), dry_run: None }
+    }
+
+    pub fn node(&self) -> &Arc<Node> {
+        &self.node
+    }
+
+    /// Starts the leader's duties, and the tasks that pass this node's events to whichever node leads.
+    pub fn start_tasks(&self) {
+        self.node.spawn(run(self.clone()));
+        self.node.spawn(notes::tell::<SnapshotEvent>(self.clone()));
+        self.node.spawn(notes::tell::<Failover>(self.clone()));
+        self.node.spawn(notes::tell_events(self.clone()));
     }
 
     /// The term in which this node leads the control group, by its own word.
@@ -153,8 +181,9 @@ struct Duties {
 }
 
 /// Does what is due while this node leads the control group, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
-    let (leader, mut duties) = (Leader::of(&node), Duties::default());
+async fn run(leader: Leader) {
+    let node = leader.node.clone();
+    let mut duties = Duties::default();
     let mut control = node.control_changes();
     while !node.stopping.is_cancelled() {
         let term = leader.term().unwrap_or_default();

@@ -30,6 +30,7 @@
 
 pub mod addresses;
 pub mod admin;
+pub mod base;
 pub mod cluster;
 pub mod copies;
 pub mod formation;

@@ -9,7 +9,6 @@
 //! | `holds` | records litigation holds in the directory, and puts them back after a restore |
 //! | [`restore`] | receives mailboxes from a backup, and holds their mail meanwhile |
 //! | [`search`] | finds the messages of a folder that match a query |
-//! | `jump` | raises UIDs and MODSEQs above those of an abandoned branch |
 //! | [`outgoing`] | hands out the outboxes |
 //! | `shares` | keeps the index of shares in step with the rights |
 //! | `sweep` | removes what has expired |
@@ -37,3 +36,36 @@ pub mod restore;
 pub mod search;
 mod shares;
 pub(crate) mod sweep;
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use crate::copies::CopyNode;
+
+/// A node with the state of its mailbox workflows.
+pub struct MailboxNode {
+    copies: Arc<CopyNode>,
+    pub outboxes: outgoing::Outboxes,
+    pub merges: merge::Merges,
+    /// The mailboxes of a holding database that clients are waiting for.
+    pub awaited: restore::Awaited,
+}
+
+impl MailboxNode {
+    pub(crate) fn new(copies: CopyNode) -> Self {
+        Self {
+            copies: Arc::new(copies),
+            outboxes: Default::default(),
+            merges: Default::default(),
+            awaited: Default::default(),
+        }
+    }
+}
+
+impl Deref for MailboxNode {
+    type Target = Arc<CopyNode>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.copies
+    }
+}

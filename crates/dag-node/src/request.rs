@@ -13,7 +13,6 @@ pub mod calls;
 pub mod deadline;
 pub mod lanes;
 pub mod named;
-mod own_dag;
 mod relief;
 pub mod status;
 pub mod text;

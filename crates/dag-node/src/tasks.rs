@@ -5,28 +5,30 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use tokio::sync::oneshot;
 
-use crate::cluster::failovers::Failover;
-use crate::cluster::{absences, drift, duplicates, gate, jump, notes, time, timing};
-use crate::copies::snapshots::{self, SnapshotEvent};
+use crate::cluster::{ClusterNode, absences, drift, duplicates, gate, jump, time, timing};
+use crate::copies::snapshots::{self};
 use crate::copies::{
-    compare, driver, erasure, indexer, marks, presence, rebuild, repair, scrub, seeds, space, tidy,
+    CopyNode, compare, driver, erasure, indexer, marks, presence, rebuild, repair, scrub, seeds,
+    space, tidy,
 };
 use crate::mailboxes::{
-    accounts, autoexpunge, future_time, holds, merge, reconcile, relocation, sweep,
+    MailboxNode, accounts, autoexpunge, future_time, holds, merge, reconcile, relocation, sweep,
 };
 use crate::node::Node;
-use crate::{leader, upgrade};
+use crate::upgrade;
 
 /// Starts everything. The answer is closed when what holds copies and the gate has ended, after a stop.
 pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
-    let here = || node.clone();
+    let cluster = || Arc::<ClusterNode>::clone(node);
+    let copies = || Arc::<CopyNode>::clone(node);
+    let mailboxes = || Arc::<MailboxNode>::clone(node);
     let (running, ended) = oneshot::channel::<()>();
     let running = Arc::new(running);
-    node.spawn(duplicates::run(here()));
+    node.spawn(duplicates::run(cluster()));
     for task in [
-        driver::run(here()).boxed(),
-        gate::keeper::run(here()).boxed(),
-        seeds::builder::run(here()).boxed(),
+        driver::run(copies()).boxed(),
+        gate::keeper::run(cluster()).boxed(),
+        seeds::builder::run(copies()).boxed(),
     ] {
         let running = running.clone();
         node.spawn(async move {
@@ -34,39 +36,35 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
             drop(running);
         });
     }
-    node.spawn(leader::run(here()));
-    node.spawn(driver::collect_reports(here()));
-    node.spawn(marks::collect(here()));
-    node.spawn(driver::keep_house(here()));
-    node.spawn(space::run(here()));
-    node.spawn(presence::run(here()));
-    node.spawn(repair::run(here()));
-    node.spawn(repair::census::run(here()));
-    node.spawn(rebuild::run(here()));
-    node.spawn(compare::run(here()));
-    node.spawn(time::run(here()));
-    node.spawn(absences::run(here()));
-    node.spawn(timing::run(here()));
-    node.spawn(sweep::run(here()));
-    node.spawn(autoexpunge::run(here()));
-    node.spawn(accounts::run(here()));
-    node.spawn(future_time::run(here()));
-    node.spawn(relocation::run(here()));
-    node.spawn(reconcile::run(here()));
-    node.spawn(holds::run(here()));
-    node.spawn(jump::run(here()));
-    node.spawn(upgrade::run(here()));
-    node.spawn(seeds::keep_house(here()));
-    node.spawn(notes::tell::<SnapshotEvent>(here()));
-    node.spawn(notes::tell::<Failover>(here()));
-    node.spawn(leader::notes::tell_events(here()));
-    node.spawn(drift::run(here()));
-    node.spawn(indexer::run(here()));
-    node.spawn_blocking(merge::run(here()));
-    node.spawn_blocking(seeds::old_copies::run(here()));
-    node.spawn_blocking(scrub::run(here()));
-    node.spawn_blocking(snapshots::keeper::run(here()));
-    node.spawn_blocking(tidy::run(here()));
-    node.spawn_blocking(erasure::run(here()));
+    node.spawn(driver::collect_reports(copies()));
+    node.spawn(marks::collect(copies()));
+    node.spawn(driver::keep_house(copies()));
+    node.spawn(space::run(copies()));
+    node.spawn(presence::run(copies()));
+    node.spawn(repair::run(copies()));
+    node.spawn(repair::census::run(copies()));
+    node.spawn(rebuild::run(copies()));
+    node.spawn(compare::run(copies()));
+    node.spawn(time::run(cluster()));
+    node.spawn(absences::run(cluster()));
+    node.spawn(timing::run(cluster()));
+    node.spawn(sweep::run(mailboxes()));
+    node.spawn(autoexpunge::run(mailboxes()));
+    node.spawn(accounts::run(mailboxes()));
+    node.spawn(future_time::run(mailboxes()));
+    node.spawn(relocation::run(mailboxes()));
+    node.spawn(reconcile::run(mailboxes()));
+    node.spawn(holds::run(mailboxes()));
+    node.spawn(jump::run(cluster()));
+    node.spawn(upgrade::run(mailboxes()));
+    node.spawn(seeds::keep_house(copies()));
+    node.spawn(drift::run(cluster()));
+    node.spawn(indexer::run(copies()));
+    node.spawn_blocking(merge::run(mailboxes()));
+    node.spawn_blocking(seeds::old_copies::run(copies()));
+    node.spawn_blocking(scrub::run(copies()));
+    node.spawn_blocking(snapshots::keeper::run(copies()));
+    node.spawn_blocking(tidy::run(copies()));
+    node.spawn_blocking(erasure::run(copies()));
     ended
 }

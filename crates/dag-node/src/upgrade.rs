@@ -13,8 +13,8 @@ use dag_types::{DagVersion, DatabaseId, Millis};
 use mailbox::{Outcome, query};
 use tokio::time::Instant;
 
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
-use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::View;
 
@@ -24,7 +24,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 const PAGE: usize = 256;
 const RAISE_COMMAND: &str = "dagctl dag version --raise";
 
-impl Node {
+impl MailboxNode {
     /// Fails unless the DAG is known to have a version at which this release serves. Another node may serve anyway.
     pub fn check_serving_version(&self) -> Result<(), Problem> {
         let version = self.control().ok_or_else(status::starting)?.dag.version();
@@ -54,7 +54,7 @@ pub fn check_client(program: &str, newest_dag_version: u32) -> Result<(), Proble
 }
 
 /// Logs why an old DAG is not served, and gives older mailboxes their retention period, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<MailboxNode>) {
     let mut finished: BTreeSet<DatabaseId> = BTreeSet::new();
     while node.pause(CHECK_INTERVAL).await {
         let Some(control) = node.control() else { continue };
@@ -87,12 +87,12 @@ pub async fn run(node: Arc<Node>) {
 
 /// Returns whether every mailbox has accepted the change. One that is moving, or was changed meanwhile, rejects it.
 async fn give_retention(
-    node: &Arc<Node>,
+    node: &Arc<MailboxNode>,
     database: DatabaseId,
     created_before: Millis,
     retention_ms: u64,
 ) -> Result<bool, Problem> {
-    let anywhere = Anywhere::new(node.clone());
+    let anywhere = Anywhere::new(&node);
     let mut is_complete = true;
     let mut after = None;
     loop {

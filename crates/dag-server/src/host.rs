@@ -6,13 +6,15 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use std::time::Duration;
 
-use dag_node::cluster::gate::NodeGate;
-use dag_node::cluster::peers::Peers;
-use dag_node::host::{CallFault, Connection, Host, Protection, Surveyor, Threads, Work};
+use dag_node::host::{
+    CallFault, Connection, Host, PeerAddresses, Protection, Surveyor, Threads, Work,
+};
 use dag_types::Millis;
 use futures::future::BoxFuture;
 use mailbox_service::pools::read_threads;
+use replication::ServingGate;
 use replication::link::grpc::{Endpoints, GrpcLink, GrpcOptions, PeerServer};
+use replication::peer::PeerRegistry;
 use replication::{EventSink, Options, Registry};
 use storage::disk::{Disk, WriteBehind};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -125,10 +127,10 @@ impl Machine {
     }
 
     /// Where the link to a node connects to.
-    fn endpoints(&self, peers: Arc<Peers>) -> Endpoints {
+    fn endpoints(&self, addresses: PeerAddresses) -> Endpoints {
         let dial = self.dial.clone();
         Arc::new(move |node| {
-            let address = peers.member(node)?.peer_address;
+            let address = addresses(node)?;
             let endpoint = dial.endpoint(&dial.url(&address));
             let endpoint = endpoint.inspect_err(|error| {
                 tracing::warn!(peer = %node, %error, "cannot set up a connection to a peer node");
@@ -194,11 +196,12 @@ impl Host for Machine {
     fn registry(
         &self,
         options: Options,
-        peers: Arc<Peers>,
+        peers: Arc<dyn PeerRegistry>,
+        addresses: PeerAddresses,
         events: EventSink,
-        gate: Arc<NodeGate>,
+        gate: Arc<dyn ServingGate>,
     ) -> Registry {
-        let link = GrpcLink::new(self.endpoints(peers.clone()), GrpcOptions::default());
+        let link = GrpcLink::new(self.endpoints(addresses), GrpcOptions::default());
         Registry::gated(options, Arc::new(link), peers, events, gate)
     }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use active_manager::health::CODES;
 use dag_api::admin::v1 as api;
 use dag_node::node::Node;
-use dag_node::node::show::Survey;
+use dag_node::node::status::Survey;
 use dag_types::DatabaseId;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};

@@ -30,6 +30,7 @@ use dag_node::copies::leave;
 use dag_node::formation::{LoadError, Stage};
 use dag_node::host::Host as _;
 use dag_node::journal::{CopyOf, Event, Journal as _};
+use dag_node::leader::Leader;
 use dag_node::node::Node;
 use dag_node::settings::Listen;
 use dag_node::store::watchers::WATCHED_MAX;
@@ -246,11 +247,12 @@ async fn serve(
         .add_service(NodeHealth::service(node.clone(), &FOR_FRONT_ENDS))
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1().map_err(unreadable)?)
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1alpha().map_err(unreadable)?);
-    let operators = Routes::new(AdminService::service(node.clone()))
+    let leader = Leader::new(node.clone());
+    let operators = Routes::new(AdminService::service(leader.clone()))
         .add_service(IdentityServer::service(node.clone()))
-        .add_service(SnapshotServer::service(node.clone(), pools.clone()))
-        .add_service(RestoreServer::service(node.clone()))
-        .add_service(BackupServer::service(node.clone()))
+        .add_service(SnapshotServer::service(leader.clone(), pools.clone()))
+        .add_service(RestoreServer::service(leader.clone()))
+        .add_service(BackupServer::service(leader.clone()))
         .add_service(ConsoleServer::service(node.clone()))
         .add_service(MachineServer::service(node.clone()))
         .add_service(reflection(&FOR_OPERATORS).build_v1().map_err(unreadable)?)
@@ -273,6 +275,7 @@ async fn serve(
     let signals = Signals::listen()
         .map_err(|error| Error::System(format!("cannot install signal handlers: {error}")))?;
     let working = tasks::start(node);
+    leader.start_tasks();
     tracing::info!(
         store = %node.store_id(),
         boot = node.boot().counter,

@@ -79,9 +79,8 @@ use dag_node::mailboxes::anywhere::Anywhere;
 use dag_node::node::Node;
 use dag_node::request::admission::Kind;
 use dag_node::request::calls::{self, Part, Timed};
-use dag_node::request::deadline;
-use dag_node::request::status;
 use dag_node::request::turns::Turns;
+use dag_node::request::{deadline, status};
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId};
 use futures::Stream;
@@ -137,7 +136,7 @@ impl MailboxServer {
     /// The state that the services for mail and for accounts share.
     pub fn new(node: Arc<Node>, pools: Arc<Pools>) -> Self {
         Self {
-            anywhere: Anywhere::new(node.clone()),
+            anywhere: Anywhere::new(&node),
             queue: Arc::new(RequestQueue::new(node.settings.budget.requests)),
             slow_commits: Arc::default(),
             staging: Arc::default(),
@@ -433,7 +432,7 @@ fn check_damage_is_wanted(place: Place, uids: &[u32], skips: bool) -> Result<(),
 struct Attempt<T> {
     found: Found<T>,
     bad_rows: Vec<bytes::Bytes>,
-    reading: dag_node::node::Reading,
+    reading: dag_node::cluster::proposals::Reading,
     staleness: Option<api::Staleness>,
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
-use dag_node::node::Answer;
+use dag_node::cluster::proposals::Answer;
 use dag_node::request::calls::{self, Part};
 use dag_node::request::lanes::{LARGE_BYTES, TRANSFER_TIME};
 use dag_types::DatabaseId;

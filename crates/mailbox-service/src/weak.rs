@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason, Token};
-use dag_node::node::Reading;
+use dag_node::cluster::proposals::Reading;
 use dag_node::request::status;
 use dag_node::store::machine::View;
 use dag_types::DatabaseId;

@@ -13,26 +13,20 @@ use crate::cluster::access::{Admitted, Caller, refusal};
 use crate::leader::access::show;
 use crate::node::Node;
 
-impl Node {
-    /// In the order of their names.
-    pub(super) fn grants(&self) -> Vec<api::Grant> {
-        let policy = self.access.policy();
-        let grants = policy.grants.iter().map(|(name, grant)| {
-            show(&GrantRecord {
-                name: name.to_string(),
-                roles: grant.roles.0,
-                blocked: grant.blocked,
-            })
-        });
-        grants.collect()
-    }
+/// In the order of their names.
+pub(super) fn grants(node: &Node) -> Vec<api::Grant> {
+    let policy = node.access.policy();
+    let grants = policy.grants.iter().map(|(name, grant)| {
+        show(&GrantRecord { name: name.to_string(), roles: grant.roles.0, blocked: grant.blocked })
+    });
+    grants.collect()
 }
 
 impl AdminService {
     pub(super) fn grants(&self) -> Result<api::ListAccessResponse, Problem> {
         self.node.member()?;
         let (enforced, age) = (self.node.enforces_roles(), Some(self.node.age()));
-        Ok(api::ListAccessResponse { grants: self.node.grants(), enforced, age })
+        Ok(api::ListAccessResponse { grants: grants(&self.node), enforced, age })
     }
 
     /// Processes what a request for copies says about its caller and about addresses, and returns the request

@@ -3,9 +3,7 @@
 use active_manager::access::Name;
 use active_manager::control::audit::ROWS_MAX;
 use active_manager::control::state::{audit, audit_from, next_audit_number};
-use active_manager::control::{
-    AuditRow, ControlState, Operation, OperationState, move_object, operation_of,
-};
+use active_manager::control::{AuditRow, ControlState, Operation, OperationState, move_object};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
@@ -25,86 +23,72 @@ const SHOWN: usize = 100;
 /// Rows that are read first when the log is searched from its end.
 const FIRST_SPAN: u64 = 4;
 
-impl Node {
-    /// All rows.
-    pub fn audit(&self) -> Result<Vec<AuditRow>, Problem> {
-        let group = self.group(CONTROL)?;
-        audit(&View(&*group.view()), 0, ROWS_MAX as usize).map_err(corrupt)
+/// The last rows, for people.
+pub fn events(
+    node: &Node,
+    request: &api::ListEventsRequest,
+) -> Result<api::ListEventsResponse, Problem> {
+    let last = if request.last == 0 { SHOWN } else { request.last as usize };
+    let (control, view) = (node.control_state()?, node.group(CONTROL)?.view());
+    let view = View(&*view);
+    let who =
+        Name::parse(&request.who).map_or_else(|_| request.who.clone(), |name| name.to_string());
+    let next = next_audit_number(&view).map_err(corrupt)?;
+    let oldest = next.saturating_sub(ROWS_MAX);
+    let first = audit(&view, oldest, 1).map_err(corrupt)?;
+    let incomplete = oldest > 0 && first.iter().any(|row| row.index > request.after_index);
+    // Read from the end, because consoles ask for the news every second.
+    let (mut rows, mut end, mut span) = (Vec::new(), next, FIRST_SPAN);
+    while end > oldest && rows.len() < last {
+        let begin = end.saturating_sub(span).max(oldest);
+        let mut page = audit_from(&view, begin, (end - begin) as usize).map_err(corrupt)?;
+        page.retain(|(number, _)| *number < end);
+        let is_last_page = page.first().is_none_or(|(_, row)| row.index <= request.after_index);
+        rows.extend(page.into_iter().rev().filter(|(_, row)| {
+            row.index > request.after_index && (who.is_empty() || involves(&row.who, &who))
+        }));
+        (end, span) = (if is_last_page { oldest } else { begin }, span * 4);
     }
+    rows.truncate(last);
+    let events = rows.into_iter().rev().map(|(sequence, row)| {
+        let mut event = event(&control, sequence, row);
+        event.object_named = with_address(node, &event.object_named).unwrap_or(event.object_named);
+        event
+    });
+    Ok(api::ListEventsResponse {
+        events: events.collect(),
+        age: Some(node.age()),
+        incomplete,
+        dag_id: control.dag.dag.clone(),
+        lineage: Some(control.last_lineage().into()),
+    })
+}
 
-    /// The last rows, for people.
-    pub fn events(
-        &self,
-        request: &api::ListEventsRequest,
-    ) -> Result<api::ListEventsResponse, Problem> {
-        let last = if request.last == 0 { SHOWN } else { request.last as usize };
-        let (control, view) = (self.control_state()?, self.group(CONTROL)?.view());
-        let view = View(&*view);
-        let who =
-            Name::parse(&request.who).map_or_else(|_| request.who.clone(), |name| name.to_string());
-        let next = next_audit_number(&view).map_err(corrupt)?;
-        let oldest = next.saturating_sub(ROWS_MAX);
-        let first = audit(&view, oldest, 1).map_err(corrupt)?;
-        let incomplete = oldest > 0 && first.iter().any(|row| row.index > request.after_index);
-        // Read from the end, because consoles ask for the news every second.
-        let (mut rows, mut end, mut span) = (Vec::new(), next, FIRST_SPAN);
-        while end > oldest && rows.len() < last {
-            let begin = end.saturating_sub(span).max(oldest);
-            let mut page = audit_from(&view, begin, (end - begin) as usize).map_err(corrupt)?;
-            page.retain(|(number, _)| *number < end);
-            let is_last_page = page.first().is_none_or(|(_, row)| row.index <= request.after_index);
-            rows.extend(page.into_iter().rev().filter(|(_, row)| {
-                row.index > request.after_index && (who.is_empty() || involves(&row.who, &who))
-            }));
-            (end, span) = (if is_last_page { oldest } else { begin }, span * 4);
-        }
-        rows.truncate(last);
-        let events = rows.into_iter().rev().map(|(sequence, row)| {
-            let mut event = event(&control, sequence, row);
-            event.object_named =
-                self.with_address(&event.object_named).unwrap_or(event.object_named);
-            event
-        });
-        Ok(api::ListEventsResponse {
-            events: events.collect(),
-            age: Some(self.age()),
-            incomplete,
-            dag_id: control.dag.dag.clone(),
-            lineage: Some(control.last_lineage().into()),
-        })
-    }
+/// The same for any request. One that gave a site up is known only from the plan of its operation.
+pub(super) fn find_operation(
+    node: &Node,
+    request_id: &str,
+) -> Result<api::FindOperationResponse, Problem> {
+    let state = node.control_state()?;
+    let found = node.operation_of(request_id)?.or_else(|| begun_by(&state, request_id));
+    Ok(api::FindOperationResponse { operation: found.unwrap_or(0), age: Some(node.age()) })
+}
 
-    /// The operation that a request began within the last day, by this node's control log.
-    pub(crate) fn operation_of(&self, request_id: &str) -> Result<Option<u64>, Problem> {
-        operation_of(&View(&*self.group(CONTROL)?.view()), request_id).map_err(corrupt)
-    }
+/// A text that begins with `mailbox ID`, with the address that this node's directory has for it.
+fn with_address(node: &Node, text: &str) -> Option<String> {
+    let id = text.strip_prefix("mailbox ")?.split(' ').next()?;
+    let view = node.group(DatabaseId::DIRECTORY).ok()?.view();
+    let record = query::by_id(&View(&*view), id.parse().ok()?).ok()??;
+    Some(text.replacen(id, &record.address, 1))
+}
 
-    /// The same for any request. One that gave a site up is known only from the plan of its operation.
-    pub(super) fn find_operation(
-        &self,
-        request_id: &str,
-    ) -> Result<api::FindOperationResponse, Problem> {
-        let state = self.control_state()?;
-        let found = self.operation_of(request_id)?.or_else(|| begun_by(&state, request_id));
-        Ok(api::FindOperationResponse { operation: found.unwrap_or(0), age: Some(self.age()) })
-    }
-
-    /// A text that begins with `mailbox ID`, with the address that this node's directory has for it.
-    fn with_address(&self, text: &str) -> Option<String> {
-        let id = text.strip_prefix("mailbox ")?.split(' ').next()?;
-        let view = self.group(DatabaseId::DIRECTORY).ok()?.view();
-        let record = query::by_id(&View(&*view), id.parse().ok()?).ok()??;
-        Some(text.replacen(id, &record.address, 1))
-    }
-
-    /// Running operations and the last that are over.
-    pub fn operations(&self) -> Result<api::ListOperationsResponse, Problem> {
-        let state = self.control_state()?;
-        // Only a running seed takes its progress from the copies, which are costly to list.
-        let copies = if state.seeds.is_empty() { Vec::new() } else { self.explained_copies() };
-        let operations = state.operations.iter().map(|known| operation(known, &copies)).collect();
-        Ok(api::ListOperationsResponse { operations, age: Some(self.age()) })
-    }
+/// Running operations and the last that are over.
+pub fn operations(node: &Node) -> Result<api::ListOperationsResponse, Problem> {
+    let state = node.control_state()?;
+    // Only a running seed takes its progress from the copies, which are costly to list.
+    let copies = if state.seeds.is_empty() { Vec::new() } else { node.explained_copies() };
+    let operations = state.operations.iter().map(|known| operation(known, &copies)).collect();
+    Ok(api::ListOperationsResponse { operations, age: Some(node.age()) })
 }
 
 fn corrupt(fault: impl ToString) -> Problem {

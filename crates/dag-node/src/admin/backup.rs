@@ -37,13 +37,15 @@ const READS_MAX: usize = 3;
 /// The service of one node.
 pub struct BackupServer {
     node: Arc<Node>,
+    leader: Leader,
     reads: Arc<Semaphore>,
 }
 
 impl BackupServer {
     /// The service to add to a server.
-    pub fn service(node: Arc<Node>) -> BackupServiceServer<Self> {
-        BackupServiceServer::new(Self { node, reads: Arc::new(Semaphore::new(READS_MAX)) })
+    pub fn service(leader: Leader) -> BackupServiceServer<Self> {
+        let node = leader.node().clone();
+        BackupServiceServer::new(Self { node, leader, reads: Arc::new(Semaphore::new(READS_MAX)) })
             .max_decoding_message_size(limits::WIRE_BYTES_MAX)
             .max_encoding_message_size(limits::BACKUP_RESPONSE_BYTES_MAX)
     }
@@ -59,7 +61,7 @@ impl BackupServer {
         work: impl FnOnce(&PinnedView) -> Result<T, ReadFault> + Send + 'static,
     ) -> Result<Response<T>, Status> {
         let database = DatabaseId(named.database_id);
-        let view = self.node.pinned_view(named)?;
+        let view = views::pinned_view(&self.node, named)?;
         let turn = self.reads.clone().acquire_owned().await;
         let reading = self.node.background(move || {
             let _turn = turn;
@@ -96,10 +98,14 @@ impl BackupServer {
             dag_id: state.dag.dag.clone(),
             dag_version: state.dag.version().0,
             definition: current_definition(&state),
-            settings: node.dag_settings()?.settings,
+            settings: crate::leader::policies::dag_settings(node)?.settings,
             databases: databases.map(|record| node.api_database(record)).collect(),
-            grants: node.grants(),
-            audit: if with_audit { node.events(&everything)?.events } else { Vec::new() },
+            grants: crate::admin::access::grants(node),
+            audit: if with_audit {
+                crate::admin::audit::events(node, &everything)?.events
+            } else {
+                Vec::new()
+            },
             age: Some(node.age()),
             time: Some(node.dag_time()),
         })
@@ -150,7 +156,7 @@ impl BackupService for BackupServer {
     ) -> Result<Response<api::GetTokenResponse>, Status> {
         let (deadline, database) =
             (self.deadline(&request), DatabaseId(request.get_ref().database_id));
-        let token = self.node.backup_token(database, deadline).await;
+        let token = views::backup_token(&self.node, database, deadline).await;
         respond(token.map(|token| api::GetTokenResponse { token: Some(token) }))
     }
 
@@ -160,7 +166,7 @@ impl BackupService for BackupServer {
     ) -> Result<Response<api::OpenViewResponse>, Status> {
         let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
         let token = request.into_inner().token.unwrap_or_default();
-        let opened = self.node.open_view(&token, deadline).await?;
+        let opened = views::open_view(&self.node, &token, deadline).await?;
         // An agent's rounds would displace everything else from the audit.
         if caller.role == Some(Role::Operator) {
             let object = format!("database {}", token.database_id);
@@ -270,13 +276,13 @@ impl BackupService for BackupServer {
         &self,
         request: Request<api::ReportBackupRequest>,
     ) -> Result<Response<api::ReportBackupResponse>, Status> {
-        respond(Leader::of(&self.node).report_backup(request.into_inner()).await)
+        respond(self.leader.report_backup(request.into_inner()).await)
     }
 
     async fn report_drill(
         &self,
         request: Request<api::ReportDrillRequest>,
     ) -> Result<Response<api::ReportDrillResponse>, Status> {
-        respond(Leader::of(&self.node).report_drill(request.into_inner()).await)
+        respond(self.leader.report_drill(request.into_inner()).await)
     }
 }

@@ -37,74 +37,70 @@ struct Page {
     response: api::CompressBodiesResponse,
 }
 
-impl Node {
-    pub(super) async fn compress_bodies(
-        self: &Arc<Self>,
-        request: api::CompressBodiesRequest,
-        caller: &Caller,
-        deadline: Instant,
-    ) -> Result<api::CompressBodiesResponse, Problem> {
-        let record = named(&*self.control_state()?, &request.database_name)?.clone();
-        if !record.is_mailbox_database() {
-            return Err(BadMessage { field: "database_name", wanted: "a mailbox database" }.into());
-        }
-        let invalid = |_| BadMessage { field: "cursor", wanted: "that of an earlier response" };
-        let cursor =
-            (!request.cursor.is_empty()).then(|| BodyDigest::try_from(&request.cursor[..]));
-        let (database, after) = (record.id(), cursor.transpose().map_err(invalid)?);
-        let max_bytes = match request.max_bytes {
-            0 => BODY_CHUNK_BYTES.max,
-            bytes => bytes.min(BODY_CHUNK_BYTES.max),
-        };
-        let (kind, plan_only) =
-            (if request.plan_only { Kind::Read } else { Kind::Write }, request.plan_only);
-        let _permit = self.admit(database, kind, max_bytes)?;
-        let view = self.read(database, deadline).await?.view;
-        let reading = self.background(move || page(View(&*view), after, max_bytes, plan_only));
-        let Page { rows, response } = match reading.await.ok_or_else(status::shutting_down)? {
-            Ok(page) => page,
-            Err(fault) => {
-                if let ReadFault::Store(StateError::Damaged { .. }) = &fault {
-                    self.fail_copy(database, &fault.to_string());
-                }
-                return Err(status::fault(&fault, database));
-            }
-        };
-        if after.is_none() && !plan_only {
-            let object = [format!("database {}", record.name)];
-            self.audit_done(caller, "compress database", &object).await;
-        }
-        self.replace_rows(database, rows).await?;
-        Ok(response)
+pub(super) async fn compress_bodies(
+    node: &Arc<Node>,
+    request: api::CompressBodiesRequest,
+    caller: &Caller,
+    deadline: Instant,
+) -> Result<api::CompressBodiesResponse, Problem> {
+    let record = named(&*node.control_state()?, &request.database_name)?.clone();
+    if !record.is_mailbox_database() {
+        return Err(BadMessage { field: "database_name", wanted: "a mailbox database" }.into());
     }
+    let invalid = |_| BadMessage { field: "cursor", wanted: "that of an earlier response" };
+    let cursor = (!request.cursor.is_empty()).then(|| BodyDigest::try_from(&request.cursor[..]));
+    let (database, after) = (record.id(), cursor.transpose().map_err(invalid)?);
+    let max_bytes = match request.max_bytes {
+        0 => BODY_CHUNK_BYTES.max,
+        bytes => bytes.min(BODY_CHUNK_BYTES.max),
+    };
+    let (kind, plan_only) =
+        (if request.plan_only { Kind::Read } else { Kind::Write }, request.plan_only);
+    let _permit = node.admit(database, kind, max_bytes)?;
+    let view = node.read(database, deadline).await?.view;
+    let reading = node.background(move || page(View(&*view), after, max_bytes, plan_only));
+    let Page { rows, response } = match reading.await.ok_or_else(status::shutting_down)? {
+        Ok(page) => page,
+        Err(fault) => {
+            if let ReadFault::Store(StateError::Damaged { .. }) = &fault {
+                node.fail_copy(database, &fault.to_string());
+            }
+            return Err(status::fault(&fault, database));
+        }
+    };
+    if after.is_none() && !plan_only {
+        let object = [format!("database {}", record.name)];
+        node.audit_done(caller, "compress database", &object).await;
+    }
+    replace_rows(node, database, rows).await?;
+    Ok(response)
+}
 
-    /// Proposes the rows in commands of at most one chunk's size. Each command has the time of one attempt.
-    async fn replace_rows(
-        &self,
-        database: DatabaseId,
-        rows: Vec<StageChunk>,
-    ) -> Result<(), Problem> {
-        let mut rows = rows.into_iter().peekable();
-        while rows.peek().is_some() {
-            let (mut command, mut room) =
-                (CompressBodies::default(), BODY_CHUNK_BYTES.max as usize);
-            while let Some(row) = rows.next_if(|row| row.bytes.len() <= room) {
-                room -= row.bytes.len();
-                command.rows.push(row);
-            }
-            let command = self.mailbox_command(database, "", command.into()).await;
-            let deadline = Instant::now() + self.settings.attempt;
-            let answer = self.propose_bulk(database, command.encode_to_bytes(), deadline).await?;
-            match Response::decode_from(answer.reply).ok().and_then(|response| response.outcome) {
-                Some(Outcome::Done(_)) => {}
-                Some(Outcome::Rejected(rejection)) => {
-                    return Err(status::mailbox(&rejection, database));
-                }
-                _ => return Err(status::fault(&damaged("an unexpected response"), database)),
-            }
+/// Proposes the rows in commands of at most one chunk's size. Each command has the time of one attempt.
+async fn replace_rows(
+    node: &Node,
+    database: DatabaseId,
+    rows: Vec<StageChunk>,
+) -> Result<(), Problem> {
+    let mut rows = rows.into_iter().peekable();
+    while rows.peek().is_some() {
+        let (mut command, mut room) = (CompressBodies::default(), BODY_CHUNK_BYTES.max as usize);
+        while let Some(row) = rows.next_if(|row| row.bytes.len() <= room) {
+            room -= row.bytes.len();
+            command.rows.push(row);
         }
-        Ok(())
+        let command = node.mailbox_command(database, "", command.into()).await;
+        let deadline = Instant::now() + node.settings.attempt;
+        let answer = node.propose_bulk(database, command.encode_to_bytes(), deadline).await?;
+        match Response::decode_from(answer.reply).ok().and_then(|response| response.outcome) {
+            Some(Outcome::Done(_)) => {}
+            Some(Outcome::Rejected(rejection)) => {
+                return Err(status::mailbox(&rejection, database));
+            }
+            _ => return Err(status::fault(&damaged("an unexpected response"), database)),
+        }
     }
+    Ok(())
 }
 
 fn page(

@@ -24,82 +24,80 @@ use crate::store::machine::ReadFault;
 /// The mailbox records that are read at a time.
 const PAGE_ROWS: usize = 1_024;
 
-impl Node {
-    pub(super) async fn prepare_erasure(
-        self: &Arc<Self>,
-        request: api::PrepareErasureRequest,
-        caller: &Caller,
-        deadline: Instant,
-    ) -> Result<api::PrepareErasureResponse, Problem> {
-        let record = named(&*self.control_state()?, &request.database_name)?.clone();
-        let database = record.id();
-        let mut reading = self.read(database, deadline).await?;
-        let group = self.group(database)?;
-        if !request.plan_only {
-            let object = [format!("database {}", record.name)];
-            self.audit_done(caller, "erase database", &object).await;
-            if record.is_mailbox_database() {
-                drop(reading);
-                if !sweep::remove_expired_content(self, &group, deadline).await? {
-                    return Ok(api::PrepareErasureResponse { more: true, ..Default::default() });
-                }
-                reading = self.read(database, Instant::now() + self.settings.attempt).await?;
-            }
-        }
-        let point = api::ErasurePoint {
-            database_id: database.0,
-            generation: group.spec().generation.0.into(),
-            log_index: reading.token.log_index,
-        };
-        let mut response = api::PrepareErasureResponse::default();
+pub(super) async fn prepare_erasure(
+    node: &Arc<Node>,
+    request: api::PrepareErasureRequest,
+    caller: &Caller,
+    deadline: Instant,
+) -> Result<api::PrepareErasureResponse, Problem> {
+    let record = named(&*node.control_state()?, &request.database_name)?.clone();
+    let database = record.id();
+    let mut reading = node.read(database, deadline).await?;
+    let group = node.group(database)?;
+    if !request.plan_only {
+        let object = [format!("database {}", record.name)];
+        node.audit_done(caller, "erase database", &object).await;
         if record.is_mailbox_database() {
-            let counting = self.blocking(move || count_spared(&*reading.view));
-            let counted = counting.await.ok_or_else(status::shutting_down)?;
-            response = counted.map_err(|fault| status::fault(&fault, database))?;
+            drop(reading);
+            if !sweep::remove_expired_content(node, &group, deadline).await? {
+                return Ok(api::PrepareErasureResponse { more: true, ..Default::default() });
+            }
+            reading = node.read(database, Instant::now() + node.settings.attempt).await?;
         }
-        Ok(api::PrepareErasureResponse { point: Some(point), ..response })
     }
+    let point = api::ErasurePoint {
+        database_id: database.0,
+        generation: group.spec().generation.0.into(),
+        log_index: reading.token.log_index,
+    };
+    let mut response = api::PrepareErasureResponse::default();
+    if record.is_mailbox_database() {
+        let counting = node.blocking(move || count_spared(&*reading.view));
+        let counted = counting.await.ok_or_else(status::shutting_down)?;
+        response = counted.map_err(|fault| status::fault(&fault, database))?;
+    }
+    Ok(api::PrepareErasureResponse { point: Some(point), ..response })
+}
 
-    pub(super) async fn erase_copy(
-        self: &Arc<Self>,
-        request: api::EraseCopyRequest,
-        caller: &Caller,
-    ) -> Result<api::EraseCopyResponse, Problem> {
-        let state = self.control_state()?;
-        let (subject, point) = match request.target {
-            Some(Target::RemovedDatabases(true)) => {
-                (Subject::RemovedDatabases, api::ErasurePoint::default())
-            }
-            Some(Target::Point(point))
-                if let Some(record) = state.database(DatabaseId(point.database_id))
-                    && record.id() != DatabaseId::CONTROL =>
-            {
-                (Subject::Database(record.id()), point)
-            }
-            _ => {
-                let wanted = "a point in an existing database, or the removed databases";
-                return Err(BadMessage { field: "target", wanted }.into());
-            }
-        };
-        let mut response = api::EraseCopyResponse::default();
-        if !request.plan_only {
-            let (phase, detail, is_new) = self.erasures.request(subject, point);
-            // The record names no database, so that hundreds of them do not fill the audit log.
-            if is_new {
-                self.audit_done(caller, "erase copies", &[format!("node {}", self.id())]).await;
-            }
-            (response.phase, response.detail) = (phase.into(), detail);
-            if !matches!(phase, api::ErasurePhase::Done | api::ErasurePhase::Failed) {
-                return Ok(response);
-            }
+pub(super) async fn erase_copy(
+    node: &Arc<Node>,
+    request: api::EraseCopyRequest,
+    caller: &Caller,
+) -> Result<api::EraseCopyResponse, Problem> {
+    let state = node.control_state()?;
+    let (subject, point) = match request.target {
+        Some(Target::RemovedDatabases(true)) => {
+            (Subject::RemovedDatabases, api::ErasurePoint::default())
         }
-        let node = self.clone();
-        let listed = self.blocking(move || leftovers::list(&node, subject)).await;
-        let listed = listed.ok_or_else(status::shutting_down)?;
-        (response.snapshot_ids, response.trash_copies) =
-            listed.map_err(|fault| crate::copies::snapshots::failed(&fault))?;
-        Ok(response)
+        Some(Target::Point(point))
+            if let Some(record) = state.database(DatabaseId(point.database_id))
+                && record.id() != DatabaseId::CONTROL =>
+        {
+            (Subject::Database(record.id()), point)
+        }
+        _ => {
+            let wanted = "a point in an existing database, or the removed databases";
+            return Err(BadMessage { field: "target", wanted }.into());
+        }
+    };
+    let mut response = api::EraseCopyResponse::default();
+    if !request.plan_only {
+        let (phase, detail, is_new) = node.erasures.request(subject, point);
+        // The record names no database, so that hundreds of them do not fill the audit log.
+        if is_new {
+            node.audit_done(caller, "erase copies", &[format!("node {}", node.id())]).await;
+        }
+        (response.phase, response.detail) = (phase.into(), detail);
+        if !matches!(phase, api::ErasurePhase::Done | api::ErasurePhase::Failed) {
+            return Ok(response);
+        }
     }
+    let owner = node.clone();
+    let listed = node.blocking(move || leftovers::list(&owner, subject)).await;
+    let listed = listed.ok_or_else(status::shutting_down)?;
+    (response.snapshot_ids, response.trash_copies) =
+        listed.map_err(|fault| crate::copies::snapshots::failed(&fault))?;
+    Ok(response)
 }
 
 fn count_spared(view: &dyn StateRead) -> Result<api::PrepareErasureResponse, ReadFault> {

@@ -16,41 +16,38 @@ use crate::leader::drift::shown_acceptance;
 use crate::node::Node;
 use crate::request::status;
 
-impl Node {
-    /// All findings, the weightiest first.
-    pub(super) async fn lint(self: &Arc<Self>) -> Result<api::LintDagResponse, Problem> {
-        self.control_state()?;
-        if self.is_starting() {
-            return Err(status::starting());
-        }
-        let (survey, (callers, _)) =
-            tokio::join!(self.compare_machines(true), self.caller_reports());
-        let Survey { state, now_ms, differences } = survey?;
-        let mut found = lint(&state, &self.cluster_reports(STALE));
-        found.extend(lint_callers(&self.access.policy().grants, &callers));
-        // Nodes of different versions are reported at once, and that finding says it all.
-        let is_upgrading = found.iter().any(|it| it.code == Code::VersionsDiffer);
-        let mut findings: Vec<_> =
-            found.iter().map(|it| (it.code, shown(it, it.is_informational(&state)))).collect();
-        findings.extend(unreported_front_ends(&callers).map(|it| (it.code, shown(&it, true))));
-        let due = differences.iter().filter(|it| !matches!(it.standing, Standing::Pending(_)));
-        let due = due.filter(|it| !is_upgrading || it.finding.code != Code::VersionsDiffer);
-        findings.extend(due.map(|it| (it.finding.code, finding_of(it))));
-        findings.sort_by_key(|(code, _)| *code);
-        let acceptances = state.drift.acceptances.iter();
-        let drift = api::DriftReport {
-            acceptances: acceptances.map(|it| shown_acceptance(it, &differences, now_ms)).collect(),
-            differences: differences.iter().map(|it| shown_difference(it, now_ms)).collect(),
-            machines: self.with_ledger(move |_, ledger| machines(&state, ledger, now_ms)).await?,
-        };
-        Ok(api::LintDagResponse {
-            findings: findings.into_iter().map(|(_, finding)| finding).collect(),
-            age: Some(self.age()),
-            node_id: self.id().0,
-            codes: CODES.iter().map(|(_, name, _)| (*name).into()).collect(),
-            drift: Some(drift),
-        })
+/// All findings, the weightiest first.
+pub(super) async fn findings(node: &Arc<Node>) -> Result<api::LintDagResponse, Problem> {
+    node.control_state()?;
+    if node.is_starting() {
+        return Err(status::starting());
     }
+    let (survey, (callers, _)) = tokio::join!(node.compare_machines(true), node.caller_reports());
+    let Survey { state, now_ms, differences } = survey?;
+    let mut found = lint(&state, &node.cluster_reports(STALE));
+    found.extend(lint_callers(&node.access.policy().grants, &callers));
+    // Nodes of different versions are reported at once, and that finding says it all.
+    let is_upgrading = found.iter().any(|it| it.code == Code::VersionsDiffer);
+    let mut findings: Vec<_> =
+        found.iter().map(|it| (it.code, shown(it, it.is_informational(&state)))).collect();
+    findings.extend(unreported_front_ends(&callers).map(|it| (it.code, shown(&it, true))));
+    let due = differences.iter().filter(|it| !matches!(it.standing, Standing::Pending(_)));
+    let due = due.filter(|it| !is_upgrading || it.finding.code != Code::VersionsDiffer);
+    findings.extend(due.map(|it| (it.finding.code, finding_of(it))));
+    findings.sort_by_key(|(code, _)| *code);
+    let acceptances = state.drift.acceptances.iter();
+    let drift = api::DriftReport {
+        acceptances: acceptances.map(|it| shown_acceptance(it, &differences, now_ms)).collect(),
+        differences: differences.iter().map(|it| shown_difference(it, now_ms)).collect(),
+        machines: node.with_ledger(move |_, ledger| machines(&state, ledger, now_ms)).await?,
+    };
+    Ok(api::LintDagResponse {
+        findings: findings.into_iter().map(|(_, finding)| finding).collect(),
+        age: Some(node.age()),
+        node_id: node.id().0,
+        codes: CODES.iter().map(|(_, name, _)| (*name).into()).collect(),
+        drift: Some(drift),
+    })
 }
 
 fn shown(finding: &Finding, informational: bool) -> api::LintFinding {

@@ -11,44 +11,43 @@ use crate::copies::reports::copies::index_status;
 use crate::node::Node;
 use crate::request::named::named;
 
-impl Node {
-    pub(super) async fn rebuild_index(
-        self: &Arc<Self>,
-        request: api::RebuildIndexRequest,
-        caller: &Caller,
-    ) -> Result<api::RebuildIndexResponse, Problem> {
-        let record = named(&*self.control_state()?, &request.database_name)?.clone();
-        let (database, name, node) = (record.id(), &record.name, &self.settings.name);
-        if !record.is_mailbox_database() || !record.replicas.iter().any(|it| it.node() == self.id())
-        {
-            let wanted = "a mailbox database that has a copy on this node";
-            return Err(BadMessage { field: "database_name", wanted }.into());
-        }
-        if !self.settings.index.words {
-            let text = format!(
-                "index-enabled: the word index is turned off on {node}; set index.words = true in \
-                 its configuration, and restart it"
-            );
-            return Err(Problem::new(Reason::CheckFailed, text).check("index-enabled"));
-        }
-        let status = || {
-            index_status(self, database).ok_or_else(|| {
-                let text = format!("{node} has not opened the index of {name}");
-                Problem::new(Reason::Starting, text).next(format!("dagctl copies {name}"))
-            })
-        };
-        let mut index = status()?;
-        if !request.plan_only {
-            let object = [format!("database {name} on node {}", self.id())];
-            self.audit_done(caller, "rebuild index", &object).await;
-            indexer::rebuild(self, database).await.map_err(|why| {
-                let text = format!("{node} cannot discard the index of {name}: {why}");
-                Problem::new(Reason::Internal, text).next(format!("dagctl copies {name}"))
-            })?;
-            // An error would make the caller start the rebuild again.
-            let uncounted = api::IndexStatus { words_enabled: true, ..Default::default() };
-            index = status().unwrap_or(uncounted);
-        }
-        Ok(api::RebuildIndexResponse { index: Some(index) })
+pub(super) async fn rebuild_index(
+    node: &Arc<Node>,
+    request: api::RebuildIndexRequest,
+    caller: &Caller,
+) -> Result<api::RebuildIndexResponse, Problem> {
+    let record = named(&*node.control_state()?, &request.database_name)?.clone();
+    let database = record.id();
+    let name = &record.name;
+    let own_name = &node.settings.name;
+    if !record.is_mailbox_database() || !record.replicas.iter().any(|it| it.node() == node.id()) {
+        let wanted = "a mailbox database that has a copy on this node";
+        return Err(BadMessage { field: "database_name", wanted }.into());
     }
+    if !node.settings.index.words {
+        let text = format!(
+            "index-enabled: the word index is turned off on {own_name}; set index.words = true in \
+             its configuration, and restart it"
+        );
+        return Err(Problem::new(Reason::CheckFailed, text).check("index-enabled"));
+    }
+    let status = || {
+        index_status(node, database).ok_or_else(|| {
+            let text = format!("{own_name} has not opened the index of {name}");
+            Problem::new(Reason::Starting, text).next(format!("dagctl copies {name}"))
+        })
+    };
+    let mut index = status()?;
+    if !request.plan_only {
+        let object = [format!("database {name} on node {}", node.id())];
+        node.audit_done(caller, "rebuild index", &object).await;
+        indexer::rebuild(node, database).await.map_err(|why| {
+            let text = format!("{own_name} cannot discard the index of {name}: {why}");
+            Problem::new(Reason::Internal, text).next(format!("dagctl copies {name}"))
+        })?;
+        // An error would make the caller start the rebuild again.
+        let uncounted = api::IndexStatus { words_enabled: true, ..Default::default() };
+        index = status().unwrap_or(uncounted);
+    }
+    Ok(api::RebuildIndexResponse { index: Some(index) })
 }

@@ -26,93 +26,87 @@ use crate::store::machine::{ReadFault, View};
 /// The pages of email rows that one call examines, unless it has found a message sooner.
 const PAGES: usize = 16;
 
-impl Node {
-    pub(super) async fn list_damaged_messages(
-        self: &Arc<Self>,
-        request: api::ListDamagedMessagesRequest,
-        caller: &Caller,
-        deadline: Instant,
-    ) -> Result<api::ListDamagedMessagesResponse, Problem> {
-        let database = mailbox_database(request.database_id)?;
-        let _permit = self.admit(database, Kind::Read, 0)?;
-        let mut repaired_bodies = 0;
-        if request.ask_again && request.after.is_empty() {
-            self.read(database, deadline).await?;
-            self.audit_done(caller, "repair messages", &[self.audited_database(database)]).await;
-            let verdicts = self.repair_all_bodies(database, deadline).await?;
-            repaired_bodies =
-                verdicts.values().filter(|it| **it == BodyVerdict::Whole).count() as u64;
-        }
-        let view = self.read(database, deadline).await?.view;
-        let unexamined = |digest| (digest, BodyVerdict::Awaiting(Vec::new()));
-        let mut bodies: BTreeMap<_, _> =
-            self.bad_bodies.all(database).into_iter().map(unexamined).collect();
-        bodies.extend(self.bad_bodies.verdicts(database));
-        let found = self.background(move || list(View(&*view), &bodies, request.after)).await;
-        let found =
-            found.ok_or_else(status::shutting_down)?.map_err(|it| status::fault(&it, database))?;
-        Ok(api::ListDamagedMessagesResponse { repaired_bodies, ..found })
+pub(super) async fn list_damaged_messages(
+    node: &Arc<Node>,
+    request: api::ListDamagedMessagesRequest,
+    caller: &Caller,
+    deadline: Instant,
+) -> Result<api::ListDamagedMessagesResponse, Problem> {
+    let database = mailbox_database(request.database_id)?;
+    let _permit = node.admit(database, Kind::Read, 0)?;
+    let mut repaired_bodies = 0;
+    if request.ask_again && request.after.is_empty() {
+        node.read(database, deadline).await?;
+        node.audit_done(caller, "repair messages", &[audited_database(node, database)]).await;
+        let verdicts = node.repair_all_bodies(database, deadline).await?;
+        repaired_bodies = verdicts.values().filter(|it| **it == BodyVerdict::Whole).count() as u64;
     }
+    let view = node.read(database, deadline).await?.view;
+    let unexamined = |digest| (digest, BodyVerdict::Awaiting(Vec::new()));
+    let mut bodies: BTreeMap<_, _> =
+        node.bad_bodies.all(database).into_iter().map(unexamined).collect();
+    bodies.extend(node.bad_bodies.verdicts(database));
+    let found = node.background(move || list(View(&*view), &bodies, request.after)).await;
+    let found =
+        found.ok_or_else(status::shutting_down)?.map_err(|it| status::fault(&it, database))?;
+    Ok(api::ListDamagedMessagesResponse { repaired_bodies, ..found })
+}
 
-    pub(super) async fn put_body_back(
-        self: &Arc<Self>,
-        request: api::PutBodyBackRequest,
-        caller: &Caller,
-        deadline: Instant,
-    ) -> Result<api::PutBodyBackResponse, Problem> {
-        let (database, body) = (mailbox_database(request.database_id)?, request.body);
-        let _permit = self.admit(
-            database,
-            Kind::Read,
-            (body.len() as u64).min(self.settings.budget.message.0),
-        )?;
-        let (view, whole) = (self.read(database, deadline).await?.view, body.clone());
-        let (node, failed) = (self.clone(), move |fault| status::fault(&fault, database));
-        let prepare = move || {
-            let mut content = Content::new(body.clone(), crc32fast::hash(&body), Parsed::default());
-            let digest = content.blake3[..].try_into().expect("it is a hash");
-            let stored = query::get_body(&View(&*view), digest).map_err(failed)?;
-            let stored = stored.filter(|_| node.bad_bodies.contains(database, &digest));
-            Ok::<_, Problem>(stored.map(|stored| {
-                let mut chunks = content.stage_any_size();
-                chunks.iter_mut().filter(|_| node.settings.compression).for_each(compress_chunk);
-                (stored, chunks)
-            }))
-        };
-        let prepared = self.blocking(prepare).await.ok_or_else(status::shutting_down)??;
-        let Some((stored, chunks)) = prepared else {
-            return Ok(api::PutBodyBackResponse { replaced: false });
-        };
-        self.audit_done(caller, "put messages back", &[self.audited_database(database)]).await;
-        match &stored.rows()[..] {
-            // The first release stored even the largest body as one row, which no command can carry. The other copies
-            // fetch it from this one.
-            [row] if row.bytes > BODY_CHUNK_BYTES.max => {
-                let copy = self.store.copy(database);
-                let copy = copy.ok_or_else(|| status::not_active(database, self.hint(database)))?;
-                let key = row.key.clone();
-                let mended = self.blocking(move || copy.state().mend_body(key, whole)).await;
-                mended.ok_or_else(status::shutting_down)?.map_err(|it| failed(it.into()))?;
-                self.store.flush(database, Box::new(drop));
-            }
-            _ => Anywhere::new(self.clone()).put_body_back(database, &chunks).await?,
+pub(super) async fn put_body_back(
+    node: &Arc<Node>,
+    request: api::PutBodyBackRequest,
+    caller: &Caller,
+    deadline: Instant,
+) -> Result<api::PutBodyBackResponse, Problem> {
+    let (database, body) = (mailbox_database(request.database_id)?, request.body);
+    let _permit =
+        node.admit(database, Kind::Read, (body.len() as u64).min(node.settings.budget.message.0))?;
+    let (view, whole) = (node.read(database, deadline).await?.view, body.clone());
+    let owner = node.clone();
+    let failed = move |fault| status::fault(&fault, database);
+    let prepare = move || {
+        let mut content = Content::new(body.clone(), crc32fast::hash(&body), Parsed::default());
+        let digest = content.blake3[..].try_into().expect("it is a hash");
+        let stored = query::get_body(&View(&*view), digest).map_err(failed)?;
+        let stored = stored.filter(|_| owner.bad_bodies.contains(database, &digest));
+        Ok::<_, Problem>(stored.map(|stored| {
+            let mut chunks = content.stage_any_size();
+            chunks.iter_mut().filter(|_| owner.settings.compression).for_each(compress_chunk);
+            (stored, chunks)
+        }))
+    };
+    let prepared = node.blocking(prepare).await.ok_or_else(status::shutting_down)??;
+    let Some((stored, chunks)) = prepared else {
+        return Ok(api::PutBodyBackResponse { replaced: false });
+    };
+    node.audit_done(caller, "put messages back", &[audited_database(node, database)]).await;
+    match &stored.rows()[..] {
+        // The first release stored even the largest body as one row, which no command can carry. The other copies
+        // fetch it from this one.
+        [row] if row.bytes > BODY_CHUNK_BYTES.max => {
+            let copy = node.store.copy(database);
+            let copy = copy.ok_or_else(|| status::not_active(database, node.hint(database)))?;
+            let key = row.key.clone();
+            let mended = node.blocking(move || copy.state().mend_body(key, whole)).await;
+            mended.ok_or_else(status::shutting_down)?.map_err(|it| failed(it.into()))?;
+            node.store.flush(database, Box::new(drop));
         }
-        let verdicts =
-            self.repair_bodies(database, [keys::body(&stored.digest, 0)], deadline).await?;
-        match verdicts.get(&stored.digest) {
-            Some(BodyVerdict::Whole | BodyVerdict::Removed) => {
-                Ok(api::PutBodyBackResponse { replaced: true })
-            }
-            _ => Err(status::bad_body(database)),
-        }
+        _ => Anywhere::new(node).put_body_back(database, &chunks).await?,
     }
+    let verdicts = node.repair_bodies(database, [keys::body(&stored.digest, 0)], deadline).await?;
+    match verdicts.get(&stored.digest) {
+        Some(BodyVerdict::Whole | BodyVerdict::Removed) => {
+            Ok(api::PutBodyBackResponse { replaced: true })
+        }
+        _ => Err(status::bad_body(database)),
+    }
+}
 
-    fn audited_database(&self, database: DatabaseId) -> String {
-        format!(
-            "database {}",
-            self.database(database).map_or_else(|| database.to_string(), |it| it.name)
-        )
-    }
+fn audited_database(node: &Node, database: DatabaseId) -> String {
+    format!(
+        "database {}",
+        node.database(database).map_or_else(|| database.to_string(), |it| it.name)
+    )
 }
 
 fn mailbox_database(id: u64) -> Result<DatabaseId, BadMessage> {

@@ -34,13 +34,14 @@ pub struct RestoreServer {
 
 impl RestoreServer {
     /// The service to add to a server.
-    pub fn service(node: Arc<Node>) -> RestoreServiceServer<Self> {
-        RestoreServiceServer::new(Self { leader: Leader::of(&node), node })
+    pub fn service(leader: Leader) -> RestoreServiceServer<Self> {
+        let node = leader.node().clone();
+        RestoreServiceServer::new(Self { leader, node })
             .max_decoding_message_size(RESTORE_REQUEST_BYTES_MAX)
     }
 
     fn restore<T>(&self, request: &Request<T>) -> Result<Restore, Problem> {
-        Restore::new(self.node.clone(), deadline_of(request))
+        Restore::new(&self.node, deadline_of(request))
     }
 
     /// Fences the database from which a call may take mailboxes. 0 names none.
@@ -137,7 +138,7 @@ impl RestoreService for RestoreServer {
         &self,
         request: Request<api::HandOverMailboxRequest>,
     ) -> Result<Response<api::HandOverMailboxResponse>, Status> {
-        let restore = Restore::new(self.node.clone(), Instant::now() + PATIENCE_MAX)?;
+        let restore = Restore::new(&self.node, Instant::now() + PATIENCE_MAX)?;
         self.fence(&restore, request.get_ref().lost_database_id).await?;
         let (stopping, (done, result)) = (self.node.stopping.clone(), oneshot::channel());
         self.node.spawn(async move {
@@ -152,7 +153,15 @@ impl RestoreService for RestoreServer {
         request: Request<api::ListDamagedMessagesRequest>,
     ) -> Result<Response<api::ListDamagedMessagesResponse>, Status> {
         let (deadline, caller) = (deadline_of(&request), caller(&request, |it| &it.reason));
-        respond(self.node.list_damaged_messages(request.into_inner(), &caller, deadline).await)
+        respond(
+            crate::admin::repair::list_damaged_messages(
+                &self.node,
+                request.into_inner(),
+                &caller,
+                deadline,
+            )
+            .await,
+        )
     }
 
     async fn put_body_back(
@@ -160,7 +169,15 @@ impl RestoreService for RestoreServer {
         request: Request<api::PutBodyBackRequest>,
     ) -> Result<Response<api::PutBodyBackResponse>, Status> {
         let (deadline, caller) = (deadline_of(&request), caller(&request, |it| &it.reason));
-        respond(self.node.put_body_back(request.into_inner(), &caller, deadline).await)
+        respond(
+            crate::admin::repair::put_body_back(
+                &self.node,
+                request.into_inner(),
+                &caller,
+                deadline,
+            )
+            .await,
+        )
     }
 
     async fn empty_holding_database(

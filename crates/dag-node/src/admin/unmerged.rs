@@ -19,25 +19,23 @@ use crate::store::machine::View;
 /// A name can have 8 KiB.
 const PAGE: usize = 250;
 
-impl Node {
-    pub(crate) async fn list_unmerged_changes(
-        &self,
-        request: api::ListUnmergedChangesRequest,
-        deadline: Instant,
-    ) -> Result<api::ListUnmergedChangesResponse, Problem> {
-        let _permit = self.admit(DatabaseId::DIRECTORY, Kind::Read, 0)?;
-        let reading = self.read(DatabaseId::DIRECTORY, deadline).await?;
-        let (view, unreadable) = (View(&*reading.view), |fault| status::directory_fault(&fault));
-        let page = report::page(&view, &request.page_token, PAGE).map_err(unreadable)?;
-        let (control, now_ms) = (self.control(), self.expiry_horizon().0);
-        let mut changes = Vec::new();
-        for change in page.changes {
-            if !control.as_ref().is_some_and(|state| is_set(&change, &state.settings)) {
-                changes.push(show(view, change, now_ms)?);
-            }
+pub(crate) async fn list_unmerged_changes(
+    node: &Node,
+    request: api::ListUnmergedChangesRequest,
+    deadline: Instant,
+) -> Result<api::ListUnmergedChangesResponse, Problem> {
+    let _permit = node.admit(DatabaseId::DIRECTORY, Kind::Read, 0)?;
+    let reading = node.read(DatabaseId::DIRECTORY, deadline).await?;
+    let (view, unreadable) = (View(&*reading.view), |fault| status::directory_fault(&fault));
+    let page = report::page(&view, &request.page_token, PAGE).map_err(unreadable)?;
+    let (control, now_ms) = (node.control(), node.expiry_horizon().0);
+    let mut changes = Vec::new();
+    for change in page.changes {
+        if !control.as_ref().is_some_and(|state| is_set(&change, &state.settings)) {
+            changes.push(show(view, change, now_ms)?);
         }
-        Ok(api::ListUnmergedChangesResponse { changes, next_page_token: page.next })
     }
+    Ok(api::ListUnmergedChangesResponse { changes, next_page_token: page.next })
 }
 
 /// Whether this is a change of the DAG's settings that has been made.

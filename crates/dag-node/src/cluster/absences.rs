@@ -13,7 +13,7 @@ use storage::disk::Disk;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::cluster::ClusterNode;
 
 const FILE: &str = "alive";
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -39,7 +39,7 @@ impl Absences {
 }
 
 /// Runs until the node is stopped. An unguarded disk, such as the simulation's, gets no file.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterNode>) {
     if node.store.disk.guard().is_none() {
         return;
     }

@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tonic::Request;
 
 use crate::addresses::Addresses;
-use crate::node::Node;
+use crate::cluster::ClusterNode;
 use crate::store::Store;
 pub use caller::{Admitted, Caller};
 
@@ -181,7 +181,12 @@ fn hosts(node: &NodeRecord) -> NodeHosts {
     NodeHosts::new(node.id(), [&node.peer_address, &node.client_address, &node.admin_address])
 }
 
-impl Node {
+impl ClusterNode {
+    /// The operator that this node's settings name; empty: none.
+    pub(crate) fn settings_operator(&self) -> String {
+        self.access.policy().settings_operator.as_ref().map(ToString::to_string).unwrap_or_default()
+    }
+
     /// Takes grants and members from the control log, applied up to `index`; `grants` reads the table.
     ///
     /// A start applies entries again, and a node that joins reads the log from its beginning: a state that is older

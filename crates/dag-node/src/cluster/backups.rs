@@ -7,7 +7,7 @@ use active_manager::control::ControlState;
 use active_manager::control::backup::{self, BackupRecord, Drill, Progress};
 use dag_api::admin::v1 as api;
 
-use crate::node::Node;
+use crate::cluster::ClusterNode;
 
 /// The most memory for the keys that the latest entries changed, for all copies of a node.
 const JOURNAL_BYTES_MAX: u64 = 64 << 20;
@@ -34,7 +34,7 @@ impl OwnReports {
     }
 }
 
-impl Node {
+impl ClusterNode {
     /// Starts the journals of this node's copies. Every node does so once the DAG has a backup, so that the agent's
     /// cursors are accepted after a failover.
     pub fn journal_changes(&self) {

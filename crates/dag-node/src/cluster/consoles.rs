@@ -17,8 +17,8 @@ use dag_api::{BadMessage, Problem, Reason};
 use dag_types::{DatabaseId, Millis, Role};
 use tokio::time::Instant;
 
+use crate::cluster::ClusterNode;
 use crate::cluster::access::caller::one_line;
-use crate::node::Node;
 
 /// The end of the year 9999, after which RFC 3339 has no dates.
 const TIME_MAX_MS: u64 = 253_402_300_799_000;
@@ -97,7 +97,7 @@ impl Consoles {
     }
 }
 
-impl Node {
+impl ClusterNode {
     /// Takes the report of the console with this name.
     pub fn report_service(
         &self,

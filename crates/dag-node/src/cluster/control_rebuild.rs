@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard};
 use active_manager::control::ControlState;
 use dag_types::{DatabaseId, Generation, ReplicaId};
 
-use crate::node::Node;
+use crate::cluster::ClusterNode;
 use crate::store::Store;
 
 const CONTROL: DatabaseId = DatabaseId::CONTROL;
@@ -105,7 +105,7 @@ impl ControlRebuild {
     }
 }
 
-impl Node {
+impl ClusterNode {
     /// Whether this node's control state comes from a copy of its own that works. Otherwise the node asks for no
     /// lease, and its state counts for nothing when the control group is reformed.
     pub fn has_own_control(&self) -> bool {

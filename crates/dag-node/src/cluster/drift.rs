@@ -20,7 +20,7 @@ use prost::Message as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::node::Node;
+use crate::cluster::ClusterNode;
 use crate::request::status;
 use crate::store::Store;
 use crate::upgrade;
@@ -87,7 +87,7 @@ impl Drift {
 
 /// Gathers and exchanges inventories until the node is stopped. The two are separate tasks, so that a file system
 /// that hangs only makes this node's own inventory old.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterNode>) {
     if node.host.surveyor().is_none() {
         return;
     }
@@ -118,7 +118,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn gather(node: Arc<Node>) {
+async fn gather(node: Arc<ClusterNode>) {
     let Some(surveyor) = node.host.surveyor() else { return };
     let interval = node.settings.drift.interval.0;
     loop {
@@ -160,7 +160,7 @@ fn inventory(items: Vec<InventoryItem>) -> Inventory {
     Inventory::of(items.into_iter().map(item).collect())
 }
 
-impl Node {
+impl ClusterNode {
     /// The differences that nobody has accepted, for a rehearsal. The grace time only keeps alerts quiet.
     pub async fn drift_findings(self: &Arc<Self>) -> Result<Vec<Finding>, Problem> {
         let differences = self.compare_machines(true).await?.differences.into_iter();

@@ -22,7 +22,7 @@ use futures::future::{join_all, join3};
 use super::peers::{self, Peers};
 use crate::addresses::claims::Source;
 use crate::addresses::{self, DUPLICATE_NODE, boot_of};
-use crate::node::{Member, Node};
+use crate::cluster::{ClusterNode, Member};
 use crate::request::status;
 
 /// How long a node may take to say who it is.
@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks addresses while there are open claims, and saves what changes, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterNode>) {
     let addresses = &node.store.addresses;
     addresses.listening.get_or_init(|| node.own_addresses());
     node.warn_if_duplicate();
@@ -55,7 +55,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn save(node: &Arc<Node>) {
+async fn save(node: &Arc<ClusterNode>) {
     let addresses = node.store.addresses.clone();
     if addresses.is_unsaved()
         && let Some(Err(error)) = node.blocking(move || addresses.save()).await
@@ -64,7 +64,7 @@ async fn save(node: &Arc<Node>) {
     }
 }
 
-async fn check_claims(node: &Node, peers: &Peers) {
+async fn check_claims(node: &ClusterNode, peers: &Peers) {
     let claims = &node.store.addresses.claims;
     let pending = &claims.pending();
     let claimed: BTreeSet<NodeId> = pending.iter().map(|(claimed, ..)| *claimed).collect();
@@ -86,7 +86,7 @@ async fn check_claims(node: &Node, peers: &Peers) {
     join_all(claimed.into_iter().map(check)).await;
 }
 
-async fn check_own_address(node: &Node, member: &Member) {
+async fn check_own_address(node: &ClusterNode, member: &Member) {
     let addresses = &node.store.addresses;
     let Some(known) = member.peers.recorded(node.id()).filter(|_| !node.is_confirmed()) else {
         return;
@@ -105,12 +105,12 @@ async fn check_own_address(node: &Node, member: &Member) {
 }
 
 /// The boot of a member's store that responds at the member's known address, if any.
-async fn responder(node: &Node, known: &peers::Member) -> Option<Boot> {
+async fn responder(node: &ClusterNode, known: &peers::Member) -> Option<Boot> {
     identify(node, known).await.ok().flatten()
 }
 
 /// The same, or the rejection by a node that responds there but does not accept this node's certificate.
-async fn identify(node: &Node, known: &peers::Member) -> Result<Option<Boot>, Problem> {
+async fn identify(node: &ClusterNode, known: &peers::Member) -> Result<Option<Boot>, Problem> {
     let Ok(mut client) = node.admin_client_at(&known.admin_address) else { return Ok(None) };
     let asking = async {
         // The first call may only discover that a kept connection is dead.
@@ -132,7 +132,7 @@ async fn identify(node: &Node, known: &peers::Member) -> Result<Option<Boot>, Pr
 }
 
 /// Lets every member, including the original, report this duplicate. The responses are ignored.
-async fn notify_members(node: &Node, member: &Member) {
+async fn notify_members(node: &ClusterNode, member: &Member) {
     let notice = &api::ListCopiesRequest {
         dag_id: member.formation.dag().0.to_vec().into(),
         asking_node: node.id().0,
@@ -149,7 +149,7 @@ async fn notify_members(node: &Node, member: &Member) {
     join_all(member.peers.members().into_iter().map(notify)).await;
 }
 
-impl Node {
+impl ClusterNode {
     /// Where this process listens.
     pub fn own_addresses(&self) -> api::NodeAddresses {
         addresses::own(self.id(), self.store_id(), self.boot(), &self.settings.listen)

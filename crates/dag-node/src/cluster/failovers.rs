@@ -7,8 +7,8 @@ use dag_types::fitness::Ailment;
 use dag_types::{DatabaseId, NodeId};
 use tokio::time::Instant;
 
+use crate::cluster::ClusterNode;
 use crate::cluster::gate::show::complaint;
-use crate::node::Node;
 
 /// A copy of this node took over by an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Failover {
 
 impl Failover {
     /// Why, by what the lost copy's node says now.
-    pub fn reason(&self, node: &Node) -> String {
+    pub fn reason(&self, node: &ClusterNode) -> String {
         let name = node
             .control()
             .map_or_else(|| format!("node {}", self.from), |control| control.name_of(self.from));

@@ -20,7 +20,7 @@ pub mod keeper;
 mod leader;
 pub mod show;
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard};
 
 use active_manager::control::Timeouts;
 use dac::closed::NoPart;
@@ -36,8 +36,7 @@ use replication::{Leave, LockedGate, ServingGate, gate_wire};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// BOOTTIME: what leases count by.
-pub type Clock = Arc<dyn Fn() -> Millis + Send + Sync>;
+use crate::host::Clock;
 
 /// Whether the gates of some nodes are surely closed, by the word of the granter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use replication::Group;
 use replication::peer::PeerRegistry as _;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::cluster::ClusterNode;
 use crate::request::status;
 use crate::store::machine::View;
 
@@ -26,7 +26,7 @@ const LOOK: Duration = Duration::from_millis(200);
 const STEP: Duration = Duration::from_secs(10);
 
 /// Lets the databases that are mounted here jump, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterNode>) {
     while node.pause(LOOK).await {
         let (Ok(member), Some(state)) = (node.member(), node.control()) else { continue };
         let groups = state.databases.iter().filter_map(|record| {
@@ -40,7 +40,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn jump(node: &Node, database: DatabaseId, group: Group, foreign_jumps: u32) {
+async fn jump(node: &ClusterNode, database: DatabaseId, group: Group, foreign_jumps: u32) {
     let is_behind = || passed(database, &group).is_ok_and(|passed| passed < foreign_jumps);
     while group.serving().is_ok() && is_behind() {
         let jump = JumpDatabase { foreign_jumps, random: node.random() as u32 };
@@ -59,7 +59,7 @@ fn passed(database: DatabaseId, group: &Group) -> Result<u32, Problem> {
     query::foreign_jumps_passed(&View(&*group.view())).map_err(|it| status::fault(&it, database))
 }
 
-impl Node {
+impl ClusterNode {
     /// How many foreign jumps a database has to pass.
     fn foreign_jumps(&self, state: &ControlState, database: DatabaseId) -> u32 {
         if database < DatabaseId::FIRST_MAILBOX_DATABASE {

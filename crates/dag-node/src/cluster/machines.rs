@@ -16,8 +16,8 @@ use dag_types::Role;
 use prost::Message as _;
 use tokio::time::Instant;
 
+use crate::cluster::ClusterNode;
 use crate::cluster::access::caller::{Caller, one_line};
-use crate::node::Node;
 
 /// A report counts for this long.
 const FRESH: Duration = Duration::from_secs(60);
@@ -56,7 +56,7 @@ impl Machines {
     }
 }
 
-impl Node {
+impl ClusterNode {
     /// Takes a machine's report, and returns what others have left for it.
     pub fn report_machine(
         &self,

@@ -10,7 +10,7 @@ use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, NodeId};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::cluster::ClusterNode;
 use crate::request::status;
 use crate::store::machine::View;
 
@@ -24,7 +24,7 @@ enum Absence {
     Unknown(Option<NodeId>),
 }
 
-impl Node {
+impl ClusterNode {
     /// The answer of a node without a copy of this database: `refused` where the database is known,
     /// else that there is none, or whom to ask for certainty.
     pub async fn without_copy(

@@ -10,7 +10,7 @@ use dag_types::NodeId;
 use tokio::time::Instant;
 
 use crate::cluster::reports::STALE;
-use crate::node::{Member, Node};
+use crate::cluster::{ClusterNode, Member};
 
 /// Rounds of calls that a peer must miss, so that a pause of this node is not blamed on its peers.
 const MISSED_ROUNDS: u32 = 3;
@@ -31,7 +31,7 @@ pub struct OutageLog {
 
 impl OutageLog {
     /// Logs what has changed. Call it after each round of calls to the other nodes.
-    pub fn update(&mut self, node: &Node, member: &Member) {
+    pub fn update(&mut self, node: &ClusterNode, member: &Member) {
         if node.stopping.is_cancelled() {
             return;
         }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use active_manager::report::Reports;
 use dac::keeper::Heard;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
@@ -14,9 +13,9 @@ use futures::TryFutureExt as _;
 use replication::peer::{PeerRegistry as _, Refusal};
 use tokio::time::Instant;
 
+use crate::cluster::ClusterNode;
 use crate::cluster::reports::Word;
 use crate::host::Connection;
-use crate::node::Node;
 
 /// How long a node may take to say how it stands, where a decision waits for it.
 pub const HEARING: Duration = Duration::from_millis(500);
@@ -25,7 +24,7 @@ pub type AdminClient = DagAdminServiceClient<Connection>;
 /// The snapshots of a node.
 pub type SnapshotClient = SnapshotServiceClient<Connection>;
 
-impl Node {
+impl ClusterNode {
     /// The admin service of another node of this DAG.
     pub fn admin_client(&self, node: NodeId) -> Result<AdminClient, Problem> {
         let unknown =
@@ -117,20 +116,6 @@ impl Node {
         let word = self.ask(node, api::ListCopiesRequest::default(), patience).await?;
         let copies = word.answer.copies.into_iter();
         Some(copies.filter(|copy| copy.node_id == node.0).collect())
-    }
-
-    /// Asks every other node how it stands now, and gives how everything stands: what was heard a second ago may
-    /// be of before the last change. What is older than `fresh` counts as silence.
-    pub async fn ask_all(&self, fresh: Duration) -> Reports {
-        let members = self.member().map(|member| member.peers.members()).unwrap_or_default();
-        let others = members.into_iter().filter(|(id, _)| *id != self.id());
-        let asking = others.map(|(id, _)| async move {
-            if let Some(word) = self.ask(id, api::ListCopiesRequest::default(), HEARING).await {
-                self.reports.heard(id, word);
-            }
-        });
-        futures::future::join_all(asking).await;
-        self.cluster_reports(fresh)
     }
 
     /// The snapshots of another node.

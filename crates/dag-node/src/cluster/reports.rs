@@ -20,7 +20,7 @@ use dag_types::{DagVersion, DatabaseId, Lineage, LineageChain, Millis, NodeId, R
 use prost::Message as _;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::cluster::ClusterNode;
 
 /// How often the others are asked.
 pub const INTERVAL: Duration = Duration::from_secs(1);
@@ -114,7 +114,7 @@ pub struct Word {
 impl Word {
     /// Asks, by what `call` does, and compares the clocks of the node that responds.
     pub async fn of<E>(
-        node: &Node,
+        node: &ClusterNode,
         call: impl Future<Output = Result<tonic::Response<ListCopiesResponse>, E>>,
     ) -> Option<Self> {
         let (asked, began) = (node.boottime(), Instant::now());
@@ -297,6 +297,10 @@ impl PeerReports {
 }
 
 const UNPOISONED: &str = "no holder of this lock panics";
+
+/// A leader that its voters did not answer for so long serves nobody, though Raft lets it lead on; one that was
+/// not heard for so long is none.
+pub const FOLLOWED: Millis = Millis(5_000);
 
 #[cfg(test)]
 mod tests {

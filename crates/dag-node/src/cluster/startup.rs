@@ -12,9 +12,9 @@ use dag_api::Problem;
 use dag_types::DatabaseId;
 use tokio::time::Instant;
 
+use crate::cluster::ClusterNode;
 use crate::cluster::reports::STALE;
 use crate::formation::Stage;
-use crate::node::Node;
 use crate::request::status;
 
 /// How far this start of the node has come.
@@ -43,7 +43,7 @@ impl Startup {
     }
 }
 
-impl Node {
+impl ClusterNode {
     /// The control state, for an answer about what exists.
     pub fn control_state(&self) -> Result<Arc<ControlState>, Problem> {
         let is_replayed = self.startup.is_replayed.load(Relaxed) || !self.startup.is_waiting();

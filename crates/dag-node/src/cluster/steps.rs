@@ -21,8 +21,8 @@ use storage::identity::NodeRoot;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
+use crate::cluster::ClusterNode;
 use crate::journal::{Event, Journal, StepState};
-use crate::node::Node;
 
 /// How long the target's log may take to become level; writes are held meanwhile.
 const LEVEL: Duration = Duration::from_secs(5);
@@ -94,7 +94,7 @@ impl Steps {
 
     /// Carries a step out, unless it was taken before or comes too late. The work goes on where
     /// whoever asked goes away.
-    pub async fn take<W>(&self, node: &Node, asked: Asked, work: W) -> Outcome
+    pub async fn take<W>(&self, node: &ClusterNode, asked: Asked, work: W) -> Outcome
     where
         W: Future<Output = Outcome> + Send + 'static,
     {
@@ -121,7 +121,7 @@ impl Steps {
 
 impl Taken {
     /// Decides about a step, and forgets those of operations that are over.
-    fn admit(&mut self, node: &Node, asked: Asked) -> Result<Admission, Problem> {
+    fn admit(&mut self, node: &ClusterNode, asked: Asked) -> Result<Admission, Problem> {
         let Asked { operation, id, .. } = asked;
         let over = finished(node);
         if over(operation) {
@@ -135,7 +135,7 @@ impl Taken {
     }
 }
 
-impl Node {
+impl ClusterNode {
     /// Takes a step of an operation. A sender that a later control leader has replaced moves nothing.
     pub async fn take_step(
         self: &Arc<Self>,
@@ -246,7 +246,7 @@ fn not_transferred(database: DatabaseId, error: &TransferError) -> Problem {
 }
 
 /// Does the work beside the caller, who may go away. The journal knows first.
-fn begin<W>(node: &Node, asked: Asked, work: W) -> watch::Receiver<Option<Outcome>>
+fn begin<W>(node: &ClusterNode, asked: Asked, work: W) -> watch::Receiver<Option<Outcome>>
 where
     W: Future<Output = Outcome> + Send + 'static,
 {
@@ -262,7 +262,7 @@ where
 }
 
 /// Which operations are over, by this node's own control log.
-fn finished(node: &Node) -> impl Fn(u64) -> bool + use<> {
+fn finished(node: &ClusterNode) -> impl Fn(u64) -> bool + use<> {
     let state = node.control();
     move |operation| state.as_ref().is_some_and(|state| is_over(state, operation))
 }
@@ -274,7 +274,7 @@ pub fn is_over(state: &ControlState, operation: u64) -> bool {
     operation <= newest && !state.running().any(|known| known.operation == operation)
 }
 
-async fn save(node: &Node, fence: &StepFence) -> Result<(), Problem> {
+async fn save(node: &ClusterNode, fence: &StepFence) -> Result<(), Problem> {
     let steps = fence.taken().iter();
     let steps = steps.map(|(operation, taken)| TakenStep {
         operation: *operation,

@@ -12,9 +12,9 @@ use dag_types::{DatabaseId, Millis, NodeId};
 use mailbox::{Command, Operation};
 use tokio::sync::OnceCell;
 
+use crate::cluster::ClusterNode;
 use crate::cluster::access::Caller;
 use crate::host::{Host, NANOS};
-use crate::node::Node;
 use crate::store::Store;
 
 const FILE: &str = "steady-time";
@@ -73,7 +73,7 @@ fn encode(steady: SteadyTime) -> api::SteadyTime {
 }
 
 /// Compares the clocks and stores the steady time, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterNode>) {
     let (mut saved, mut was_wrong) = (None::<api::SteadyTime>, false);
     loop {
         node.compare_clocks();
@@ -106,7 +106,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-impl Node {
+impl ClusterNode {
     fn read_clock<T>(&self, read: impl FnOnce(&DagClock, LocalClocks) -> T) -> T {
         let clock = self.time.lock();
         read(&clock, local_clocks(&*self.host))

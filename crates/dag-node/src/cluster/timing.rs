@@ -7,8 +7,8 @@ use active_manager::control::timing::Timing;
 use dac::LeaseTimes;
 
 use super::gate;
+use crate::cluster::ClusterNode;
 use crate::formation::Stage;
-use crate::node::Node;
 
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -29,7 +29,7 @@ pub fn group_timeouts(timing: &Timing) -> replication::Timeouts {
 }
 
 /// Runs until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterNode>) {
     let mut control = node.control_changes();
     loop {
         if let Err(error) = adopt(&node).await {
@@ -44,7 +44,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn adopt(node: &Arc<Node>) -> Result<(), String> {
+async fn adopt(node: &Arc<ClusterNode>) -> Result<(), String> {
     let (Ok(member), Some(state)) = (node.member(), node.control()) else { return Ok(()) };
     // A log that is being replayed shows timeouts that this node has already left behind.
     let is_current = state.node(node.id()).is_some_and(|own| own.boot() == node.boot());
@@ -63,7 +63,7 @@ async fn adopt(node: &Arc<Node>) -> Result<(), String> {
     Ok(())
 }
 
-impl Node {
+impl ClusterNode {
     /// The index of the timeouts that this node has on disk and in effect.
     pub fn timeouts_index(&self) -> u64 {
         self.member().map_or(0, |member| member.timing().index)

@@ -5,8 +5,8 @@ use storage::copy_directory::CopyDirectory;
 use storage::log::LogFault;
 use tokio::sync::oneshot;
 
+use crate::copies::CopyNode;
 use crate::journal::{CopyOf, Event};
-use crate::node::Node;
 use crate::store::Held;
 
 type Done = Box<dyn FnOnce(Result<(), LogFault>) + Send>;
@@ -17,7 +17,7 @@ fn waiting() -> (Done, oneshot::Receiver<Result<(), LogFault>>) {
     (Box::new(move |ended| drop(done.send(ended))), result)
 }
 
-impl Node {
+impl CopyNode {
     /// Closes a copy whose group was stopped. Its directory is unlocked even if the last write fails.
     pub async fn close_copy(&self, database: DatabaseId) {
         let Some(Held { copy, index, attached, identity, path }) = self.store.release(database)

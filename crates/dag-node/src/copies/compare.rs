@@ -15,7 +15,7 @@ use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, ReplicaId};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::copies::CopyNode;
 
 const LOOK: Duration = Duration::from_secs(10);
 
@@ -35,7 +35,7 @@ impl Differing {
 }
 
 /// Compares each database that is active here, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     let every = node.settings.scrub.compare.0;
     let mut due: BTreeMap<DatabaseId, Instant> = BTreeMap::new();
     while !node.stopping.is_cancelled() {
@@ -53,14 +53,14 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-fn active(node: &Node) -> Vec<DatabaseId> {
+fn active(node: &CopyNode) -> Vec<DatabaseId> {
     let Ok(member) = node.member() else { return Vec::new() };
     let groups = member.registry.groups();
     let serving = groups.iter().filter(|group| group.serving().is_ok());
     serving.map(|group| group.spec().database).filter(|id| *id != DatabaseId::CONTROL).collect()
 }
 
-async fn compare(node: &Arc<Node>, database: DatabaseId) {
+async fn compare(node: &Arc<CopyNode>, database: DatabaseId) {
     let Some(copies) = node.digests(database).await else { return };
     let found = differing(&copies);
     if !found.is_empty() {

@@ -12,7 +12,7 @@ use replication::peer::PeerRegistry as _;
 use replication::reform::level;
 use seeding::SeedFault;
 
-use crate::node::Node;
+use crate::copies::CopyNode;
 use crate::store::Opened;
 use crate::store::machine::{ControlMachine, View};
 
@@ -21,7 +21,7 @@ const FILE: &str = "takeover";
 /// Where an earlier copy is read.
 const EARLIER: &str = "earlier";
 
-impl Node {
+impl CopyNode {
     /// Writes down what this node forms a control group of. It counts only once the link is in the chain.
     pub(crate) fn save_takeover(&self, form: &FormControl) -> std::io::Result<()> {
         self.store.write_record(FILE, form)

@@ -36,13 +36,14 @@ use storage::state::StateError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::cluster::Member;
+use crate::cluster::events::journal_opening;
 use crate::cluster::gate::keeper::settle;
 use crate::cluster::outages::OutageLog;
 use crate::cluster::reports::{INTERVAL, PATIENCE, SEEDING, STALE};
 use crate::copies::retention::KnownPositions;
-use crate::copies::{seeds, turned_back};
+use crate::copies::{CopyNode, seeds, turned_back};
 use crate::journal::{CopyOf, Event};
-use crate::node::{Member, Node, journal_opening};
 use crate::store::Opened;
 use crate::store::closed::passes;
 use crate::store::machine::{View, machine};
@@ -67,7 +68,7 @@ const AGAIN: Duration = Duration::from_secs(2);
 const FAREWELL_HEARTBEATS: u32 = 3;
 
 /// Drives a node until it is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     let mut driver = Driver {
         node: node.clone(),
         applied: None,
@@ -96,7 +97,7 @@ pub async fn run(node: Arc<Node>) {
 
 /// Asks the others for their copies, once a second, and more often while a copy is built: its next step
 /// waits for what is heard.
-pub async fn collect_reports(node: Arc<Node>) {
+pub async fn collect_reports(node: Arc<CopyNode>) {
     let (mut outages, mut positions) = (OutageLog::default(), KnownPositions::default());
     while !node.stopping.is_cancelled() {
         if let Ok(member) = node.member() {
@@ -117,7 +118,7 @@ pub async fn collect_reports(node: Arc<Node>) {
 
 /// Asks every other node for its report. Each receiver resolves when that call has ended, and a late response counts
 /// even if nobody waits for it.
-fn ask_others(node: &Arc<Node>, member: &Member) -> Vec<oneshot::Receiver<()>> {
+fn ask_others(node: &Arc<CopyNode>, member: &Member) -> Vec<oneshot::Receiver<()>> {
     let addresses = node.announce(member);
     let others = member.peers.members().into_iter().filter(|(id, _)| *id != node.id());
     let asking = others.map(|(id, _)| {
@@ -131,7 +132,7 @@ fn ask_others(node: &Arc<Node>, member: &Member) -> Vec<oneshot::Receiver<()>> {
 }
 
 /// Takes a node's word.
-async fn hear(node: Arc<Node>, id: NodeId, request: ListCopiesRequest) {
+async fn hear(node: Arc<CopyNode>, id: NodeId, request: ListCopiesRequest) {
     let word = node.stopping.run_until_cancelled(node.ask(id, request, STALE)).await.flatten();
     let word = word.filter(|word| !node.reports.has_newer(id, word));
     let (Some(word), Ok(member)) = (word, node.member()) else { return };
@@ -143,7 +144,7 @@ async fn hear(node: Arc<Node>, id: NodeId, request: ListCopiesRequest) {
 }
 
 /// Writes down what was acknowledged.
-pub async fn keep_house(node: Arc<Node>) {
+pub async fn keep_house(node: Arc<CopyNode>) {
     const SAVE: Duration = Duration::from_secs(5);
     loop {
         let saving = node.clone();
@@ -175,7 +176,7 @@ struct CopyPlace {
 }
 
 /// Opens a copy on a thread that may wait for the disk; nothing where the runtime is ending.
-async fn open(node: Arc<Node>, place: CopyPlace) -> Option<Result<Opened, SeedFault>> {
+async fn open(node: Arc<CopyNode>, place: CopyPlace) -> Option<Result<Opened, SeedFault>> {
     let CopyPlace { database, generation, replica, seeded, path, from, log_only } = place;
     let machine = machine(database, &node.watchers);
     let (host, random) = (node.clone(), node.random() as u32);
@@ -212,7 +213,7 @@ fn suspended(state: &ControlState, node: NodeId) -> impl Iterator<Item = Databas
 }
 
 struct Driver {
-    node: Arc<Node>,
+    node: Arc<CopyNode>,
     /// Up to where the control log was read last.
     applied: Option<LogId>,
     /// The last look found nothing to do, and nothing that ends by time alone.
@@ -704,7 +705,7 @@ impl Driver {
     }
 }
 
-fn seal_key(node: &Node) -> [u8; 32] {
+fn seal_key(node: &CopyNode) -> [u8; 32] {
     blake3::derive_key(
         "holdfast seal key",
         [(); 3].map(|()| node.random().to_le_bytes()).as_flattened(),
@@ -715,7 +716,7 @@ fn heartbeat(member: &Member) -> Duration {
     Duration::from_millis(member.timing().groups().heartbeat_ms.into())
 }
 
-async fn propose_order(node: &Node, group: &Group, order: Order) {
+async fn propose_order(node: &CopyNode, group: &Group, order: Order) {
     let (at_ms, who) = (node.wall().0, format!("node {}", node.id()));
     let command = Command { at_ms, who, order: Some(order), ..Command::default() };
     let proposed = group.propose(replication::Command::of(command), Instant::now() + STEP).await;
@@ -764,7 +765,7 @@ fn creation(member: &Member) -> CreateDag {
 }
 
 /// The copies that run here, and those that a fault has stopped.
-fn running(member: &Member, node: &Node) -> BTreeMap<DatabaseId, Running> {
+fn running(member: &Member, node: &CopyNode) -> BTreeMap<DatabaseId, Running> {
     let mut running = BTreeMap::new();
     for status in member.registry.status() {
         if let Some(reason) = &status.failed {
@@ -806,7 +807,7 @@ fn outgoing(status: &GroupStatus) -> BTreeSet<ReplicaId> {
 }
 
 /// The starts that this node has seen, its own included.
-fn seen(member: &Member, node: &Node) -> BTreeMap<NodeId, (StoreId, Boot)> {
+fn seen(member: &Member, node: &CopyNode) -> BTreeMap<NodeId, (StoreId, Boot)> {
     let peers = member.peers.members().into_iter();
     let mut seen: BTreeMap<NodeId, (StoreId, Boot)> =
         peers.map(|(id, peer)| (id, (peer.store, peer.boot))).collect();

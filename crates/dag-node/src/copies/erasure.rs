@@ -16,13 +16,15 @@ use std::time::Duration;
 
 use dag_api::admin::v1::{self as api, ErasurePhase, ErasurePoint};
 use dag_types::{DatabaseId, Millis, ReplicaId};
+use mailbox::keys::{self, Due, table};
+use mailbox::limits::SWEEP_ROWS;
 use replication::Group;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::schedule::{Deadline, Records};
-use crate::copies::retention;
-use crate::node::Node;
+use crate::copies::{CopyNode, retention};
+use crate::store::machine::ReadFault;
 
 /// The records, in the node's root.
 const FILE: &str = "erasure";
@@ -120,7 +122,7 @@ impl Erasures {
     }
 }
 
-impl Node {
+impl CopyNode {
     /// What reports show of this node's copy.
     pub(crate) fn erasure_progress(
         &self,
@@ -143,12 +145,12 @@ impl Node {
     }
 }
 
-fn deadline(node: &Node) -> Deadline {
+fn deadline(node: &CopyNode) -> Deadline {
     Deadline(Millis(node.settings.erasure.deadline.0.as_millis() as u64))
 }
 
 /// Erases until the node is stopped; blocks its thread.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     match node.store.read_record(FILE) {
         Ok(saved) => node.erasures.table().records = saved.unwrap_or_default(),
         Err(error) => tracing::warn!(%error, "cannot read when the copies were last erased"),
@@ -167,14 +169,14 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// The running copies that can hold mail or addresses.
-fn groups(node: &Node) -> Vec<Group> {
+fn groups(node: &CopyNode) -> Vec<Group> {
     let mut groups = node.member().map(|member| member.registry.groups()).unwrap_or_default();
     groups.retain(|it| it.spec().database != DatabaseId::CONTROL);
     groups.retain(|it| node.failed.of(it.spec().database).is_none());
     groups
 }
 
-fn note_copies(node: &Node) {
+fn note_copies(node: &CopyNode) {
     let copies: Vec<_> = groups(node).iter().map(|it| (it.spec().database, it.replica())).collect();
     let now = node.wall();
     if node.erasures.table().records.note(&copies, now) {
@@ -183,7 +185,7 @@ fn note_copies(node: &Node) {
 }
 
 /// A failure to save only makes the next start erase earlier or later by one period.
-fn save(node: &Node) {
+fn save(node: &CopyNode) {
     let mut records = node.erasures.table().records.clone();
     if let Some(state) = node.control() {
         records.retain(|database| state.database(database).is_some());
@@ -194,7 +196,7 @@ fn save(node: &Node) {
 }
 
 /// Serves the first request whose copy is ready. Returns whether there was one.
-async fn serve_request(node: &Arc<Node>) -> bool {
+async fn serve_request(node: &Arc<CopyNode>) -> bool {
     let mut open = node.erasures.table().requests.clone();
     open.retain(|_, request| request.outcome.is_none());
     for (subject, Request { point, .. }) in open {
@@ -224,7 +226,7 @@ enum Readiness {
     Impossible(String),
 }
 
-fn readiness(node: &Node, subject: Subject, point: ErasurePoint) -> Readiness {
+fn readiness(node: &CopyNode, subject: Subject, point: ErasurePoint) -> Readiness {
     let Subject::Database(database) = subject else { return Readiness::NothingOpen };
     let Some(state) = node.control() else {
         return Readiness::Waiting("the node is starting".into());
@@ -269,7 +271,7 @@ fn readiness(node: &Node, subject: Subject, point: ErasurePoint) -> Readiness {
 }
 
 /// Erases the copy that has been due for longest. Returns whether there was one.
-async fn erase_due_copy(node: &Arc<Node>) -> bool {
+async fn erase_due_copy(node: &Arc<CopyNode>) -> bool {
     // Until the first reports have arrived, a copy cannot tell how much it has missed.
     if node.running() < FIRST_REPORTS {
         return false;
@@ -291,7 +293,7 @@ async fn erase_due_copy(node: &Arc<Node>) -> bool {
     true
 }
 
-async fn erase(node: &Arc<Node>, group: &Group) -> Result<(), String> {
+async fn erase(node: &Arc<CopyNode>, group: &Group) -> Result<(), String> {
     let db = group.spec().database;
     node.erasures.table().running = Some((db, ErasurePhase::Log, Instant::now()));
     let outcome = pass::run(node, group).await;
@@ -319,4 +321,17 @@ async fn erase(node: &Arc<Node>, group: &Group) -> Result<(), String> {
     }
     save(node);
     outcome.map(drop)
+}
+
+/// When the first message or body is due, of those that are due by `until_ms`. Behind a backlog of other rows,
+/// which a sweep has to remove first, it is the time of the backlog.
+pub(crate) fn next_content_due(group: &Group, until_ms: u64) -> Result<Option<u64>, ReadFault> {
+    let limit = SWEEP_ROWS.max as usize;
+    let rows = group.view().scan(&[table::DUE], &keys::due_after(until_ms), limit)?;
+    let mut due = rows.iter().filter_map(|(key, _)| keys::parse_due(key));
+    let backlog = due.clone().next().filter(|_| rows.len() == limit);
+    let is_content = |(_, what): &(u64, Due)| {
+        matches!(what, Due::Body(_) | Due::Items(_) | Due::Mailbox(_) | Due::DeadFolder(..))
+    };
+    Ok(due.find(is_content).or(backlog).map(|(due_ms, _)| due_ms))
 }

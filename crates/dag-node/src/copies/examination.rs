@@ -31,10 +31,10 @@ use storage::state::{StateError, StateRead as _};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::copies::CopyNode;
 use crate::copies::readable::{Viewer, behind, bytes_of, read_rows, verify_rows};
 use crate::copies::salvage::{Purpose, SALVAGED, salvaged_folder};
 use crate::journal::{CopyOf, Event};
-use crate::node::Node;
 use crate::store::closed::{CopyFolder, passes};
 
 /// Where a source is unpacked, in its database's folder.
@@ -136,7 +136,7 @@ impl Examinations {
     }
 }
 
-impl Node {
+impl CopyNode {
     /// Begins to read a source, or says how far that is.
     pub async fn examine_source(
         self: &Arc<Self>,
@@ -159,7 +159,7 @@ impl Node {
     }
 }
 
-async fn run(node: Arc<Node>, job: Arc<Job>) {
+async fn run(node: Arc<CopyNode>, job: Arc<Job>) {
     let (request, database) = (&job.request, DatabaseId(job.request.database_id));
     let generation = || node.control().and_then(|it| Some(it.database(database)?.generation));
     let asked_in = generation();
@@ -186,7 +186,7 @@ async fn run(node: Arc<Node>, job: Arc<Job>) {
 }
 
 struct Source<'a> {
-    node: &'a Arc<Node>,
+    node: &'a Arc<CopyNode>,
     request: &'a api::ExamineSourceRequest,
     database: DatabaseId,
     /// The database's folder.

@@ -16,8 +16,8 @@ use dag_types::{DatabaseId, Generation, LogId};
 use replication::reform::Loss;
 
 use crate::cluster::steps::is_over;
+use crate::copies::CopyNode;
 use crate::copies::reports::cluster::whole;
-use crate::node::Node;
 
 /// The check with which a node answers for a suspended copy. The copy is held, so resuming it does not start it.
 pub const SUSPENDED_AND_HELD: &str = "copy-suspended";
@@ -80,7 +80,7 @@ fn holds(state: &ControlState, database: DatabaseId, hold: &Hold) -> bool {
     same && !is_over(state, hold.operation)
 }
 
-impl Node {
+impl CopyNode {
     /// What the generation after this one may lack; blocks. Where no choice can be read, it may lack something.
     pub(crate) fn loss(
         &self,

@@ -19,6 +19,8 @@ mod visit;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dag_api::Token;
+use dag_types::Generation;
 use dag_types::{DatabaseId, MailboxId};
 use replication::OpenCopy;
 use tokio::time::Instant;
@@ -26,8 +28,8 @@ use tokio::time::Instant;
 use self::output::IndexError;
 use self::pace::{Allowance, Pace, WINDOW};
 use self::visit::{Visit, remove, sync_if_present};
-use crate::node::Node;
-use crate::store::index::{IndexFolder, rows};
+use crate::copies::CopyNode;
+use crate::store::index::{CopyIndex, IndexFolder, IndexStatistics, rows};
 use crate::store::machine::View;
 
 /// The mailboxes that one step examines.
@@ -37,14 +39,14 @@ const CLOSED: &str = "the copy is not open on this node; check `dagctl status`";
 /// An open copy of a mailbox database.
 #[derive(Clone)]
 struct Target {
-    node: Arc<Node>,
+    node: Arc<CopyNode>,
     database: DatabaseId,
     copy: Arc<OpenCopy>,
     folder: Arc<IndexFolder>,
 }
 
 /// Indexes until the node is stopped. It sleeps without a timer while nothing is pending.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     let changes = &node.watchers.changes;
     let mut pace = Pace::new(Instant::now(), changes.written());
     let mut served = DatabaseId::CONTROL;
@@ -85,7 +87,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// The copies that have anything left to do.
-fn pending_targets(node: &Arc<Node>) -> Vec<Target> {
+fn pending_targets(node: &Arc<CopyNode>) -> Vec<Target> {
     let is_pending = |target: &Target| {
         let ledger = target.folder.ledger.lock();
         ledger.has_to_examine() || ledger.has_work() || target.has_changes()
@@ -95,7 +97,7 @@ fn pending_targets(node: &Arc<Node>) -> Vec<Target> {
 }
 
 /// Deletes the index of this node's copy, so that it is built again. The backlog is unknown until it was recounted.
-pub async fn rebuild(node: &Arc<Node>, database: DatabaseId) -> Result<(), String> {
+pub async fn rebuild(node: &Arc<CopyNode>, database: DatabaseId) -> Result<(), String> {
     let Target { folder, .. } = Target::of(node, database).ok_or(CLOSED)?;
     let deleted = node.background(move || {
         let _turn = folder.turn().ok_or(CLOSED)?;
@@ -108,7 +110,7 @@ pub async fn rebuild(node: &Arc<Node>, database: DatabaseId) -> Result<(), Strin
 
 /// Removes from the index whatever stems from emails that the copy no longer has, durably. The state must have been
 /// flushed since they were removed, so that a replay cannot index them again. Blocks its thread.
-pub(super) async fn erase(node: &Arc<Node>, database: DatabaseId) -> Result<(), String> {
+pub(super) async fn erase(node: &Arc<CopyNode>, database: DatabaseId) -> Result<(), String> {
     if database < DatabaseId::FIRST_MAILBOX_DATABASE {
         return Ok(());
     }
@@ -128,7 +130,7 @@ pub(super) async fn erase(node: &Arc<Node>, database: DatabaseId) -> Result<(), 
 }
 
 impl Target {
-    fn of(node: &Arc<Node>, database: DatabaseId) -> Option<Self> {
+    fn of(node: &Arc<CopyNode>, database: DatabaseId) -> Option<Self> {
         let (copy, folder) = node.store.index(database)?;
         Some(Self { node: node.clone(), database, copy, folder })
     }
@@ -228,5 +230,26 @@ impl Target {
         if self.folder.ledger.lock().block(error.to_string()) && !is_stopping {
             tracing::warn!(db = %self.database, %error, "indexing is paused and will be retried");
         }
+    }
+}
+
+impl CopyNode {
+    /// The index of the copy that gave a view with this token.
+    pub fn index(&self, token: &Token) -> Option<CopyIndex> {
+        self.index_of(token.database, token.generation)
+    }
+
+    /// The index of this node's open copy of a mailbox database, if the copy belongs to this generation.
+    pub fn index_of(&self, database: DatabaseId, generation: Generation) -> Option<CopyIndex> {
+        let (_, folder) = self.store.index(database)?;
+        let settings = self.settings.index;
+        (folder.generation == generation).then_some(CopyIndex { folder, settings })
+    }
+
+    /// `None` unless the node has an open copy of this mailbox database and has measured its index. Does not block.
+    pub fn index_statistics(&self, database: DatabaseId) -> Option<IndexStatistics> {
+        let (_, folder) = self.store.index(database)?;
+        let ledger = folder.ledger.lock();
+        ledger.statistics(self.settings.index.words, self.watchers.changes.emails(database))
     }
 }

@@ -10,7 +10,7 @@ use futures::{StreamExt, stream};
 use replication::{Group, GroupStatus};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::copies::CopyNode;
 
 /// How long all of it may take.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -21,7 +21,7 @@ const AT_A_TIME: usize = 8;
 
 /// Hands over every database that is served here. The control group's leadership is not moved: its
 /// voters elect another leader, and no gate closes for that.
-pub async fn hand_over(node: &Node) {
+pub async fn hand_over(node: &CopyNode) {
     let Ok(member) = node.member() else { return };
     // The entries of the hand-over are too new to be purged, and would keep a large segment.
     let groups = member.registry.groups();
@@ -38,7 +38,7 @@ pub async fn hand_over(node: &Node) {
 }
 
 /// Waits for the next reports of the other copies, unless one of them is away.
-async fn release_tails(node: &Node, mut groups: Vec<Group>) {
+async fn release_tails(node: &CopyNode, mut groups: Vec<Group>) {
     loop {
         groups.retain(|it| !it.release_tail() && !super::retention::is_awaited(node, &it.status()));
         if groups.is_empty() {
@@ -49,7 +49,7 @@ async fn release_tails(node: &Node, mut groups: Vec<Group>) {
 }
 
 /// One after the other, because deliveries wait for each.
-async fn begin_small_segments(node: &Node, groups: &[Group]) {
+async fn begin_small_segments(node: &CopyNode, groups: &[Group]) {
     let databases =
         groups.iter().map(|it| it.spec().database).filter(|it| *it != DatabaseId::CONTROL);
     for copy in databases.filter_map(|database| node.store.copy(database)) {

@@ -15,7 +15,8 @@ use storage::disk::{Disk, read_whole};
 use storage::log::CopyLog;
 use tokio::time::Instant;
 
-use crate::node::{Member, Node};
+use crate::cluster::Member;
+use crate::copies::CopyNode;
 use crate::store::Store;
 
 const FILE: &str = "marks";
@@ -111,7 +112,7 @@ fn confirmed(status: &GroupStatus, now: Millis) -> Option<Millis> {
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Asks the nodes that lead copies of this one's groups, until the node is stopped.
-pub async fn collect(node: Arc<Node>) {
+pub async fn collect(node: Arc<CopyNode>) {
     let (mut leaders, mut next_scan) = (BTreeSet::new(), Instant::now());
     while node.pause(INTERVAL).await {
         let Ok(member) = node.member() else { continue };
@@ -134,13 +135,13 @@ pub async fn collect(node: Arc<Node>) {
     }
 }
 
-fn other_leaders(node: &Node, member: &Member) -> BTreeSet<NodeId> {
+fn other_leaders(node: &CopyNode, member: &Member) -> BTreeSet<NodeId> {
     let groups = member.registry.groups().into_iter();
     let mail = groups.filter(|it| it.spec().database != DatabaseId::CONTROL && !it.spec().log_only);
     mail.filter_map(|group| Some(group.leader()?.node)).filter(|it| *it != node.id()).collect()
 }
 
-impl Node {
+impl CopyNode {
     /// What the active copies here can say to the copies of a node that asks; `sent`: when it did, by its clock.
     pub fn marks_for(&self, member: &Member, asking: NodeId, sent: Millis) -> Vec<api::CopyMark> {
         if sent == Millis(0) {

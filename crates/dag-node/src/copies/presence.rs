@@ -18,8 +18,8 @@ use storage::identity::RootFault;
 use storage::state::{self, StateError};
 use tokio::time::Instant;
 
+use crate::copies::CopyNode;
 use crate::formation;
-use crate::node::Node;
 
 /// The shortest time between two checks of the same files.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ enum Scope {
 type Copies = Vec<(DatabaseId, Arc<OpenCopy>)>;
 
 /// Checks until the node is stopped. An unguarded disk, such as the simulation's, is not checked.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     if node.store.disk.guard().is_none() {
         return;
     }
@@ -62,7 +62,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-fn scopes(node: &Node) -> BTreeMap<Scope, Copies> {
+fn scopes(node: &CopyNode) -> BTreeMap<Scope, Copies> {
     let mut scopes = BTreeMap::from([(Scope::DataDirectory, Copies::new())]);
     for (database, copy) in node.store.copies() {
         if node.failed.of(database).is_none() {
@@ -73,7 +73,7 @@ fn scopes(node: &Node) -> BTreeMap<Scope, Copies> {
     scopes
 }
 
-async fn check(node: &Arc<Node>, scope: Scope, copies: Copies) {
+async fn check(node: &Arc<CopyNode>, scope: Scope, copies: Copies) {
     let began = Instant::now();
     match scope {
         Scope::DataDirectory => check_data_directory(node).await,
@@ -82,7 +82,7 @@ async fn check(node: &Arc<Node>, scope: Scope, copies: Copies) {
     tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)).await;
 }
 
-async fn check_copies(node: &Arc<Node>, copies: Copies) {
+async fn check_copies(node: &Arc<CopyNode>, copies: Copies) {
     let checking = node.blocking(move || {
         let lost = copies
             .into_iter()
@@ -110,7 +110,7 @@ fn failure(copy: &OpenCopy) -> Option<String> {
 
 /// The data directory holds the node's identity and its record of votes, so no copy runs without it,
 /// wherever that copy is stored.
-async fn check_data_directory(node: &Arc<Node>) {
+async fn check_data_directory(node: &Arc<CopyNode>) {
     let checked = node.clone();
     let Some(Some(loss)) = node.blocking(move || data_directory_loss(&checked)).await else {
         return;
@@ -121,7 +121,7 @@ async fn check_data_directory(node: &Arc<Node>) {
 }
 
 /// Blocks. A loss stays in effect until the node is restarted, even if the files return.
-fn data_directory_loss(node: &Node) -> Option<FileLoss> {
+fn data_directory_loss(node: &CopyNode) -> Option<FileLoss> {
     let root = &node.store.root;
     if let Some(RootFault::Lost(loss)) = root.fault() {
         return Some(loss);

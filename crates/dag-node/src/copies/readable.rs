@@ -9,8 +9,8 @@ use storage::copy_directory::OpenFault;
 use storage::state::salvage::{END_KEY, Pace, advance};
 use storage::state::{Row, StateError, StateRead};
 
+use crate::copies::CopyNode;
 use crate::copies::salvage::Purpose;
-use crate::node::Node;
 use crate::store::closed::{CopyFolder, passes};
 
 /// Why nothing was read of a copy.
@@ -24,7 +24,7 @@ pub enum ReadFailure {
     Blank,
 }
 
-impl Node {
+impl CopyNode {
     /// Puts everything that is readable of a copy into the folder `into`, as a closed state with the log applied. The
     /// copy stays as it is. Blocks.
     pub async fn level_readable(
@@ -64,7 +64,11 @@ impl Node {
 pub(crate) type Viewer<'a> = &'a dyn Fn() -> Result<Arc<dyn StateRead>, StateError>;
 
 /// Reads every row of the closed state in a folder, without its bodies.
-pub(crate) fn verify_rows(node: &Node, folder: &Path, pace: Pace<'_>) -> Result<(), StateError> {
+pub(crate) fn verify_rows(
+    node: &CopyNode,
+    folder: &Path,
+    pace: Pace<'_>,
+) -> Result<(), StateError> {
     let rows = node.store.row_engine.open_read_only(folder)?;
     read_rows(&|| Ok(rows.clone()), (&[0], END_KEY), pace)
 }

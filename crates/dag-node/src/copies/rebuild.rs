@@ -6,7 +6,7 @@
 //!                              ──► the gate may open ──► the failed copy's vote passes to it in one step
 //!    without:                  `dagctl dag recover` gives every node a new copy
 //! ```
-//! A borrowed state is like a control log that is behind. It opens no gate; see [`Node::has_own_control`].
+//! A borrowed state is like a control log that is behind. It opens no gate; see [`CopyNode::has_own_control`].
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -22,9 +22,10 @@ use replication::peer::PeerRegistry as _;
 use seeding::{SeedFault, install, trash};
 use storage::state::{Row, StateError, StateRead};
 
+use crate::cluster::Member;
 use crate::cluster::control_rebuild::RebuiltCopy;
 use crate::cluster::reports::STALE;
-use crate::node::{Member, Node};
+use crate::copies::CopyNode;
 use crate::request::status;
 use crate::store::machine::View;
 
@@ -32,7 +33,7 @@ const CONTROL: DatabaseId = DatabaseId::CONTROL;
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Watches the node's copy of the control group until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     let mut tidied_for = None;
     while node.pause(node.paced(LOOK)).await {
         let Ok(member) = node.member() else { continue };
@@ -52,7 +53,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// The copy that the control log has given this store in the place of a failed one.
-fn assigned(node: &Node, member: &Member) -> Option<RebuiltCopy> {
+fn assigned(node: &CopyNode, member: &Member) -> Option<RebuiltCopy> {
     let state = node.control()?;
     let record = state.database(CONTROL)?;
     let own =
@@ -65,7 +66,7 @@ fn is_newer(copy: RebuiltCopy, known: Option<RebuiltCopy>) -> bool {
     known.is_none_or(|known| known.generation != copy.generation || known.replica < copy.replica)
 }
 
-async fn adopt(node: &Arc<Node>, copy: RebuiltCopy) {
+async fn adopt(node: &Arc<CopyNode>, copy: RebuiltCopy) {
     if node.store.root.fault().is_some() {
         return;
     }
@@ -86,7 +87,7 @@ async fn adopt(node: &Arc<Node>, copy: RebuiltCopy) {
 }
 
 /// Moves the predecessors of a copy to the trash, and removes what earlier rebuilds have left there.
-fn retire_failed(node: &Node, copy: RebuiltCopy) -> Result<(), SeedFault> {
+fn retire_failed(node: &CopyNode, copy: RebuiltCopy) -> Result<(), SeedFault> {
     let place = node.store.place(CONTROL, "");
     let (now, keep) = node.retention(node.trash_period());
     trash::empty(&*node.store.disk, &place.folder, now, keep, 0)?;
@@ -100,7 +101,7 @@ fn retire_failed(node: &Node, copy: RebuiltCopy) -> Result<(), SeedFault> {
 }
 
 /// Offers the driver the newest state that any other node has.
-async fn borrow(node: &Node, member: &Member) {
+async fn borrow(node: &CopyNode, member: &Member) {
     let generation = member.peers.chain().control_generation();
     let request = api::GetControlRowsRequest {
         dag_id: member.formation.dag().0.to_vec().into(),
@@ -154,7 +155,7 @@ impl StateView for Recorder<'_> {
     }
 }
 
-impl Node {
+impl CopyNode {
     /// The rows of this node's control state, or none if they would tell the caller nothing new.
     pub async fn control_rows(
         &self,

@@ -28,7 +28,7 @@ use tokio::time::Instant;
 
 use self::draft::{Draft, Examined};
 use self::sources::Depth;
-use crate::node::Node;
+use crate::copies::CopyNode;
 use crate::request::status;
 use crate::store::machine::ReadFault;
 
@@ -54,7 +54,7 @@ enum Urgency {
 }
 
 /// Repairs what the readers of all copies have found, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     match node.store.read_record(FILE) {
         Ok(saved) => node.bad_bodies.restore(saved.unwrap_or_default()),
         Err(error) => tracing::warn!(%error, "cannot read the list of damaged bodies"),
@@ -84,7 +84,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Moves what the readers of a copy have found into the ledger.
-pub(super) fn collect(node: &Node, database: DatabaseId, copy: &OpenCopy) {
+pub(super) fn collect(node: &CopyNode, database: DatabaseId, copy: &OpenCopy) {
     let Ok(group) = node.group(database) else { return };
     let found = copy.state().take_damage();
     node.bad_bodies.note(database, found.rows);
@@ -94,7 +94,7 @@ pub(super) fn collect(node: &Node, database: DatabaseId, copy: &OpenCopy) {
 }
 
 /// After a failure, the next scrub finds the bodies again.
-async fn save(node: &Arc<Node>) {
+async fn save(node: &Arc<CopyNode>) {
     let has_copy = |database| {
         let holds = |record: &active_manager::control::DatabaseRecord| {
             record.replica_on(node.id()).is_some()
@@ -108,7 +108,7 @@ async fn save(node: &Arc<Node>) {
     }
 }
 
-impl Node {
+impl CopyNode {
     /// Asks the other nodes again for every body that this copy has found bad.
     pub async fn repair_all_bodies(
         self: &Arc<Self>,
@@ -143,7 +143,10 @@ impl Node {
 }
 
 /// Replaces the unreadable rows of lost bodies with gaps, so that an erasure can delete the files that they are in.
-pub(super) async fn abandon_lost(node: &Arc<Node>, database: DatabaseId) -> Result<(), Problem> {
+pub(super) async fn abandon_lost(
+    node: &Arc<CopyNode>,
+    database: DatabaseId,
+) -> Result<(), Problem> {
     collect(node, database, &*copy_of(node, database)?);
     let verdicts = repair(node, database, node.bad_bodies.all(database), Urgency::Reader).await?;
     for (digest, _) in verdicts.into_iter().filter(|(_, it)| *it == BodyVerdict::Lost) {
@@ -162,7 +165,7 @@ pub(super) async fn abandon_lost(node: &Arc<Node>, database: DatabaseId) -> Resu
 }
 
 async fn repair(
-    node: &Arc<Node>,
+    node: &Arc<CopyNode>,
     database: DatabaseId,
     digests: Vec<BodyDigest>,
     urgency: Urgency,
@@ -223,7 +226,12 @@ fn examine(copy: &OpenCopy, mut waiting: VecDeque<BodyDigest>) -> Result<Examina
 }
 
 /// How long a verdict stands before the other nodes are asked again.
-fn patience(node: &Node, database: DatabaseId, verdict: &BodyVerdict, urgency: Urgency) -> Millis {
+fn patience(
+    node: &CopyNode,
+    database: DatabaseId,
+    verdict: &BodyVerdict,
+    urgency: Urgency,
+) -> Millis {
     let holders = node.control().map(|state| damage::holders(&state, database));
     let has_changed = |awaited: &NodeId| {
         sources::responds(node, *awaited) || holders.iter().any(|it| !it.contains(awaited))
@@ -237,7 +245,7 @@ fn patience(node: &Node, database: DatabaseId, verdict: &BodyVerdict, urgency: U
 
 /// Asks one node after the other, so that a body normally crosses the network once.
 async fn fetch(
-    node: &Arc<Node>,
+    node: &Arc<CopyNode>,
     database: DatabaseId,
     mut drafts: Vec<Draft>,
 ) -> Result<Verdicts, Problem> {
@@ -294,13 +302,13 @@ fn store(
     Ok((stored, open))
 }
 
-fn copy_of(node: &Node, database: DatabaseId) -> Result<Arc<OpenCopy>, Problem> {
+fn copy_of(node: &CopyNode, database: DatabaseId) -> Result<Arc<OpenCopy>, Problem> {
     node.store.copy(database).ok_or_else(|| status::not_active(database, node.hint(database)))
 }
 
 /// Works on a thread that may wait for the disk. Damaged rows fail the copy, as they do for any reader.
 async fn on_copy<T: Send + 'static>(
-    node: &Arc<Node>,
+    node: &Arc<CopyNode>,
     database: DatabaseId,
     work: impl FnOnce(&OpenCopy) -> Result<T, ReadFault> + Send + 'static,
 ) -> Result<T, Problem> {

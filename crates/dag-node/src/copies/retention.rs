@@ -10,7 +10,8 @@ use dag_types::{DatabaseId, ReplicaId};
 use replication::{GroupStatus, LogLimit, MemberStatus, Retention};
 use storage::log::ENTRY_MEMORY_BYTES;
 
-use crate::node::{Member, Node};
+use crate::cluster::Member;
+use crate::copies::CopyNode;
 
 /// Without a setting, a database may keep half its size in log, and at least this much.
 const LOG_BYTES_MIN: u64 = 1 << 30;
@@ -30,7 +31,7 @@ pub struct KnownPositions(BTreeMap<(DatabaseId, ReplicaId), Position>);
 
 impl KnownPositions {
     /// Takes in the latest reports, and tells every group what to keep.
-    pub fn tell_groups(&mut self, node: &Node, member: &Member, groups: &[GroupStatus]) {
+    pub fn tell_groups(&mut self, node: &CopyNode, member: &Member, groups: &[GroupStatus]) {
         let Some(state) = node.control() else { return };
         let reports = member.peers.members().into_iter().filter_map(|(id, _)| node.reports.of(id));
         let reports: Vec<_> = reports.collect();
@@ -75,7 +76,7 @@ impl KnownPositions {
 }
 
 /// Whether a seed, or a copy whose node is not heard, may need the log of this one.
-pub(super) fn is_awaited(node: &Node, status: &GroupStatus) -> bool {
+pub(super) fn is_awaited(node: &CopyNode, status: &GroupStatus) -> bool {
     let is_seeded = |state: &active_manager::control::ControlState| {
         state.seeds.iter().any(|seed| seed.database() == status.database)
     };
@@ -104,7 +105,7 @@ fn needed_after(positions: &[Option<Position>], purged: u64) -> u64 {
 
 /// The limits for absent copies, which all databases may reach together, and for those that are catching up. Both are
 /// taken from the space that is still free, so the logs never use more than they leave.
-fn limits(node: &Node, database: DatabaseId, databases: u64) -> (LogLimit, LogLimit) {
+fn limits(node: &CopyNode, database: DatabaseId, databases: u64) -> (LogLimit, LogLimit) {
     let budget = &node.settings.budget;
     let free = node.admission.free_bytes(database);
     let room = free.map_or(LOG_BYTES_MIN, |free| free.saturating_sub(budget.disk_reserve.0));

@@ -27,7 +27,7 @@ use storage::state::gaps::scan_with_gaps;
 use storage::state::salvage::{Pace, advance, write_bounded};
 use storage::state::{self, Row, StateStore, gaps};
 
-use crate::node::Node;
+use crate::copies::CopyNode;
 use crate::store::Opened;
 use crate::store::closed::CopyFolder;
 use crate::store::machine::{ReadFault, View, machine};
@@ -80,7 +80,7 @@ impl SalvageStore for Workbench<'_> {
     }
 }
 
-impl Node {
+impl CopyNode {
     /// Builds the state in the new folder `into`, flushed and closed, and says what it lacks; blocks.
     pub fn salvage_copy(
         &self,

@@ -19,7 +19,7 @@ use seeding::limit::RateLimit;
 use seeding::scrub::{Finding, Scrub, ScrubPlace, ScrubStep};
 
 use super::repair;
-use crate::node::Node;
+use crate::copies::CopyNode;
 pub use progress::{Scrubbed, Scrubs};
 
 /// Between two looks at which copies are due.
@@ -39,7 +39,7 @@ const MEDIUM_ERROR: &str = "Input/output error";
 const FILE: &str = "scrub";
 
 /// Reads copies until the node is stopped, unless its settings say that nothing is read; blocks its thread.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     match node.store.read_record(FILE) {
         Ok(saved) => node.scrubs.restore(saved.unwrap_or_default()),
         Err(error) => tracing::warn!(%error, "cannot read the scrub's progress; starting afresh"),
@@ -58,7 +58,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Saves the progress if it has changed. A failure only makes the next start repeat some of the work.
-fn save(node: &Node) {
+fn save(node: &CopyNode) {
     let exists = |database| node.control().is_none_or(|state| state.database(database).is_some());
     if let Some(progress) = node.scrubs.take_unsaved(exists)
         && let Err(error) = node.store.write_record(FILE, &progress)
@@ -76,7 +76,7 @@ struct Pass {
 
 impl Pass {
     /// None where the copy is not in service.
-    fn of(node: &Node, database: DatabaseId) -> Option<Self> {
+    fn of(node: &CopyNode, database: DatabaseId) -> Option<Self> {
         let group = node.member().ok()?.registry.get(database)?;
         let log = node.store.path_of(database)?.join(storage::copy_directory::LOG);
         Some(Self { database, replica: group.replica(), log })
@@ -87,7 +87,7 @@ impl Pass {
     }
 
     /// Reads the copy to its end, from where an earlier pass was interrupted, unless it goes away meanwhile.
-    async fn run(&self, node: &Arc<Node>) {
+    async fn run(&self, node: &Arc<CopyNode>) {
         let limit = RateLimit::new(Some(node.settings.scrub.rate.0), node.boottime());
         let (cursor, read_before) = node.scrubs.position(self.database);
         let (mut scrub, mut saved) = (Scrub::new(cursor, limit), node.boottime());
@@ -134,7 +134,7 @@ impl Pass {
     }
 
     /// The copy, while it is the same one and the node is not being stopped.
-    fn still(&self, node: &Node) -> Option<Arc<OpenCopy>> {
+    fn still(&self, node: &CopyNode) -> Option<Arc<OpenCopy>> {
         let same = node
             .member()
             .ok()?
@@ -144,21 +144,26 @@ impl Pass {
         (same && !node.stopping.is_cancelled()).then(|| node.store.copy(self.database))?
     }
 
-    fn step(&self, node: &Node, scrub: &mut Scrub, copy: &OpenCopy) -> Result<ScrubStep, String> {
+    fn step(
+        &self,
+        node: &CopyNode,
+        scrub: &mut Scrub,
+        copy: &OpenCopy,
+    ) -> Result<ScrubStep, String> {
         let state = copy.state();
         let place = ScrubPlace { disk: &*node.store.disk, log: &self.log, state: &*state };
         scrub.step(node.boottime(), &place).map_err(|fault| fault.to_string())
     }
 
     /// The pass keeps its position, so a restart that opens the copy again finds the same damage immediately.
-    fn failed(&self, node: &Arc<Node>, found: &Finding) {
+    fn failed(&self, node: &Arc<CopyNode>, found: &Finding) {
         // What stands in a file that was taken away meanwhile was nobody's any more.
         if self.still(node).is_some() {
             node.fail_copy(self.database, &words(found));
         }
     }
 
-    fn ended(&self, node: &Node, bytes: u64) {
+    fn ended(&self, node: &CopyNode, bytes: u64) {
         let bad_bodies = node.bad_bodies.all(self.database).len();
         tracing::info!(db = %self.database, bytes, bad_bodies, "scrub finished");
         node.scrubs.end(self.database, node.wall());

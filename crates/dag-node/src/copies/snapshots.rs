@@ -34,8 +34,8 @@ use tokio::time::Instant;
 use crate::cluster::access::Caller;
 use crate::cluster::notes::Notes;
 use crate::cluster::reports::STALE;
+use crate::copies::CopyNode;
 use crate::copies::seeds::giver;
-use crate::node::Node;
 use mounts::Mounts;
 
 /// Who takes the snapshot of a copy that holds what the others lost.
@@ -111,14 +111,14 @@ pub struct Found {
 impl Snapshots {
     /// The places where snapshots of databases lie or may lie, also of databases that have no copy
     /// here any more. What an earlier life left unfinished there is removed first.
-    pub fn shelves(&self, node: &Node) -> Vec<(DatabaseId, Shelf)> {
+    pub fn shelves(&self, node: &CopyNode) -> Vec<(DatabaseId, Shelf)> {
         let folders = node.store.folders().unwrap_or_default();
         let of_mail = |(id, _): &(DatabaseId, PathBuf)| *id >= DatabaseId::FIRST_MAILBOX_DATABASE;
         let shelf = |(id, folder): (DatabaseId, PathBuf)| (id, self.shelf(node, &folder));
         folders.into_iter().filter(of_mail).map(shelf).collect()
     }
 
-    fn shelf(&self, node: &Node, folder: &Path) -> Shelf {
+    fn shelf(&self, node: &CopyNode, folder: &Path) -> Shelf {
         let shelf = Shelf::of(node.store.disk.clone(), folder);
         let mut tidied = self.tidied.lock().expect(UNPOISONED);
         if tidied.insert(folder.to_path_buf()) {
@@ -132,7 +132,7 @@ impl Snapshots {
     }
 
     /// A snapshot of this node.
-    pub fn find(&self, node: &Node, id: SnapshotId) -> Result<Found, Problem> {
+    pub fn find(&self, node: &CopyNode, id: SnapshotId) -> Result<Found, Problem> {
         for (database, shelf) in self.shelves(node) {
             if let Some(kept) = shelf.find(id).map_err(|fault| failed(&fault))? {
                 return Ok(Found { shelf, database, kept });
@@ -146,7 +146,7 @@ impl Snapshots {
     /// it is taken, or how many bytes of it were read by then.
     pub async fn create(
         &self,
-        node: &Arc<Node>,
+        node: &Arc<CopyNode>,
         wish: Wish,
         patience: Duration,
     ) -> Result<Result<SnapshotManifest, u64>, Problem> {
@@ -187,7 +187,7 @@ impl Snapshots {
 
     async fn take_once(
         &self,
-        node: &Arc<Node>,
+        node: &Arc<CopyNode>,
         wish: &Wish,
         job: &Job,
     ) -> Result<SnapshotManifest, Problem> {
@@ -220,7 +220,7 @@ impl Snapshots {
     /// Takes a snapshot of this node's copy; blocks its thread.
     pub async fn take(
         &self,
-        node: &Arc<Node>,
+        node: &Arc<CopyNode>,
         wish: &Wish,
         read: impl FnMut(u64) + Send,
     ) -> Result<SnapshotManifest, Problem> {
@@ -232,7 +232,7 @@ impl Snapshots {
     /// The same of a copy that has failed and is whole: it holds more than the others.
     pub async fn take_of_failed(
         &self,
-        node: &Arc<Node>,
+        node: &Arc<CopyNode>,
         wish: &Wish,
     ) -> Result<SnapshotManifest, Problem> {
         let taken = self.take_of_open(node, wish, |_| {}).await?;
@@ -242,7 +242,7 @@ impl Snapshots {
 
     async fn take_of_open(
         &self,
-        node: &Arc<Node>,
+        node: &Arc<CopyNode>,
         wish: &Wish,
         mut read: impl FnMut(u64) + Send,
     ) -> Result<SnapshotManifest, Problem> {
@@ -276,7 +276,7 @@ impl Snapshots {
         Ok(taken)
     }
 
-    fn check_room(&self, node: &Node, folder: &Path) -> Result<(), Problem> {
+    fn check_room(&self, node: &CopyNode, folder: &Path) -> Result<(), Problem> {
         let (free, floor) = (node.store.disk.free_bytes(folder).unwrap_or(u64::MAX), floor(node));
         if free >= floor {
             return Ok(());
@@ -292,7 +292,7 @@ impl Snapshots {
     }
 
     /// Makes the checks of [`Self::take`].
-    pub fn check_take(&self, node: &Node, database: DatabaseId) -> Result<(), Problem> {
+    pub fn check_take(&self, node: &CopyNode, database: DatabaseId) -> Result<(), Problem> {
         check_fit(node, database)?;
         self.source(node, database).map(drop)
     }
@@ -300,7 +300,7 @@ impl Snapshots {
     /// The open copy that a snapshot is taken of and its folder, if there is room for one.
     fn source(
         &self,
-        node: &Node,
+        node: &CopyNode,
         database: DatabaseId,
     ) -> Result<(Arc<OpenCopy>, PathBuf), Problem> {
         let copy = node.store.copy(database).ok_or_else(|| no_copy(database))?;
@@ -312,7 +312,7 @@ impl Snapshots {
     /// Makes the checks of [`Self::delete`].
     pub fn check_delete(
         &self,
-        node: &Node,
+        node: &CopyNode,
         id: SnapshotId,
         skip_protection: bool,
     ) -> Result<Found, Problem> {
@@ -329,7 +329,7 @@ impl Snapshots {
     /// Puts a snapshot into the trash.
     pub fn delete(
         &self,
-        node: &Arc<Node>,
+        node: &Arc<CopyNode>,
         id: SnapshotId,
         skip_protection: bool,
         by: Caller,
@@ -348,7 +348,7 @@ impl Snapshots {
     /// off by answering `false`.
     pub fn verify(
         &self,
-        node: &Arc<Node>,
+        node: &Arc<CopyNode>,
         id: SnapshotId,
         read: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Verdict, Problem> {
@@ -379,7 +379,7 @@ impl Snapshots {
     /// as damaged. In a body file, a scrub finds the affected messages, and has them repaired.
     fn fail_sharer(
         &self,
-        node: &Arc<Node>,
+        node: &Arc<CopyNode>,
         database: DatabaseId,
         shelf: &Shelf,
         id: SnapshotId,
@@ -405,7 +405,7 @@ impl Snapshots {
     /// A snapshot, open for reading, and of which database it is.
     pub fn open(
         &self,
-        node: &Node,
+        node: &CopyNode,
         id: SnapshotId,
     ) -> Result<(DatabaseId, Arc<dyn StateRead>), Problem> {
         let found = self.find(node, id)?;
@@ -417,7 +417,7 @@ impl Snapshots {
     }
 
     /// What reading it found: it is marked, and not read from any more.
-    pub fn found_bad(&self, node: &Arc<Node>, id: SnapshotId, what: &str) -> Problem {
+    pub fn found_bad(&self, node: &Arc<CopyNode>, id: SnapshotId, what: &str) -> Problem {
         self.mounts.close(id);
         if let Ok(found) = self.find(node, id) {
             if let Err(fault) = found.shelf.mark_bad(id, node.wall(), what) {
@@ -442,7 +442,7 @@ impl Snapshots {
 
     fn note(
         &self,
-        node: &Node,
+        node: &CopyNode,
         database: DatabaseId,
         id: SnapshotId,
         what: SnapshotNote,
@@ -453,19 +453,19 @@ impl Snapshots {
 }
 
 /// Leaves the disk to others for a moment; `false` where the node is being stopped.
-fn breathe(node: &Node) -> bool {
+fn breathe(node: &CopyNode) -> bool {
     node.host.breathe(BREATH);
     !node.stopping.is_cancelled()
 }
 
 /// Below so many free bytes snapshots go.
-pub fn floor(node: &Node) -> u64 {
+pub fn floor(node: &CopyNode) -> u64 {
     let budget = &node.settings.budget;
     budget.snapshot_floor.0.max(budget.disk_reserve.0)
 }
 
 /// Only what the group's copies are is kept.
-fn check_fit(node: &Node, database: DatabaseId) -> Result<(), Problem> {
+fn check_fit(node: &CopyNode, database: DatabaseId) -> Result<(), Problem> {
     let Some(why) = giver::unfit(node, database) else { return Ok(()) };
     let text = format!("check snapshot-copy failed: {why}; choose another node with --node");
     Err(Problem::new(Reason::CheckFailed, text).check("snapshot-copy").database(database))
@@ -473,7 +473,7 @@ fn check_fit(node: &Node, database: DatabaseId) -> Result<(), Problem> {
 
 /// Waits until this copy has what the active one has acknowledged, because a passive copy applies entries a moment later.
 /// Without an active copy, the snapshot has what this one has.
-async fn catch_up(node: &Node, database: DatabaseId) -> Result<(), Problem> {
+async fn catch_up(node: &CopyNode, database: DatabaseId) -> Result<(), Problem> {
     const PATIENCE: Duration = Duration::from_secs(30);
     node.ask_all(STALE).await;
     let report = node.reports.active(database).and_then(|active| node.reports.of(active));
@@ -521,7 +521,7 @@ pub fn failed(fault: &SeedFault) -> Problem {
 }
 
 /// Whether a replica's group runs here, for the keeper.
-fn runs(node: &Node, database: DatabaseId) -> Option<ReplicaId> {
+fn runs(node: &CopyNode, database: DatabaseId) -> Option<ReplicaId> {
     let group = node.member().ok()?.registry.get(database)?;
     (group.role().0 != Role::Stopped).then(|| group.replica())
 }

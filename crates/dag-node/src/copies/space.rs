@@ -7,14 +7,14 @@ use std::time::Duration;
 use dag_types::fitness::{DiskCondition, Flushing, Space};
 use storage::flusher::Pressure;
 
-use crate::node::Node;
+use crate::copies::CopyNode;
 use crate::request::admission::{FreeSpace, Volume};
 use crate::store::Store;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Measures until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     let mut was_low = false;
     loop {
         let measuring = node.clone();
@@ -49,7 +49,7 @@ fn measure(store: &Store) -> FreeSpace {
     FreeSpace { root: volume(store.root.folder().to_owned()), copies }
 }
 
-fn tell_groups(node: &Node) {
+fn tell_groups(node: &CopyNode) {
     let Ok(member) = node.member() else { return };
     let reserve = node.settings.budget.disk_reserve.0;
     for group in member.registry.groups() {

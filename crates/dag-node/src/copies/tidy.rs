@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::node::Node;
+use crate::copies::CopyNode;
 
 /// Between two rounds over the copies of a node.
 const INTERVAL: Duration = Duration::from_secs(300);
 
 /// Tidies until the node is stopped; blocks its thread.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     while node.pause(INTERVAL).await {
         round(&node);
         node.disk_took().await;
@@ -22,7 +22,7 @@ pub async fn run(node: Arc<Node>) {
 
 /// Asks each copy. One that cannot be tidied keeps its garbage and is otherwise well: what makes a
 /// copy Failed is said by its reads and its flushes.
-fn round(node: &Node) {
+fn round(node: &CopyNode) {
     for (database, copy) in node.store.copies() {
         if node.stopping.is_cancelled() {
             return;

@@ -30,9 +30,10 @@ use replication::{GroupStatus, Role, reform};
 use seeding::snapshot::SnapshotId;
 use tokio::time::Instant;
 
+use crate::cluster::Member;
 use crate::cluster::access::Caller;
+use crate::copies::CopyNode;
 use crate::copies::snapshots::{KEEPER, Wish};
-use crate::node::{Member, Node};
 use crate::store::acknowledged::WHOLE_GROUP;
 use crate::store::machine::machine;
 
@@ -41,13 +42,18 @@ const STOPPED: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(10);
 
 /// Takes what another node remembers of the copies here.
-pub fn hear(node: &Arc<Node>, member: &Member, peer: NodeId, said: Vec<api::AcknowledgedEntry>) {
+pub fn hear(
+    node: &Arc<CopyNode>,
+    member: &Member,
+    peer: NodeId,
+    said: Vec<api::AcknowledgedEntry>,
+) {
     compare(node, member, peer, &said);
     node.store.acknowledged.hear(peer, said);
 }
 
 /// Compares a copy that has just been started with what was heard before.
-pub fn check(node: &Arc<Node>, member: &Member, database: DatabaseId) {
+pub fn check(node: &Arc<CopyNode>, member: &Member, database: DatabaseId) {
     let said = node.store.acknowledged.heard();
     for (peer, mut said) in said {
         said.retain(|known| known.database_id == database.0);
@@ -55,7 +61,7 @@ pub fn check(node: &Arc<Node>, member: &Member, database: DatabaseId) {
     }
 }
 
-fn compare(node: &Arc<Node>, member: &Member, peer: NodeId, said: &[api::AcknowledgedEntry]) {
+fn compare(node: &Arc<CopyNode>, member: &Member, peer: NodeId, said: &[api::AcknowledgedEntry]) {
     for known in said {
         let database = DatabaseId(known.database_id);
         let entry = LogId { term: known.term, index: known.index };
@@ -91,7 +97,7 @@ fn compare(node: &Arc<Node>, member: &Member, peer: NodeId, said: &[api::Acknowl
 }
 
 /// Whether a copy's log has neither an entry nor anything behind it.
-fn lacks(node: &Node, database: DatabaseId, entry: LogId) -> bool {
+fn lacks(node: &CopyNode, database: DatabaseId, entry: LogId) -> bool {
     let Some(copy) = node.store.copy(database) else { return false };
     // The purge point is read last, because the entry may be purged between the two reads.
     copy.log().id_at(entry.index) != Some(entry)
@@ -100,7 +106,7 @@ fn lacks(node: &Node, database: DatabaseId, entry: LogId) -> bool {
 
 /// Keeps the mail of a copy whose leader lacks entries that were agreed to, before it is built anew: a
 /// protected snapshot, out of which `dagctl mail restore` brings it back.
-pub fn keep_mail(node: &Arc<Node>, status: &GroupStatus) {
+pub fn keep_mail(node: &Arc<CopyNode>, status: &GroupStatus) {
     let database = status.database;
     if status.holds_more.is_none()
         || database < DatabaseId::FIRST_MAILBOX_DATABASE
@@ -141,7 +147,7 @@ pub fn keep_mail(node: &Arc<Node>, status: &GroupStatus) {
 
 /// Lets the copy of the control group follow a leader that lacks entries which were agreed to: without this
 /// copy a node could do nothing, and nobody builds it anew.
-pub async fn follow(node: &Arc<Node>, member: &Member, status: &GroupStatus) {
+pub async fn follow(node: &Arc<CopyNode>, member: &Member, status: &GroupStatus) {
     let Some(from) = status.holds_more.filter(|_| status.database == DatabaseId::CONTROL) else {
         return;
     };
@@ -168,7 +174,7 @@ pub async fn follow(node: &Arc<Node>, member: &Member, status: &GroupStatus) {
 
 /// The last entries of the log may have been answered, and applied by nobody since the node started.
 async fn apply_rest(
-    node: &Arc<Node>,
+    node: &Arc<CopyNode>,
     database: DatabaseId,
     replica: ReplicaId,
 ) -> Result<(), String> {

@@ -23,7 +23,6 @@ use super::witness::check_choice;
 use super::{Caller, Leader};
 use crate::cluster::reports::STALE;
 use crate::mailboxes::directory::mailboxes_in;
-use crate::node::Node;
 use crate::request::named::named;
 use crate::request::status;
 use crate::store::machine::View;
@@ -173,21 +172,6 @@ impl Leader {
             "it has mailboxes, and none of its copies can serve them; recover or restore it first";
         let problem = Problem::new(dag_api::Reason::CheckFailed, text).check("mailboxes");
         Err(problem.database(database.id()).next("dagctl status"))
-    }
-}
-
-impl Node {
-    /// Whether every mailbox of a fenced database has been restored elsewhere, by this node's copy of the directory.
-    pub(crate) fn is_emptied(
-        &self,
-        state: &ControlState,
-        database: DatabaseId,
-    ) -> Result<bool, Problem> {
-        let rows = self.group(DatabaseId::DIRECTORY)?.view();
-        let is_listed = !directory::query::count(&View(&*rows), database).is_ok_and(|it| it == 0);
-        // A restore from the backup takes the deleted mailboxes last.
-        let is_pending = is_listed && state.databases.iter().any(|it| it.holding);
-        Ok(!is_pending && mailboxes_in(self, database)?.0.is_empty())
     }
 }
 

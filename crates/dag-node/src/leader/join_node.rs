@@ -40,8 +40,8 @@ use super::members::{PATIENCE, control_voters, matched, on_both_lists};
 use super::operation::{Execution, Plan, StepError, StepResult, Steps, list, step_of};
 use super::orders::{Leadership, peer_error, refuse, show_checks, unreadable};
 use super::{CONTROL, Caller, Leader};
+use crate::cluster::identity::VERSION;
 use crate::cluster::reports::STALE;
-use crate::node::show::VERSION;
 use candidate::{Found, HEARING, formation};
 
 /// How long a node may take to receive the control group's log.

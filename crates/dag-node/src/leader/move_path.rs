@@ -238,7 +238,7 @@ impl Leader {
         let (database_id, path) = (database.database, path.to_owned());
         let request = api::CheckPathRequest { database_id, path, begins };
         if node == self.node.id() {
-            return self.node.check_path(request).await;
+            return check_path(&self.node, request).await;
         }
         let mut request = tonic::Request::new(request);
         request.set_timeout(CHECK);
@@ -308,37 +308,36 @@ impl Leader {
     }
 }
 
-impl Node {
-    /// Says whether this node's copy could be in a folder.
-    pub async fn check_path(
-        self: &std::sync::Arc<Self>,
-        request: api::CheckPathRequest,
-    ) -> Result<api::CheckPathResponse, Problem> {
-        let (node, database) = (self.clone(), DatabaseId(request.database_id));
-        let looking = move || {
-            let reserve = node.settings.budget.disk_reserve.0;
-            let found = node.store.check_path(database, &request.path, reserve)?;
-            if request.begins {
-                node.store.begin_anew(database, &request.path)?;
-            }
-            Ok(found)
-        };
-        let found = self.blocking(looking).await.ok_or_else(unreadable)?;
-        let found = found.map_err(|refused: PathRefusal| {
-            let problem = Problem::new(Reason::CheckFailed, refused.to_string()).check("path");
-            let problem = problem.database(database).next("specify another directory");
-            match refused {
-                PathRefusal::TooSmall { free, needed, .. } => problem.limit(free, needed),
-                _ => problem,
-            }
-        })?;
-        Ok(api::CheckPathResponse {
-            from: found.from.display().to_string(),
-            bytes: found.bytes,
-            linked: found.linked,
-            place: found.place,
-        })
-    }
+/// Says whether this node's copy could be in a folder.
+pub async fn check_path(
+    node: &std::sync::Arc<Node>,
+    request: api::CheckPathRequest,
+) -> Result<api::CheckPathResponse, Problem> {
+    let owner = node.clone();
+    let database = DatabaseId(request.database_id);
+    let looking = move || {
+        let reserve = owner.settings.budget.disk_reserve.0;
+        let found = owner.store.check_path(database, &request.path, reserve)?;
+        if request.begins {
+            owner.store.begin_anew(database, &request.path)?;
+        }
+        Ok(found)
+    };
+    let found = node.blocking(looking).await.ok_or_else(unreadable)?;
+    let found = found.map_err(|refused: PathRefusal| {
+        let problem = Problem::new(Reason::CheckFailed, refused.to_string()).check("path");
+        let problem = problem.database(database).next("specify another directory");
+        match refused {
+            PathRefusal::TooSmall { free, needed, .. } => problem.limit(free, needed),
+            _ => problem,
+        }
+    })?;
+    Ok(api::CheckPathResponse {
+        from: found.from.display().to_string(),
+        bytes: found.bytes,
+        linked: found.linked,
+        place: found.place,
+    })
 }
 
 /// Two nodes of one machine, as those of a local cluster, cannot share a folder.

@@ -323,7 +323,7 @@ impl Leader {
     /// Boxed, because an operation on many databases carries out others.
     pub(super) fn carry<'a>(&'a self, at: &'a Execution) -> BoxFuture<'a, Result<(), Problem>> {
         Box::pin(async move {
-            let _running = self.node.operations.begin(at.operation);
+            let _running = self.state.operations.begin(at.operation);
             match &at.plan {
                 Plan::Move(planned) => self.take_steps(at, planned).await,
                 Plan::Paths(planned) => self.take_steps(at, planned).await,
@@ -531,7 +531,7 @@ impl Drop for Running<'_> {
 pub(super) fn resume_orphaned(look: &Look<'_>, orphans: &mut BTreeMap<u64, Instant>) {
     // A seed is carried on by every leader, from its record.
     let ours = |known: &&Operation| {
-        let carried = look.leader.node.operations.has(known.operation);
+        let carried = look.leader.state.operations.has(known.operation);
         known.kind() != OperationKind::SeedCopy && !carried
     };
     let (now, mut seen) = (Instant::now(), BTreeMap::new());

@@ -17,9 +17,9 @@ use replication::Role;
 use tokio::time::Instant;
 
 use super::{CONTROL, Caller, ELECTION, Leader};
+use crate::cluster::proposals::Answer;
 use crate::cluster::reports::STALE;
 use crate::mailboxes::anywhere::Anywhere;
-use crate::node::Answer;
 use crate::request::admission::Kind;
 use crate::request::status;
 use crate::store::machine::View;
@@ -109,7 +109,7 @@ impl Leader {
 
     /// For commands to other databases, which a plan only evaluates.
     pub(super) fn anywhere(&self) -> Anywhere {
-        let anywhere = Anywhere::new(self.node.clone());
+        let anywhere = Anywhere::new(&self.node);
         if self.dry_run.is_some() { anywhere.with_dry_run() } else { anywhere }
     }
 

@@ -38,7 +38,7 @@ impl Leader {
 
     /// A leader whose orders are evaluated and then discarded.
     pub(super) fn planner(&self) -> Self {
-        Self { node: self.node.clone(), dry_run: Some(Arc::new(DryRun::default())) }
+        Self { dry_run: Some(Arc::new(DryRun::default())), ..self.clone() }
     }
 
     /// A handler may be listed here only if it changes nothing except through [`Self::propose`] and

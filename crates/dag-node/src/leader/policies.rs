@@ -85,13 +85,11 @@ impl Leader {
     }
 }
 
-impl Node {
-    /// Settings of the whole DAG, as this node knows them.
-    pub fn dag_settings(&self) -> Result<api::GetSettingsResponse, Problem> {
-        let state = self.control_state()?;
-        let settings = Some(shown(&state.settings));
-        Ok(api::GetSettingsResponse { settings, age: Some(self.age()) })
-    }
+/// Settings of the whole DAG, as this node knows them.
+pub fn dag_settings(node: &Node) -> Result<api::GetSettingsResponse, Problem> {
+    let state = node.control_state()?;
+    let settings = Some(shown(&state.settings));
+    Ok(api::GetSettingsResponse { settings, age: Some(node.age()) })
 }
 
 pub(super) fn no_change() -> Problem {

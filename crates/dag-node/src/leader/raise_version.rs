@@ -8,7 +8,6 @@
 //! So a node that is started with the older program is refused by its own root, before anything is opened, and
 //! never meets an entry that it cannot read.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::check::refusal;
@@ -25,7 +24,6 @@ use tokio::time::Instant;
 use super::orders::{Leadership, peer_error, refuse, show_checks};
 use super::{CONTROL, Caller, Leader, Look};
 use crate::cluster::reports::STALE;
-use crate::node::Node;
 
 /// How long a node may take to write it down.
 const STEP: Duration = Duration::from_secs(5);
@@ -95,7 +93,7 @@ impl Leader {
         to: DagVersion,
         caller: &Caller,
     ) -> Result<(), Problem> {
-        let _one_at_a_time = self.node.raising.lock().await;
+        let _one_at_a_time = self.state.raising.lock().await;
         let ask = |version: DagVersion| {
             let request =
                 api::RequireDagVersionRequest { dag_version: version.0, control_term: lead.term };
@@ -118,7 +116,7 @@ impl Leader {
         request: api::RequireDagVersionRequest,
     ) -> Result<(), Problem> {
         if node == self.node.id() {
-            return self.node.require_version(request).await.map(drop);
+            return self.require_version(request).await.map(drop);
         }
         let mut request = tonic::Request::new(request);
         request.set_timeout(STEP);
@@ -138,16 +136,16 @@ pub(super) fn look(look: &Look<'_>) {
     }
 }
 
-impl Node {
+impl Leader {
     /// Notes which programs may be this node from now on.
     pub async fn require_version(
-        self: &Arc<Self>,
+        &self,
         request: api::RequireDagVersionRequest,
     ) -> Result<api::RequireDagVersionResponse, Problem> {
         let refused = |check, text: String| Problem::new(Reason::CheckFailed, text).check(check);
         // A failed copy of the control group may be waiting for this very raise.
-        let has_failed = self.failed.of(CONTROL).is_some();
-        let known = if has_failed { 0 } else { self.group(CONTROL)?.role().1 };
+        let has_failed = self.node.failed.of(CONTROL).is_some();
+        let known = if has_failed { 0 } else { self.node.group(CONTROL)?.role().1 };
         if request.control_term < known {
             let text = format!(
                 "this node is in term {known}, but the request is from term {}",
@@ -156,7 +154,7 @@ impl Node {
             return Err(refused("control-term", text));
         }
         let version = DagVersion::of(request.dag_version);
-        let (reads, current) = (ReadableVersions::OURS, self.dag_version());
+        let (reads, current) = (ReadableVersions::OURS, self.node.dag_version());
         if !reads.includes(version) || version < current {
             let text = format!(
                 "version {version} was requested, but this release supports {reads} and the DAG \
@@ -164,10 +162,11 @@ impl Node {
             );
             return Err(refused("dag-version", text));
         }
-        let node = self.clone();
-        let noted = self.blocking(move || {
+        let node = self.node.clone();
+        let state = self.state.clone();
+        let noted = self.node.blocking(move || {
             let root = &node.store.root;
-            let mut raise = node.tentative_raise.lock().expect("no panic while held");
+            let mut raise = state.tentative_raise.lock().expect("no panic while held");
             let noted = root.dag_version();
             match raise.decide(noted, version.max(node.dag_version()), request.control_term) {
                 lower if lower < noted => root.withdraw_version(lower),

@@ -74,7 +74,8 @@ impl Leader {
     ) -> Result<api::ListUnmergedChangesResponse, Problem> {
         let active = self.node.active_node(DatabaseId::DIRECTORY);
         let Some(node) = active.filter(|node| *node != self.node.id()) else {
-            return self.node.list_unmerged_changes(request, deadline).await;
+            return crate::admin::unmerged::list_unmerged_changes(&self.node, request, deadline)
+                .await;
         };
         let mut request = tonic::Request::new(request);
         request.set_timeout(deadline.saturating_duration_since(Instant::now()));

@@ -88,7 +88,7 @@ impl Leader {
         request: &api::ActivateSiteRequest,
         caller: &Caller,
     ) -> Result<Option<api::ActivateSiteResponse>, Problem> {
-        drop(self.node.forming.try_lock().map_err(|_| being_formed())?);
+        drop(self.state.forming.try_lock().map_err(|_| being_formed())?);
         let Some(state) = self.node.control() else { return Ok(None) };
         let (site, named) =
             (site_named(&state, &request.site)?, nodes_named(&state, &request.lost)?);
@@ -141,7 +141,7 @@ impl Leader {
         if request.plan_only {
             return Ok(Some(response));
         }
-        let _turn = self.node.forming.try_lock().map_err(|_| being_formed())?;
+        let _turn = self.state.forming.try_lock().map_err(|_| being_formed())?;
         let is_behind = reports.nodes.iter().any(|node| node.apart == Some(Kinship::Newer));
         if self.node.lineage() != survey.chain.last() || (is_behind && !reports.is_forked()) {
             return Err(being_formed());
@@ -157,7 +157,7 @@ impl Leader {
         let (node, began) = (&self.node, Instant::now());
         let chain = node.member()?.peers.chain();
         let others = state.nodes.iter().filter(|other| other.id() != node.id());
-        join(node.ask_all(STALE), join_all(others.map(|other| node.knock(other.id())))).await;
+        join(node.ask_all(STALE), join_all(others.map(|other| knock(node, other.id())))).await;
         let reports = node.cluster_reports(began.elapsed() + LOOK);
         let id = takeover::link_id(&state, &reports, (site, node.id()), node.random());
         let mut survey = Survey { state, chain, reports, participants: Vec::new(), id };
@@ -204,7 +204,7 @@ impl Leader {
         request: api::TakePartRequest,
     ) -> Result<api::TakePartResponse, Problem> {
         if node == self.node.id() {
-            return self.node.take_part(&request).await;
+            return take_part(&self.node, &request).await;
         }
         let mut request = tonic::Request::new(request);
         request.set_timeout(PROMISE);
@@ -304,62 +304,56 @@ impl Leader {
     }
 }
 
-impl Node {
-    /// Says how this node's control log stands and what it has against a takeover; promises where it is asked to.
-    pub async fn take_part(
-        &self,
-        request: &api::TakePartRequest,
-    ) -> Result<api::TakePartResponse, Problem> {
-        let (member, id) =
-            (self.member()?, dag_api::convert::activation_id(&request.activation_id)?);
-        let answering: Vec<NodeId> = request.answering.iter().copied().map(NodeId).collect();
-        let objections = member.gate.objections(id, &answering);
-        let mut objections: Vec<String> = objections.iter().map(ToString::to_string).collect();
-        if request.promise && objections.is_empty() {
-            member.gate.tell(Heard::TakePart(id, answering));
-            let end = Instant::now() + PROMISE;
-            while self.store.root.promise() != Some(id) && objections.is_empty() {
-                tokio::time::sleep(LOOK).await;
-                objections.extend(
-                    (Instant::now() >= end)
-                        .then(|| "its promise has not been saved to disk".into()),
-                );
-            }
+/// Says how this node's control log stands and what it has against a takeover; promises where it is asked to.
+pub async fn take_part(
+    node: &Node,
+    request: &api::TakePartRequest,
+) -> Result<api::TakePartResponse, Problem> {
+    let (member, id) = (node.member()?, dag_api::convert::activation_id(&request.activation_id)?);
+    let answering: Vec<NodeId> = request.answering.iter().copied().map(NodeId).collect();
+    let objections = member.gate.objections(id, &answering);
+    let mut objections: Vec<String> = objections.iter().map(ToString::to_string).collect();
+    if request.promise && objections.is_empty() {
+        member.gate.tell(Heard::TakePart(id, answering));
+        let end = Instant::now() + PROMISE;
+        while node.store.root.promise() != Some(id) && objections.is_empty() {
+            tokio::time::sleep(LOOK).await;
+            objections.extend(
+                (Instant::now() >= end).then(|| "its promise has not been saved to disk".into()),
+            );
         }
-        let state = self.control().filter(|_| self.has_own_control());
-        let status = member.registry.get(CONTROL).map(|group| group.status());
-        let voters = status.iter().flat_map(|status| &status.members).filter(|it| it.voter);
-        let generation = state.map(|state| state.control_generation());
-        let current = status.as_ref().filter(|status| Some(status.generation) == generation);
-        let applied = current.and_then(|status| status.applied).unwrap_or_default();
-        let log = current.and(self.store.copy(CONTROL)).map(|copy| copy.log().clone());
-        Ok(api::TakePartResponse {
-            store_id: self.store_id().0.to_vec().into(),
-            control_generation: generation.map_or(0, |generation| generation.0),
-            control_voters: voters.map(|voter| voter.node.0).collect(),
-            applied_index: applied.index,
-            applied_term: applied.term,
-            last: log.as_ref().and_then(|log| log.bounds().last).map(Into::into),
-            terms: log.iter().flat_map(|log| log.terms()).map(Into::into).collect(),
-            objections,
-        })
     }
+    let state = node.control().filter(|_| node.has_own_control());
+    let status = member.registry.get(CONTROL).map(|group| group.status());
+    let voters = status.iter().flat_map(|status| &status.members).filter(|it| it.voter);
+    let generation = state.map(|state| state.control_generation());
+    let current = status.as_ref().filter(|status| Some(status.generation) == generation);
+    let applied = current.and_then(|status| status.applied).unwrap_or_default();
+    let log = current.and(node.store.copy(CONTROL)).map(|copy| copy.log().clone());
+    Ok(api::TakePartResponse {
+        store_id: node.store_id().0.to_vec().into(),
+        control_generation: generation.map_or(0, |generation| generation.0),
+        control_voters: voters.map(|voter| voter.node.0).collect(),
+        applied_index: applied.index,
+        applied_term: applied.term,
+        last: log.as_ref().and_then(|log| log.bounds().last).map(Into::into),
+        terms: log.iter().flat_map(|log| log.terms()).map(Into::into).collect(),
+        objections,
+    })
+}
 
-    /// Tries a node's ports for other nodes and for front ends. The gate hears of any answer.
-    async fn knock(&self, node: NodeId) -> Option<()> {
-        let member = self.member().ok()?;
-        member.registry.tell(node, gate_wire::write(&Message::AskLineage));
-        let connection = self.host.connect(&self.endpoint(node, DatabaseId::DIRECTORY)?).ok()?;
-        let mailbox = Some(locate_mailbox_request::Mailbox::Address("nobody@invalid".into()));
-        let request = LocateMailboxRequest { mailbox, authoritative: false };
-        let mut client = MailboxServiceClient::new(connection);
-        if let Err(status) =
-            tokio::time::timeout(HEARING, client.locate_mailbox(request)).await.ok()?
-        {
-            // An empty machine at an old address is nobody.
-            Problem::from_status(&status).filter(|it| it.reason != Reason::Unprovisioned)?;
-        }
-        member.peers.heard(node);
-        Some(())
+/// Tries a node's ports for other nodes and for front ends. The gate hears of any answer.
+async fn knock(node: &Node, other: NodeId) -> Option<()> {
+    let member = node.member().ok()?;
+    member.registry.tell(other, gate_wire::write(&Message::AskLineage));
+    let connection = node.host.connect(&node.endpoint(other, DatabaseId::DIRECTORY)?).ok()?;
+    let mailbox = Some(locate_mailbox_request::Mailbox::Address("nobody@invalid".into()));
+    let request = LocateMailboxRequest { mailbox, authoritative: false };
+    let mut client = MailboxServiceClient::new(connection);
+    if let Err(status) = tokio::time::timeout(HEARING, client.locate_mailbox(request)).await.ok()? {
+        // An empty machine at an old address is nobody.
+        Problem::from_status(&status).filter(|it| it.reason != Reason::Unprovisioned)?;
     }
+    member.peers.heard(other);
+    Some(())
 }

@@ -8,8 +8,8 @@ use directory::accounts::{SetAccounts, Stamp, expired};
 use directory::{Command, Order};
 use tokio::time::Instant;
 
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
-use crate::node::Node;
 use crate::store::machine::View;
 
 /// How long one order may take.
@@ -18,7 +18,7 @@ const STEP: Duration = Duration::from_secs(10);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 const PAGE: usize = 1_000;
 
-impl Node {
+impl MailboxNode {
     /// The stamp of a change to an account, a domain or a forward.
     pub fn account_stamp(&self) -> Stamp {
         Stamp { era: self.control().map_or(0, |state| state.era()), ms: self.wall().0 }
@@ -32,8 +32,8 @@ impl Node {
 }
 
 /// Removes the accounts of deleted mailboxes that can no longer be undeleted, while the directory is active here.
-pub async fn run(node: Arc<Node>) {
-    let anywhere = Anywhere::new(node.clone());
+pub async fn run(node: Arc<MailboxNode>) {
+    let anywhere = Anywhere::new(&node);
     let interval = (node.settings.erasure.deadline.0 / 4).min(EXPIRY_INTERVAL);
     while node.pause(interval).await {
         let is_due = node.control().is_some_and(|state| !state.awaits_merge());

@@ -13,11 +13,12 @@ use mailbox::{Operation, Outcome, Response};
 use prost::Message as _;
 use tokio::time::Instant;
 
+use crate::cluster::proposals;
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::dry_run::DryRun;
-use crate::node::Node;
 use crate::request::admission::Kind;
 use crate::request::lanes::{LARGE_BYTES, TRANSFER_TIME};
-use crate::request::status;
+use crate::request::{deadline, status};
 
 /// Between two questions to nodes that do not know who is active.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -27,7 +28,7 @@ const ATTEMPT: Duration = Duration::from_secs(5);
 /// Proposes commands wherever their databases are active.
 #[derive(Clone)]
 pub struct Anywhere {
-    node: Arc<Node>,
+    node: Arc<MailboxNode>,
     /// Set for a plan, whose commands go here instead of into a log.
     dry_run: Option<Arc<DryRun>>,
 }
@@ -40,8 +41,8 @@ struct Answer {
 
 impl Anywhere {
     /// For commands of this node.
-    pub fn new(node: Arc<Node>) -> Self {
-        Self { node, dry_run: None }
+    pub fn new(node: &Arc<MailboxNode>) -> Self {
+        Self { node: node.clone(), dry_run: None }
     }
 
     /// For the commands of a new plan, which are evaluated and never proposed.
@@ -49,7 +50,7 @@ impl Anywhere {
         Self { node: self.node.clone(), dry_run: Some(Arc::default()) }
     }
 
-    pub(super) fn node(&self) -> &Arc<Node> {
+    pub(super) fn node(&self) -> &Arc<MailboxNode> {
         &self.node
     }
 
@@ -228,4 +229,29 @@ impl Anywhere {
 fn unreadable(database: DatabaseId) -> Problem {
     let text = "the request was executed, but its response cannot be read";
     Problem::new(Reason::Internal, text).database(database)
+}
+
+impl MailboxNode {
+    /// Proposes a command of the DAG's own work, such as a mailbox move. A large one gets the time of a transfer
+    /// instead of the deadline, because a retry would only send it again.
+    pub async fn propose_bulk(
+        &self,
+        database: DatabaseId,
+        command: Bytes,
+        deadline: Instant,
+    ) -> Result<proposals::Answer, Problem> {
+        // The command is decoded only in the rare case that it matters.
+        if self.check_holds(database).is_err()
+            && let Ok(decoded) = mailbox::Command::decode_from(command.clone())
+        {
+            self.check_holds_for(database, decoded.operation.as_ref())?;
+        }
+        let Some(group) = self.group(database).ok().filter(|_| command.len() > LARGE_BYTES) else {
+            return self.propose(database, "", command, deadline).await;
+        };
+        deadline::check(deadline)?;
+        let passage = self.lanes.enter(&group, command.len()).await?;
+        let end = Instant::now() + TRANSFER_TIME;
+        self.propose_through(Some(passage), database, "", command.into(), end).await
+    }
 }

@@ -15,7 +15,7 @@ use mailbox::{Command, Outcome, Response};
 use replication::Group;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::mailboxes::MailboxNode;
 use crate::store::machine::View;
 
 /// Between two looks at the configuration.
@@ -28,7 +28,7 @@ const PAGE: usize = 256;
 const STEP: Duration = Duration::from_secs(5);
 
 /// Passes over the databases that are mounted here, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<MailboxNode>) {
     let mut passes: BTreeMap<DatabaseId, (AgeLimits, Instant)> = BTreeMap::new();
     while node.pause(INTERVAL).await {
         let (Ok(member), Some(control)) = (node.member(), node.control()) else { continue };
@@ -58,7 +58,7 @@ fn period(ages: AgeLimits) -> Option<Duration> {
 }
 
 /// Returns `None` if the pass was interrupted, and has to be repeated.
-async fn pass(node: &Arc<Node>, group: &Group, ages: AgeLimits) -> Option<()> {
+async fn pass(node: &Arc<MailboxNode>, group: &Group, ages: AgeLimits) -> Option<()> {
     let now = Some(node.expiry_horizon()).filter(|horizon| *horizon > Millis(0))?;
     node.check_holds(group.spec().database).ok()?;
     let mut after = None;
@@ -89,7 +89,7 @@ async fn pass(node: &Arc<Node>, group: &Group, ages: AgeLimits) -> Option<()> {
 
 /// Returns whether messages were expunged. A mailbox that is moving, or is on hold without room for more recoverable
 /// messages, rejects the command and keeps them until a later pass.
-async fn expunge(node: &Node, group: &Group, expunge: Expunge) -> Option<bool> {
+async fn expunge(node: &MailboxNode, group: &Group, expunge: Expunge) -> Option<bool> {
     let stamp = node.confirmed_stamp()?;
     let first_uid = expunge.uids.first()?.first;
     let request_id = format!("autoexpunge/{}/{first_uid}/{}", expunge.folder, stamp.0);

@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use active_manager::control::ControlState;
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
 use directory::{moves, query};
 
-use crate::node::Node;
+use crate::mailboxes::MailboxNode;
 use crate::store::machine::View;
 
 /// Mailboxes that the directory has in a database, each with whether it is ordered back, and what is in the way
 /// of one.
 pub fn mailboxes_in(
-    node: &Node,
+    node: &MailboxNode,
     database: DatabaseId,
 ) -> Result<(Vec<(Bytes, bool)>, String), Problem> {
     const PAGE: usize = 1_000;
@@ -39,5 +40,16 @@ pub fn mailboxes_in(
         if page.len() < PAGE {
             return Ok((waiting, trouble));
         }
+    }
+}
+
+impl MailboxNode {
+    /// Whether every mailbox of a fenced database has been restored elsewhere, by this node's copy of the directory.
+    pub fn is_emptied(&self, state: &ControlState, database: DatabaseId) -> Result<bool, Problem> {
+        let rows = self.group(DatabaseId::DIRECTORY)?.view();
+        let is_listed = !directory::query::count(&View(&*rows), database).is_ok_and(|it| it == 0);
+        // A restore from the backup takes the deleted mailboxes last.
+        let is_pending = is_listed && state.databases.iter().any(|it| it.holding);
+        Ok(!is_pending && mailboxes_in(self, database)?.0.is_empty())
     }
 }

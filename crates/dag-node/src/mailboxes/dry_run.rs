@@ -14,7 +14,8 @@ use replication::Overlay;
 use storage::state::StateRead;
 use tokio::time::Instant;
 
-use crate::node::{Answer, Node};
+use crate::cluster::proposals::Answer;
+use crate::mailboxes::MailboxNode;
 use crate::request::admission::Kind;
 use crate::request::status;
 use crate::store::machine::machine;
@@ -35,10 +36,10 @@ struct Evaluation {
 }
 
 impl DryRun {
-    /// Takes the place of [`Node::propose`] for a database that is active on this node.
+    /// Takes the place of [`MailboxNode::propose`] for a database that is active on this node.
     pub async fn propose(
         &self,
-        node: &Arc<Node>,
+        node: &Arc<MailboxNode>,
         database: DatabaseId,
         command: Bytes,
         deadline: Instant,
@@ -53,7 +54,7 @@ impl DryRun {
     /// The same for a database that is active on another node. Returns the command's reply.
     pub(crate) async fn propose_at(
         &self,
-        node: &Node,
+        node: &MailboxNode,
         (database, active): (DatabaseId, NodeId),
         command: Bytes,
         deadline: Instant,
@@ -81,7 +82,7 @@ impl DryRun {
 
 /// Serves `TryCommands`. Returns the reply of the last command.
 pub(crate) async fn try_commands(
-    node: &Arc<Node>,
+    node: &Arc<MailboxNode>,
     request: TryCommandsRequest,
     deadline: Instant,
 ) -> Result<Bytes, Problem> {
@@ -94,7 +95,7 @@ pub(crate) async fn try_commands(
 
 /// Applies the commands that are not covered yet to a linearizable view.
 async fn evaluate(
-    node: &Arc<Node>,
+    node: &Arc<MailboxNode>,
     database: DatabaseId,
     mut evaluation: Evaluation,
     deadline: Instant,

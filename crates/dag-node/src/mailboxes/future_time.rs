@@ -13,7 +13,7 @@ use mailbox::{Command, query};
 use replication::Group;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::mailboxes::MailboxNode;
 use crate::store::machine::View;
 
 /// Between two checks.
@@ -24,7 +24,7 @@ const STEP: Duration = Duration::from_secs(5);
 const ROUNDS: usize = 20;
 
 /// Checks the databases that are mounted here, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<MailboxNode>) {
     while node.pause(node.paced(INTERVAL)).await {
         let (Ok(member), Some(control)) = (node.member(), node.control()) else { continue };
         let mut future_times = BTreeMap::new();
@@ -58,7 +58,7 @@ struct DatabaseTime {
 }
 
 impl DatabaseTime {
-    fn of(node: &Node, group: &Group) -> Option<Self> {
+    fn of(node: &MailboxNode, group: &Group) -> Option<Self> {
         group.serving().ok()?;
         let database = query::get_database(&View(&*group.view())).ok()?;
         let now = node.confirmed_stamp()?;

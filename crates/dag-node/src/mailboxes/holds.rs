@@ -21,9 +21,9 @@ use mailbox::{Operation, query};
 use replication::Group;
 use tokio::time::Instant;
 
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::follow::by;
-use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::View;
 
@@ -36,8 +36,8 @@ const PERIOD: Duration = Duration::from_secs(600);
 const PAGE: usize = 1_000;
 
 /// Compares the holds of the databases that are mounted here, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
-    let anywhere = Anywhere::new(node.clone());
+pub async fn run(node: Arc<MailboxNode>) {
+    let anywhere = Anywhere::new(&node);
     // The last comparison of each database, and whether it has succeeded.
     let mut last: BTreeMap<DatabaseId, (Instant, bool)> = BTreeMap::new();
     while node.pause(LOOK).await {
@@ -187,7 +187,7 @@ impl Anywhere {
     }
 }
 
-impl Node {
+impl MailboxNode {
     /// Rejects an operation that a hold would restrict, while its database may lack one.
     pub fn check_holds_for(
         &self,

@@ -22,24 +22,23 @@ use storage::state::StateRead;
 use tokio::time::Instant;
 
 use crate::cluster::access::Caller;
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::follow::by;
-use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::{ReadFault, View};
 
 /// How long one call stores messages.
 const SLICE: Duration = Duration::from_secs(3);
 
-impl Node {
+impl MailboxNode {
     /// Serves `JoinMailboxes` where the source's database is active.
     pub(crate) async fn join_mailboxes(
         self: &Arc<Self>,
         request: api::JoinMailboxesRequest,
         caller: &Caller,
     ) -> Result<api::JoinMailboxesResponse, Problem> {
-        let (anywhere, directory) =
-            (Anywhere::new(self.clone()), self.group(DatabaseId::DIRECTORY)?);
+        let (anywhere, directory) = (Anywhere::new(self), self.group(DatabaseId::DIRECTORY)?);
         anywhere.level_directory(by()).await?;
         let source = self.joinable(&*directory.view(), &request.source)?;
         let target = self.joinable(&*directory.view(), &request.target)?;

@@ -41,8 +41,8 @@ use self::mail::OldCopy;
 use self::progress::{MergeError, Progress, damaged_entry, report};
 use crate::cluster::reports::STALE;
 use crate::copies::readable::ReadFailure;
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
-use crate::node::Node;
 use crate::store::closed::CopyFolder;
 use crate::store::machine::{ReadFault, View};
 use crate::store::strays::{is_stray, may_be_ahead};
@@ -71,11 +71,11 @@ impl Merges {
 }
 
 /// Merges whenever the control log waits for it, until the node is stopped. Blocks its thread at times.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<MailboxNode>) {
     futures::future::join(run_rounds(&node), strays::run(&node)).await;
 }
 
-async fn run_rounds(node: &Arc<Node>) {
+async fn run_rounds(node: &Arc<MailboxNode>) {
     let mut progress = Progress::default();
     while node.pause(LOOK).await {
         let Some(state) = node.control() else { continue };
@@ -101,7 +101,7 @@ async fn run_rounds(node: &Arc<Node>) {
 }
 
 /// Databases go on first. In the site that serves, their second copies are built first, too.
-fn is_due(node: &Node, state: &ControlState) -> bool {
+fn is_due(node: &MailboxNode, state: &ControlState) -> bool {
     let is_started = |node| state.is_started(state.site_of(node));
     let builds =
         is_started(node.id()) && state.seeds.iter().any(|it| it.returns && is_started(it.node()));
@@ -112,7 +112,7 @@ fn is_due(node: &Node, state: &ControlState) -> bool {
 }
 
 /// Whether no old copy is left to merge. One that has to wait keeps no other waiting.
-async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progress) -> bool {
+async fn merge_all(node: &Arc<MailboxNode>, state: &ControlState, progress: &mut Progress) -> bool {
     let Ok(mut copies) = old_copies(node, state) else { return false };
     copies.retain(|copy| !progress.done.contains(copy));
     copies.sort_by_key(|copy| copy.database != DatabaseId::DIRECTORY);
@@ -164,7 +164,7 @@ async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progre
     }
     copies.iter().all(|copy| progress.done.contains(copy))
         && !has_forgotten_copy(node, state)
-        && report_rest(&Anywhere::new(node.clone()), state, progress)
+        && report_rest(&Anywhere::new(&node), state, progress)
             .await
             .inspect_err(|problem| {
                 tracing::warn!(
@@ -177,7 +177,7 @@ async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progre
 
 /// Whether a copy that the control log does not name may be ahead of those that it names. The merge stays pending, so
 /// that a reform of the database makes that copy an old one.
-fn has_forgotten_copy(node: &Node, state: &ControlState) -> bool {
+fn has_forgotten_copy(node: &MailboxNode, state: &ControlState) -> bool {
     let Ok(copies) = all_copies(node) else { return true };
     let reports = node.cluster_reports(STALE);
     copies.iter().any(|copy| {
@@ -204,14 +204,14 @@ async fn report_rest(
 }
 
 /// A new round replaces the results of the last one, whose entries stay in the report until they are dismissed.
-fn has_open_entries(node: &Node) -> bool {
+fn has_open_entries(node: &MailboxNode) -> bool {
     node.group(DatabaseId::DIRECTORY).is_ok_and(|group| {
         let page = directory::report::page(&View(&*group.view()), &[], 1_000);
         !page.is_ok_and(|page| page.changes.is_empty() && page.next.is_empty())
     })
 }
 
-fn all_copies(node: &Node) -> std::io::Result<Vec<CopyFolder>> {
+fn all_copies(node: &MailboxNode) -> std::io::Result<Vec<CopyFolder>> {
     let mut copies = Vec::new();
     for (database, folder) in node.store.folders()? {
         copies.extend(node.store.copies_in(database, &folder)?);
@@ -219,7 +219,7 @@ fn all_copies(node: &Node) -> std::io::Result<Vec<CopyFolder>> {
     Ok(copies)
 }
 
-fn old_copies(node: &Node, state: &ControlState) -> std::io::Result<Vec<CopyFolder>> {
+fn old_copies(node: &MailboxNode, state: &ControlState) -> std::io::Result<Vec<CopyFolder>> {
     let mut copies = all_copies(node)?;
     copies.retain(|copy| {
         copy.replica.0 < state.next_replica
@@ -241,7 +241,7 @@ enum Pass {
 
 /// Gives the pass that the copy still needs.
 async fn merge_copy(
-    node: &Arc<Node>,
+    node: &Arc<MailboxNode>,
     state: &ControlState,
     (copy, pass): (&CopyFolder, Pass),
     progress: &mut Progress,
@@ -259,7 +259,7 @@ async fn merge_copy(
         progress.damaged.insert(copy.clone());
     }
     let rows = node.store.engine().open_read_only(&folder).map_err(ReadFault::from)?;
-    let anywhere = &Anywhere::new(node.clone());
+    let anywhere = &Anywhere::new(&node);
     if copy.database == DatabaseId::DIRECTORY {
         let old = OldDirectory { view: View(&*rows), state, anywhere };
         let has_unlisted = old.merge(progress).await?;

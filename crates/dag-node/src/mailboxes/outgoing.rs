@@ -19,7 +19,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::host::Threads;
-use crate::node::Node;
+use crate::mailboxes::MailboxNode;
 use crate::request::status;
 use crate::store::machine::{ReadFault, View};
 
@@ -91,7 +91,7 @@ impl Outboxes {
     }
 }
 
-impl Node {
+impl MailboxNode {
     /// Leases some of a mailbox's mail or lessons. The mail of a disabled account is given up instead.
     pub async fn claim_outgoing(
         &self,

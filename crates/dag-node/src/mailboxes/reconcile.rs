@@ -38,10 +38,10 @@ use mailbox::{Operation, Outcome, query};
 use replication::Group;
 use tokio::time::Instant;
 
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::merge::deletes_strays;
 use crate::mailboxes::relocation::is_stranded;
-use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::{ReadFault, View};
 
@@ -94,8 +94,8 @@ enum Course {
 }
 
 /// Compares the databases that are mounted here, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
-    let anywhere = Anywhere::new(node.clone());
+pub async fn run(node: Arc<MailboxNode>) {
+    let anywhere = Anywhere::new(&node);
     let mut known: BTreeMap<(DatabaseId, Generation, Generation), Course> = BTreeMap::new();
     let mut passed_over: BTreeMap<DatabaseId, PassedOver> = BTreeMap::new();
     while !node.stopping.is_cancelled() {
@@ -144,12 +144,12 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-fn serving(node: &Node, database: DatabaseId) -> Option<Group> {
+fn serving(node: &MailboxNode, database: DatabaseId) -> Option<Group> {
     node.group(database).ok().filter(|group| group.serving().is_ok())
 }
 
 /// Whether a mailbox's move has ended, or has become stranded.
-fn has_changed(node: &Node, mailbox: MailboxId, was_stranded: bool) -> bool {
+fn has_changed(node: &MailboxNode, mailbox: MailboxId, was_stranded: bool) -> bool {
     let Ok(directory) = node.group(DatabaseId::DIRECTORY) else { return false };
     moves::of(&View(&*directory.view()), &mailbox.0)
         .is_ok_and(|moving| moving.is_none_or(|it| !was_stranded && is_stranded(node, &it)))
@@ -158,7 +158,7 @@ fn has_changed(node: &Node, mailbox: MailboxId, was_stranded: bool) -> bool {
 /// Mends what differs; gives what has to be seen once more. `passed_over` gets the missing mailboxes that were left to a move.
 async fn compare(
     anywhere: &Anywhere,
-    node: &Arc<Node>,
+    node: &Arc<MailboxNode>,
     group: &Group,
     (before, deletes): (Option<&Differences>, bool),
     passed_over: &mut PassedOver,

@@ -44,8 +44,8 @@ use tokio::time::Instant;
 
 pub(super) use self::departure::is_stranded;
 use self::departure::{COPY_IN_EACH_SITE, Circumstances, end_if_orphaned};
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
-use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::{ReadFault, View};
 
@@ -63,8 +63,8 @@ const ROUNDS: u32 = 5;
 type Rows = Arc<dyn StateRead>;
 
 /// Carries on what moves away from databases that are mounted here, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
-    let anywhere = Anywhere::new(node.clone());
+pub async fn run(node: Arc<MailboxNode>) {
+    let anywhere = Anywhere::new(&node);
     let mut waiting = BTreeSet::new();
     while !node.stopping.is_cancelled() {
         if !node.pause(LOOK).await {
@@ -96,7 +96,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// By this node's copy of the directory: a move that it does not know yet is found at the next look.
-fn pending(node: &Node) -> Vec<MoveRecord> {
+fn pending(node: &MailboxNode) -> Vec<MoveRecord> {
     let Ok(group) = node.group(DatabaseId::DIRECTORY) else { return Vec::new() };
     moves::all(&View(&*group.view())).unwrap_or_default()
 }
@@ -110,7 +110,7 @@ enum Source {
 }
 
 /// None: another node carries this move on.
-async fn source(node: &Arc<Node>, moving: &MoveRecord) -> Option<Source> {
+async fn source(node: &Arc<MailboxNode>, moving: &MoveRecord) -> Option<Source> {
     if moving.snapshot.is_empty() {
         let group = node.group(DatabaseId(moving.from)).ok()?;
         return group.serving().is_ok().then_some(Source::Copy(group));
@@ -132,7 +132,7 @@ async fn source(node: &Arc<Node>, moving: &MoveRecord) -> Option<Source> {
 
 /// One attempt.
 struct Relocation<'a> {
-    node: &'a Arc<Node>,
+    node: &'a Arc<MailboxNode>,
     anywhere: &'a Anywhere,
     source: Source,
     mailbox: MailboxId,
@@ -147,7 +147,7 @@ struct Relocation<'a> {
 
 impl<'a> Relocation<'a> {
     fn new(
-        node: &'a Arc<Node>,
+        node: &'a Arc<MailboxNode>,
         anywhere: &'a Anywhere,
         source: Source,
         moving: &MoveRecord,

@@ -28,8 +28,8 @@ use tokio::time::Instant;
 
 pub use awaited::Awaited;
 
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
-use crate::node::Node;
 use crate::request::status::directory_fault;
 use crate::request::{deadline, status};
 use crate::store::machine::{ReadFault, View};
@@ -43,7 +43,7 @@ const PLACED_AT_ONCE: usize = 100;
 /// One call of a restore.
 #[derive(Clone)]
 pub struct Restore {
-    node: Arc<Node>,
+    node: Arc<MailboxNode>,
     anywhere: Anywhere,
     pub(crate) deadline: Instant,
 }
@@ -82,9 +82,9 @@ impl Entry {
 
 impl Restore {
     /// Fails unless every node can read the commands of a restore.
-    pub fn new(node: Arc<Node>, deadline: Instant) -> Result<Self, Problem> {
+    pub fn new(node: &Arc<MailboxNode>, deadline: Instant) -> Result<Self, Problem> {
         node.check_serving_version()?;
-        Ok(Self { anywhere: Anywhere::new(node.clone()), node, deadline })
+        Ok(Self { anywhere: Anywhere::new(node), node: node.clone(), deadline })
     }
 
     /// A page of the directory.
@@ -292,7 +292,7 @@ impl Restore {
     }
 }
 
-impl Node {
+impl MailboxNode {
     /// Whether a database only receives mail for mailboxes that are being restored.
     pub fn is_holding(&self, database: DatabaseId) -> bool {
         self.control().is_some_and(|state| state.database(database).is_some_and(|it| it.holding))

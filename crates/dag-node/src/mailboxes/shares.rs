@@ -18,7 +18,7 @@ use storage::state::StateRead;
 use tokio::time::Instant;
 
 use super::anywhere::Anywhere;
-use crate::node::Node;
+use crate::mailboxes::MailboxNode;
 use crate::request::status;
 use crate::store::machine::View;
 
@@ -32,7 +32,7 @@ type Views = Vec<(DatabaseId, Arc<dyn StateRead>)>;
 /// Returns the entries without a right. They are removed if they are in `doubtful`, because the right of a new entry
 /// may still be on its way.
 pub(super) async fn compare(
-    node: &Arc<Node>,
+    node: &Arc<MailboxNode>,
     doubtful: &BTreeSet<Entry>,
 ) -> Result<BTreeSet<Entry>, Problem> {
     let control = node.control();
@@ -58,7 +58,7 @@ pub(super) async fn compare(
         remove: unused.intersection(doubtful).take(CHANGED).map(bytes).collect(),
     };
     if order != IndexShares::default() {
-        let anywhere = Anywhere::new(node.clone());
+        let anywhere = Anywhere::new(&node);
         anywhere.directory(Order::IndexShares(order), Instant::now() + STEP).await?;
     }
     Ok(unused)

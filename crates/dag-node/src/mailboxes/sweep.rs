@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dag_api::{Problem, Reason};
 use mailbox::command::Sweep;
-use mailbox::keys::{self, Due, table};
+use mailbox::keys::{self, table};
 use mailbox::limits::SWEEP_ROWS;
 use mailbox::records::DatabaseRecord;
 use mailbox::{Command, Outcome, Response};
@@ -16,7 +16,8 @@ use prost::Message as _;
 use replication::Group;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::copies::erasure::next_content_due;
+use crate::mailboxes::MailboxNode;
 use crate::request::status;
 use crate::store::bodies::damaged;
 use crate::store::machine::ReadFault;
@@ -36,7 +37,7 @@ const ROUNDS: usize = 20;
 const EXPIRY_LAG_MAX_MS: u64 = 60_000;
 
 /// Sweeps the databases that are mounted here, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<MailboxNode>) {
     let (mut looks, mut unused_shares) = (0_u64, Default::default());
     // A body is erased only after a sweep has removed it.
     let allowed = node.settings.erasure.deadline.0 / 24;
@@ -61,7 +62,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn sweep(node: &Node, group: &Group) {
+async fn sweep(node: &MailboxNode, group: &Group) {
     for _ in 0..ROUNDS {
         if !is_due(group, node.expiry_horizon().0) || sweep_once(node, group).await != Some(true) {
             return;
@@ -70,7 +71,7 @@ async fn sweep(node: &Node, group: &Group) {
 }
 
 /// Proposes one sweep. Returns whether more is due, or `None` if it was not carried out.
-async fn sweep_once(node: &Node, group: &Group) -> Option<bool> {
+async fn sweep_once(node: &MailboxNode, group: &Group) -> Option<bool> {
     node.check_holds(group.spec().database).ok()?;
     let (before_ms, stamp) = (node.expiry_horizon().0, node.confirmed_stamp()?);
     let keeps_delivery_ids = node.control().is_some_and(|state| state.awaits_merge());
@@ -86,7 +87,7 @@ async fn sweep_once(node: &Node, group: &Group) -> Option<bool> {
 /// Sweeps until no content is left that had expired when the call began. Returns false if there is more to do than
 /// fits into half the time until the deadline.
 pub(crate) async fn remove_expired_content(
-    node: &Node,
+    node: &MailboxNode,
     group: &Group,
     deadline: Instant,
 ) -> Result<bool, Problem> {
@@ -124,19 +125,6 @@ fn database_time(group: &Group) -> Result<u64, ReadFault> {
     let stored = group.view().get(&keys::database())?.unwrap_or_default();
     let record = DatabaseRecord::decode(stored).map_err(|error| damaged(&error.to_string()))?;
     Ok(record.stamp_ms)
-}
-
-/// When the first message or body is due, of those that are due by `until_ms`. Behind a backlog of other rows,
-/// which a sweep has to remove first, it is the time of the backlog.
-pub(crate) fn next_content_due(group: &Group, until_ms: u64) -> Result<Option<u64>, ReadFault> {
-    let limit = SWEEP_ROWS.max as usize;
-    let rows = group.view().scan(&[table::DUE], &keys::due_after(until_ms), limit)?;
-    let mut due = rows.iter().filter_map(|(key, _)| keys::parse_due(key));
-    let backlog = due.clone().next().filter(|_| rows.len() == limit);
-    let is_content = |(_, what): &(u64, Due)| {
-        matches!(what, Due::Body(_) | Due::Items(_) | Due::Mailbox(_) | Due::DeadFolder(..))
-    };
-    Ok(due.find(is_content).or(backlog).map(|(due_ms, _)| due_ms))
 }
 
 fn has_deleted_folder(group: &Group) -> bool {

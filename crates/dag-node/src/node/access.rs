@@ -5,14 +5,9 @@ use dag_types::NodeId;
 
 use crate::cluster::peers::Member;
 use crate::node::Node;
-use crate::node::show::warning;
+use crate::node::status::warning;
 
 impl Node {
-    /// The operator that this node's settings name; empty: none.
-    pub(crate) fn settings_operator(&self) -> String {
-        self.access.policy().settings_operator.as_ref().map(ToString::to_string).unwrap_or_default()
-    }
-
     pub(super) fn access_warnings(&self, members: &[(NodeId, Member)]) -> Vec<api::Warning> {
         let warn = |code, text: &str, node| warning(code, api::Severity::Warning, text, node, 0);
         let open = match (self.host.protection().tls, self.access.policy().enforced) {

@@ -7,7 +7,7 @@ use dag_types::{Millis, NodeId};
 
 use crate::cluster::peers::Member;
 use crate::node::Node;
-use crate::node::show::warning;
+use crate::node::status::warning;
 
 /// A certificate is reported this long before it expires.
 pub const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 86_400);

@@ -5,8 +5,9 @@ use dag_api::admin::v1 as api;
 use dag_types::{NodeId, Role};
 
 use crate::addresses::DUPLICATE_NODE;
-use crate::node::show::warning;
-use crate::node::{Member, Node};
+use crate::cluster::Member;
+use crate::node::Node;
+use crate::node::status::warning;
 
 impl Node {
     /// An error on a duplicate itself, and a warning on each node that rejects one.

@@ -8,8 +8,9 @@ use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
 
+use crate::cluster::Member;
 use crate::copies::reports::copies::judge;
-use crate::node::{Member, Node};
+use crate::node::Node;
 
 impl Node {
     /// The whole status if it differs from the one that the caller has, and otherwise its summary.

@@ -7,7 +7,8 @@ use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, MailboxId, NodeId};
 use directory::query;
 
-use crate::node::{Member, Node};
+use crate::cluster::Member;
+use crate::node::Node;
 use crate::store::machine::View;
 
 impl Node {

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use bytes::Bytes;
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, Millis, NodeId};
 use fair_queue::{FairQueue, Permit};
@@ -16,7 +15,6 @@ use replication::{Command, Committed, Group, ProposeError};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::status;
-use crate::node::{Answer, Node};
 
 /// A command above this size may need more than an attempt on a thin link.
 pub const LARGE_BYTES: usize = 128 << 10;
@@ -96,30 +94,5 @@ impl Passage {
             lane.set_limit(per_second.clamp(WIDTH_MIN, WIDTH_MAX));
         }
         Ok(committed)
-    }
-}
-
-impl Node {
-    /// Proposes a command of the DAG's own work, such as a mailbox move. A large one gets the time of a transfer
-    /// instead of the deadline, because a retry would only send it again.
-    pub async fn propose_bulk(
-        &self,
-        database: DatabaseId,
-        command: Bytes,
-        deadline: Instant,
-    ) -> Result<Answer, Problem> {
-        // The command is decoded only in the rare case that it matters.
-        if self.check_holds(database).is_err()
-            && let Ok(decoded) = mailbox::Command::decode_from(command.clone())
-        {
-            self.check_holds_for(database, decoded.operation.as_ref())?;
-        }
-        let Some(group) = self.group(database).ok().filter(|_| command.len() > LARGE_BYTES) else {
-            return self.propose(database, "", command, deadline).await;
-        };
-        super::deadline::check(deadline)?;
-        let passage = self.lanes.enter(&group, command.len()).await?;
-        let end = Instant::now() + TRANSFER_TIME;
-        self.propose_through(Some(passage), database, "", command.into(), end).await
     }
 }

@@ -29,8 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use dag_api::Token;
-use dag_types::{DatabaseId, Generation, MailboxId};
+use dag_types::{Generation, MailboxId};
 use storage::disk::{Disk, OpenMode};
 use tokio::sync::Notify;
 
@@ -41,7 +40,6 @@ use self::name::FileName;
 pub use self::name::Kind;
 use self::rows::MailboxFacts;
 pub use self::segment::{Segment, SegmentFile, SummarySegment, WordSegment};
-use crate::node::Node;
 use crate::settings::Indexing;
 use crate::store::machine::{ReadFault, View};
 
@@ -164,26 +162,5 @@ impl CopyIndex {
         // An older view can still have emails that were removed before the file was written.
         segments.retain(|segment: &S| segment.header().position <= facts.position);
         Ok(segments)
-    }
-}
-
-impl Node {
-    /// The index of the copy that gave a view with this token.
-    pub fn index(&self, token: &Token) -> Option<CopyIndex> {
-        self.index_of(token.database, token.generation)
-    }
-
-    /// The index of this node's open copy of a mailbox database, if the copy belongs to this generation.
-    pub fn index_of(&self, database: DatabaseId, generation: Generation) -> Option<CopyIndex> {
-        let (_, folder) = self.store.index(database)?;
-        let settings = self.settings.index;
-        (folder.generation == generation).then_some(CopyIndex { folder, settings })
-    }
-
-    /// `None` unless the node has an open copy of this mailbox database and has measured its index. Does not block.
-    pub fn index_statistics(&self, database: DatabaseId) -> Option<IndexStatistics> {
-        let (_, folder) = self.store.index(database)?;
-        let ledger = folder.ledger.lock();
-        ledger.statistics(self.settings.index.words, self.watchers.changes.emails(database))
     }
 }

@@ -49,6 +49,7 @@ const ORDERS: usize = 500;
 #[derive(Clone)]
 pub struct SnapshotServer {
     node: Arc<Node>,
+    leader: Leader,
     pools: Arc<Pools>,
 }
 
@@ -56,8 +57,8 @@ type Frames<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl SnapshotServer {
     /// The service to add to a server.
-    pub fn service(node: Arc<Node>, pools: Arc<Pools>) -> SnapshotServiceServer<Self> {
-        SnapshotServiceServer::new(Self { node, pools })
+    pub fn service(leader: Leader, pools: Arc<Pools>) -> SnapshotServiceServer<Self> {
+        SnapshotServiceServer::new(Self { node: leader.node().clone(), leader, pools })
             .max_decoding_message_size(dag_api::limits::WIRE_BYTES_MAX)
             // The folders of a large mailbox in one answer.
             .max_encoding_message_size(4 * dag_api::limits::WIRE_BYTES_MAX)
@@ -247,8 +248,8 @@ impl SnapshotServer {
                 .check("database-lost")
                 .database(lost));
         }
-        let anywhere = Anywhere::new(self.node.clone());
-        let leader = Leader::of(&self.node);
+        let anywhere = Anywhere::new(&self.node);
+        let leader = &self.leader;
         match request.only_look {
             true => leader.check_fence(lost).await?,
             false => leader.ensure_fenced(lost, tokio::time::Instant::now() + FENCED).await?,
@@ -406,7 +407,7 @@ impl SnapshotServer {
         };
         let (from, role) = (request.from, Role::named(&request.role));
         let caller = Caller { from, role, ..Caller::named(request.who, request.reason) };
-        Leader::of(&self.node).note_snapshot(note, &caller).await
+        self.leader.note_snapshot(note, &caller).await
     }
 }
 

@@ -20,139 +20,137 @@ use crate::request::status;
 const CATCH_UP: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(5);
 
-impl Node {
-    /// A position that includes everything acknowledged before this call.
-    pub(super) async fn backup_token(
-        &self,
-        database: DatabaseId,
-        deadline: Instant,
-    ) -> Result<api::BackupToken, Problem> {
-        self.check_readable(database)?;
-        let reading = self.read(database, deadline).await.map_err(|it| self.for_agents(it))?;
-        let (_, confirmed) = reading.confirmed.as_ref().expect("a linearizable read is confirmed");
-        Ok(api::BackupToken {
-            dag_id: self.member()?.formation.dag().0.to_vec().into(),
-            database_id: database.0,
-            generation: reading.token.generation.0,
-            entry: Some(confirmed.at.into()),
-        })
+/// A position that includes everything acknowledged before this call.
+pub(super) async fn backup_token(
+    node: &Node,
+    database: DatabaseId,
+    deadline: Instant,
+) -> Result<api::BackupToken, Problem> {
+    check_readable(node, database)?;
+    let reading = node.read(database, deadline).await.map_err(|it| for_agents(node, it))?;
+    let (_, confirmed) = reading.confirmed.as_ref().expect("a linearizable read is confirmed");
+    Ok(api::BackupToken {
+        dag_id: node.member()?.formation.dag().0.to_vec().into(),
+        database_id: database.0,
+        generation: reading.token.generation.0,
+        entry: Some(confirmed.at.into()),
+    })
+}
+
+/// Pins a view of this node's copy that includes the token.
+pub(super) async fn open_view(
+    node: &Node,
+    token: &api::BackupToken,
+    deadline: Instant,
+) -> Result<api::OpenViewResponse, Problem> {
+    let entry = token.entry.ok_or(BadMessage { field: "token", wanted: "one from GetToken" })?;
+    let (database, entry) = (DatabaseId(token.database_id), LogId::from(entry));
+    node.check_own_dag(&token.dag_id)?;
+    check_readable(node, database)?;
+    let group = node.group(database).map_err(|it| for_agents(node, it))?;
+    let generation = group.spec().generation.0;
+    if generation != token.generation {
+        let why = format!("has generation {generation} instead of {}", token.generation);
+        return Err(behind(node, database, &why));
     }
+    check_trusted(node, &group)?;
+    await_entry(node, &group, entry, deadline.min(Instant::now() + CATCH_UP)).await?;
 
-    /// Pins a view of this node's copy that includes the token.
-    pub(super) async fn open_view(
-        &self,
-        token: &api::BackupToken,
-        deadline: Instant,
-    ) -> Result<api::OpenViewResponse, Problem> {
-        let entry =
-            token.entry.ok_or(BadMessage { field: "token", wanted: "one from GetToken" })?;
-        let (database, entry) = (DatabaseId(token.database_id), LogId::from(entry));
-        self.check_own_dag(&token.dag_id)?;
-        self.check_readable(database)?;
-        let group = self.group(database).map_err(|it| self.for_agents(it))?;
-        let generation = group.spec().generation.0;
-        if generation != token.generation {
-            let why = format!("has generation {generation} instead of {}", token.generation);
-            return Err(self.behind(database, &why));
-        }
-        self.check_trusted(&group)?;
-        self.await_entry(&group, entry, deadline.min(Instant::now() + CATCH_UP)).await?;
-
-        self.journal_changes();
-        let (id, pinning) = (self.random() as u64, group.clone());
-        let pinned = self.background(move || pinning.pin_view(id)).await;
-        let Cursor { at, digest } = match pinned {
-            Some(Ok(view)) => view.cursor(),
-            Some(Err(fault)) => return Err(self.unusable(database, &fault.to_string())),
-            None => return Err(status::shutting_down()),
-        };
-        let logged = self.store.copy(database).and_then(|copy| copy.log().id_at(entry.index));
-        if !includes(at, logged, entry) {
-            group.pinned_views().end(id);
-            return Err(self.behind(database, &format!("does not have the entry {entry}")));
-        }
-        let cursor = api::BackupCursor { entry: Some(at.into()), digest: digest.to_vec().into() };
-        let view = api::BackupView { database_id: database.0, id };
-        Ok(api::OpenViewResponse { view: Some(view), cursor: Some(cursor) })
+    node.journal_changes();
+    let (id, pinning) = (node.random() as u64, group.clone());
+    let pinned = node.background(move || pinning.pin_view(id)).await;
+    let Cursor { at, digest } = match pinned {
+        Some(Ok(view)) => view.cursor(),
+        Some(Err(fault)) => return Err(unusable(node, database, &fault.to_string())),
+        None => return Err(status::shutting_down()),
+    };
+    let logged = node.store.copy(database).and_then(|copy| copy.log().id_at(entry.index));
+    if !includes(at, logged, entry) {
+        group.pinned_views().end(id);
+        return Err(behind(node, database, &format!("does not have the entry {entry}")));
     }
+    let cursor = api::BackupCursor { entry: Some(at.into()), digest: digest.to_vec().into() };
+    let view = api::BackupView { database_id: database.0, id };
+    Ok(api::OpenViewResponse { view: Some(view), cursor: Some(cursor) })
+}
 
-    /// A view that was opened here and has not ended.
-    pub(super) fn pinned_view(&self, view: api::BackupView) -> Result<Arc<PinnedView>, Problem> {
-        let database = DatabaseId(view.database_id);
-        let group = self.group(database).ok();
-        group.and_then(|group| group.pinned_views().get(view.id)).ok_or_else(|| expired(database))
+/// A view that was opened here and has not ended.
+pub(super) fn pinned_view(node: &Node, view: api::BackupView) -> Result<Arc<PinnedView>, Problem> {
+    let database = DatabaseId(view.database_id);
+    let group = node.group(database).ok();
+    group.and_then(|group| group.pinned_views().get(view.id)).ok_or_else(|| expired(database))
+}
+
+fn check_readable(node: &Node, database: DatabaseId) -> Result<(), Problem> {
+    if database == DatabaseId::CONTROL {
+        let wanted = "a mailbox database or the directory";
+        return Err(BadMessage { field: "database_id", wanted }.into());
     }
+    node.check_serving_version()
+}
 
-    fn check_readable(&self, database: DatabaseId) -> Result<(), Problem> {
-        if database == DatabaseId::CONTROL {
-            let wanted = "a mailbox database or the directory";
-            return Err(BadMessage { field: "database_id", wanted }.into());
-        }
-        self.check_serving_version()
+/// A passive copy is read only while nothing suggests that it differs from the active one.
+fn check_trusted(node: &Node, group: &Group) -> Result<(), Problem> {
+    let (database, state) = (group.spec().database, node.control_state()?);
+    if let Some(reason) = group.status().failed {
+        return Err(unusable(node, database, &reason));
     }
+    if group.serving().is_ok() {
+        return Ok(());
+    }
+    let record = state.database(database).and_then(|it| it.replica_on(node.id()));
+    let is_admitted = record.is_some_and(|it| it.id() == group.replica() && it.unfit.is_empty())
+        && state.joining(database).all(|seed| seed.node != node.id().0);
+    if !is_admitted {
+        return Err(behind(node, database, "has not been verified against the active copy"));
+    }
+    let active = node.active_node(database).and_then(|active| node.reports.of(active));
+    let mut copies = active.iter().flat_map(|report| &report.copies);
+    if copies.any(|it| it.database_id == database.0 && it.differing.contains(&group.replica().0)) {
+        return Err(unusable(node, database, "its content differs from the other copies"));
+    }
+    Ok(())
+}
 
-    /// A passive copy is read only while nothing suggests that it differs from the active one.
-    fn check_trusted(&self, group: &Group) -> Result<(), Problem> {
-        let (database, state) = (group.spec().database, self.control_state()?);
-        if let Some(reason) = group.status().failed {
-            return Err(self.unusable(database, &reason));
-        }
-        if group.serving().is_ok() {
+async fn await_entry(
+    node: &Node,
+    group: &Group,
+    entry: LogId,
+    end: Instant,
+) -> Result<(), Problem> {
+    loop {
+        let applied = group.status().applied.map_or(0, |at| at.index);
+        if applied >= entry.index {
             return Ok(());
         }
-        let record = state.database(database).and_then(|it| it.replica_on(self.id()));
-        let is_admitted = record
-            .is_some_and(|it| it.id() == group.replica() && it.unfit.is_empty())
-            && state.joining(database).all(|seed| seed.node != self.id().0);
-        if !is_admitted {
-            return Err(self.behind(database, "has not been verified against the active copy"));
-        }
-        let active = self.active_node(database).and_then(|node| self.reports.of(node));
-        let mut copies = active.iter().flat_map(|report| &report.copies);
-        if copies
-            .any(|it| it.database_id == database.0 && it.differing.contains(&group.replica().0))
-        {
-            return Err(self.unusable(database, "its content differs from the other copies"));
-        }
-        Ok(())
-    }
-
-    async fn await_entry(&self, group: &Group, entry: LogId, end: Instant) -> Result<(), Problem> {
-        loop {
-            let applied = group.status().applied.map_or(0, |at| at.index);
-            if applied >= entry.index {
-                return Ok(());
-            }
-            if Instant::now() + LOOK >= end || !self.pause(LOOK).await {
-                let why = format!("has only applied entry {applied} of {}", entry.index);
-                return Err(self.behind(group.spec().database, &why));
-            }
+        if Instant::now() + LOOK >= end || !node.pause(LOOK).await {
+            let why = format!("has only applied entry {applied} of {}", entry.index);
+            return Err(behind(node, group.spec().database, &why));
         }
     }
+}
 
-    /// An agent reaches the nodes on the listener for operators, and has no mailbox to locate again.
-    fn for_agents(&self, mut problem: Problem) -> Problem {
-        let active = problem.facts.active_node;
-        problem.facts.active_endpoint =
-            active.and_then(|it| self.endpoint(it, DatabaseId::CONTROL));
-        if problem.reason == Reason::MailboxMoved {
-            problem.reason = Reason::DatabaseNotFound;
-            problem.message = "this database was removed".into();
-        }
-        problem
+/// An agent reaches the nodes on the listener for operators, and has no mailbox to locate again.
+fn for_agents(node: &Node, mut problem: Problem) -> Problem {
+    let active = problem.facts.active_node;
+    problem.facts.active_endpoint = active.and_then(|it| node.endpoint(it, DatabaseId::CONTROL));
+    if problem.reason == Reason::MailboxMoved {
+        problem.reason = Reason::DatabaseNotFound;
+        problem.message = "this database was removed".into();
     }
+    problem
+}
 
-    fn behind(&self, database: DatabaseId, why: &str) -> Problem {
-        let name = &self.settings.name;
-        let text = format!("the copy of database {database} on {name} {why}; read another copy");
-        Problem::new(Reason::CopyBehind, text).database(database)
-    }
+fn behind(node: &Node, database: DatabaseId, why: &str) -> Problem {
+    let name = &node.settings.name;
+    let text = format!("the copy of database {database} on {name} {why}; read another copy");
+    Problem::new(Reason::CopyBehind, text).database(database)
+}
 
-    fn unusable(&self, database: DatabaseId, why: &str) -> Problem {
-        let name = &self.settings.name;
-        let text = format!("the copy of database {database} on {name} cannot be read: {why}");
-        Problem::new(Reason::CopyFailed, text).database(database)
-    }
+fn unusable(node: &Node, database: DatabaseId, why: &str) -> Problem {
+    let name = &node.settings.name;
+    let text = format!("the copy of database {database} on {name} cannot be read: {why}");
+    Problem::new(Reason::CopyFailed, text).database(database)
 }
 
 /// Whether a state at `applied` includes an entry. `logged` is what its log has at that index, unless that was purged.

@@ -13,14 +13,18 @@ use std::time::Duration;
 
 use active_manager::control::AuditRow;
 use active_manager::control::audit::{NoteEvents, NotedEvent, ROWS_MAX};
+use active_manager::control::operation_of;
+use active_manager::control::state::audit;
 use dag_api::{Problem, Reason};
+use dag_types::DatabaseId;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use crate::cluster::ClusterNode;
 use crate::cluster::access::Caller;
 use crate::cluster::access::caller::one_line;
-use crate::node::Node;
 use crate::store::Store;
+use crate::store::machine::View;
 
 const FILE: &str = "audit";
 /// The same look of the same caller has one row in this time.
@@ -64,7 +68,7 @@ struct Waiting {
 
 /// A change that is on record as begun. Dropped, its outcome stays unknown.
 pub struct BegunChange {
-    node: Arc<Node>,
+    node: Arc<ClusterNode>,
     /// None: the DAG's version keeps no such rows.
     number: Option<u64>,
     /// It has several steps.
@@ -132,7 +136,18 @@ impl State {
     }
 }
 
-impl Node {
+impl ClusterNode {
+    /// The operation that a request has started within the last day, by this node's control log.
+    pub fn operation_of(&self, request_id: &str) -> Result<Option<u64>, Problem> {
+        operation_of(&View(&*self.group(DatabaseId::CONTROL)?.view()), request_id).map_err(corrupt)
+    }
+
+    /// All rows.
+    pub fn audit(&self) -> Result<Vec<AuditRow>, Problem> {
+        let group = self.group(DatabaseId::CONTROL)?;
+        audit(&View(&*group.view()), 0, ROWS_MAX as usize).map_err(corrupt)
+    }
+
     /// Records a change before it is carried out. `change`: from what to what.
     pub async fn audit_change(
         self: &Arc<Self>,
@@ -264,7 +279,7 @@ impl Node {
 
 impl BegunChange {
     /// For a dry run, which gets no row.
-    pub fn unrecorded(node: &Arc<Node>) -> Self {
+    pub fn unrecorded(node: &Arc<ClusterNode>) -> Self {
         Self { node: node.clone(), number: None, in_steps: false }
     }
 
@@ -333,6 +348,10 @@ fn without_addresses(text: &str) -> String {
     };
     let words = text.split(' ').map(|word| if is_address(word) { "(address)" } else { word });
     words.collect::<Vec<_>>().join(" ")
+}
+
+fn corrupt(fault: impl std::fmt::Display) -> Problem {
+    Problem::new(Reason::RecordCorrupt, fault.to_string()).database(DatabaseId::CONTROL)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use dag_api::admin::v1 as api;
 use dag_types::{Mutant, Role};
 use tonic::Request;
 
-use crate::node::Node;
+use crate::cluster::ClusterNode;
 
 /// The header by which the first release let callers name themselves.
 pub const CLAIMING_HEADER: &str = "holdfast-who";
@@ -58,7 +58,7 @@ pub struct Caller {
 
 impl Caller {
     /// The node itself.
-    pub fn node(node: &Node, reason: impl Into<String>) -> Self {
+    pub fn node(node: &ClusterNode, reason: impl Into<String>) -> Self {
         Self::named(format!("node {}", node.id()), reason)
     }
 

@@ -15,7 +15,7 @@ use dag_types::{Millis, NodeId};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::cluster::ClusterNode;
 
 /// Callers that are remembered; beyond it those that were idle longest are forgotten.
 const CALLERS_MAX: usize = 20_000;
@@ -134,7 +134,7 @@ impl Callers {
     }
 }
 
-impl Node {
+impl ClusterNode {
     /// Those of one name, or all; of this node, or of all that answer.
     pub async fn callers(&self, request: &api::ListCallersRequest) -> api::ListCallersResponse {
         let mut response = api::ListCallersResponse {

@@ -21,9 +21,9 @@ use tokio::sync::mpsc;
 
 use super::leader::{Office, control_group};
 use super::{Fenced, NodeGate, UNPOISONED};
+use crate::cluster::{ClusterNode, Member};
 use crate::host::NANOS;
 use crate::journal::{Event, GateLease};
-use crate::node::{Member, Node};
 
 /// The longest that nothing is looked at: who leads the control group is not told, but seen.
 const LOOK: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ const NO_MEMBER: Duration = Duration::from_millis(50);
 const AT_A_TIME: usize = 64;
 
 /// Keeps the gate of a node until it is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<ClusterNode>) {
     let Some((mut keeper, mut arriving)) = Keeper::of_member(&node).await else { return };
     let mut came = Vec::new();
     while !node.stopping.is_cancelled() {
@@ -48,7 +48,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 struct Keeper {
-    node: Arc<Node>,
+    node: Arc<ClusterNode>,
     gate: Arc<NodeGate>,
     /// The control group, while it is led here.
     office: Option<Office>,
@@ -57,7 +57,7 @@ struct Keeper {
 type Arriving = mpsc::UnboundedReceiver<Heard>;
 
 impl Keeper {
-    async fn of_member(node: &Arc<Node>) -> Option<(Self, Arriving)> {
+    async fn of_member(node: &Arc<ClusterNode>) -> Option<(Self, Arriving)> {
         let member = loop {
             if let Ok(member) = node.member() {
                 break member;
@@ -262,7 +262,7 @@ fn log_fault(group: &Group, ended: Result<(), StartError>) {
 
 /// Sees who leads the control group, and whether the disk still takes what it is given. Gives the group, and
 /// the term in which it is led here.
-fn look(node: &Node, gate: &NodeGate) -> (Option<Group>, Option<u64>) {
+fn look(node: &ClusterNode, gate: &NodeGate) -> (Option<Group>, Option<u64>) {
     let group = control_group(node);
     let seen = group.as_ref().map(|group| group.status().seen()).unwrap_or_default();
     let (term, store_failed) = (seen.office, node.store.root.fault().is_some());
@@ -274,7 +274,7 @@ fn look(node: &Node, gate: &NodeGate) -> (Option<Group>, Option<u64>) {
 }
 
 /// Collects what [`listening::awaits_survivor`] decides by.
-fn awaits_survivor(node: &Node) -> bool {
+fn awaits_survivor(node: &ClusterNode) -> bool {
     let Ok(member) = node.member() else { return false };
     if node.boot().counter <= 1 {
         return false;
@@ -297,7 +297,7 @@ fn awaits_survivor(node: &Node) -> bool {
     listening::awaits_survivor(&member.lease_times(), MOVE_DELAY, node.running(), &peers)
 }
 
-impl Node {
+impl ClusterNode {
     /// How long until nothing that was granted to these nodes can be open any more; none where this node
     /// does not grant.
     pub fn fence(&self, nodes: &[NodeId]) -> Option<Fenced> {
@@ -309,7 +309,7 @@ impl Node {
 
 /// Opens or closes the groups' way to leadership and to serving, as the gate stands now. The control
 /// group has no gate.
-pub fn settle(node: &Node, groups: &[Group]) {
+pub fn settle(node: &ClusterNode, groups: &[Group]) {
     let Ok(member) = node.member() else { return };
     // One at a time, so that the last one goes by the newest state of the gate.
     let _turn = member.gate.settling.lock().expect(UNPOISONED);

@@ -17,14 +17,14 @@ use replication::Group;
 use tokio::time::Instant;
 
 use super::{NodeGate, UNPOISONED};
+use crate::cluster::ClusterNode;
 use crate::journal::{BootOf, Event};
-use crate::node::Node;
 use crate::store::machine::View;
 
 /// The control group as its leader's granter uses it.
 #[derive(Clone)]
 pub struct Office {
-    pub node: Arc<Node>,
+    pub node: Arc<ClusterNode>,
     pub gate: Arc<NodeGate>,
     pub group: Group,
     pub term: u64,
@@ -125,6 +125,6 @@ impl Office {
 }
 
 /// The control group of this node, where one runs.
-pub fn control_group(node: &Node) -> Option<Group> {
+pub fn control_group(node: &ClusterNode) -> Option<Group> {
     node.member().ok()?.registry.get(DatabaseId::CONTROL)
 }

@@ -13,13 +13,13 @@ use dag_types::{Millis, NodeId};
 use units::show;
 
 use super::Entry;
+use crate::cluster::ClusterNode;
 use crate::cluster::access::caller::one_line;
-use crate::node::Node;
 
 /// The upkeep service reports every five seconds.
 const QUEUE_REPORT_AGE_MAX: Duration = Duration::from_secs(15);
 
-impl Node {
+impl ClusterNode {
     /// Every reported certificate, the first to expire first. A CA's is listed once.
     pub fn certificate_expiries(&self) -> Vec<api::CertificateExpiry> {
         let entries = self.current_machines();

@@ -8,16 +8,15 @@ use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, NodeId};
 use replication::{GroupStatus, Role};
 
-use crate::cluster::reports::Report;
-use crate::copies::reports::copies::FOLLOWED;
-use crate::node::Node;
+use crate::cluster::ClusterNode;
+use crate::cluster::reports::{FOLLOWED, Report};
 
 /// A leader that has not mounted its database after this time is not about to.
 const MOUNT_MS: u64 = 2_000;
 /// Longer than the news of a new active copy takes to arrive.
 const INTERRUPTION_MS: u128 = 3_000;
 
-impl Node {
+impl ClusterNode {
     /// The node where a database is active, or that leads the control group, if that has been confirmed recently.
     pub fn current_active(&self, database: DatabaseId) -> Option<NodeId> {
         let own = self.member().ok()?.registry.get(database).map(|group| group.status());

@@ -4,10 +4,9 @@ use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, NodeId};
 
 use crate::cluster::gate::show::complaint;
-use crate::cluster::peers;
-use crate::node::{Member, Node};
+use crate::cluster::{ClusterNode, Member, peers};
 
-impl Node {
+impl ClusterNode {
     /// This node's own gate; none while it belongs to no DAG.
     pub fn own_gate(&self) -> Option<api::GateStatus> {
         let member = self.member().ok()?;

@@ -11,7 +11,7 @@ use dag_types::{DatabaseId, LogId, NodeId};
 use replication::{Group, KEEP_STATE};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::copies::CopyNode;
 use crate::request::status;
 
 const WAIT: Duration = Duration::from_secs(10);
@@ -19,7 +19,7 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_millis(50);
 const PATIENCE: Duration = Duration::from_secs(1);
 
-impl Node {
+impl CopyNode {
     /// Compares all copies of a database that is active here.
     pub async fn verify(
         &self,

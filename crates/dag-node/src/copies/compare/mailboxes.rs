@@ -18,7 +18,7 @@ use mailbox::view::MailboxView;
 use storage::state::{Row, StateRead};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::copies::CopyNode;
 use crate::store::machine::ReadFault;
 
 /// Rows of one page, unless a single mailbox has more.
@@ -47,7 +47,7 @@ struct Page {
     digests: BTreeMap<MailboxId, MailboxDigest>,
 }
 
-impl Node {
+impl CopyNode {
     /// Compares the next mailboxes of these copies.
     pub async fn compare_mailboxes(
         &self,

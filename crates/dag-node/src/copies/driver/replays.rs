@@ -14,7 +14,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio_util::sync::CancellationToken;
 
 use super::CopyPlace;
-use crate::node::Node;
+use crate::copies::CopyNode;
 use crate::store::Opened;
 use crate::store::machine::machine;
 
@@ -47,7 +47,13 @@ impl Replays {
     }
 
     /// Starts a replay, which wakes the driver when it ends.
-    pub fn begin(&mut self, node: &Arc<Node>, place: CopyPlace, opened: Opened, replay: Replay) {
+    pub fn begin(
+        &mut self,
+        node: &Arc<CopyNode>,
+        place: CopyPlace,
+        opened: Opened,
+        replay: Replay,
+    ) {
         let (database, cancel) = (place.database, node.stopping.child_token());
         tracing::info!(db = %database, entries = replay.remaining(), "replaying the log");
         let (copy, turns) = (opened.copy.clone(), self.turns.clone());
@@ -95,7 +101,7 @@ impl Replays {
 }
 
 async fn run(
-    node: Arc<Node>,
+    node: Arc<CopyNode>,
     database: DatabaseId,
     copy: Arc<OpenCopy>,
     mut replay: Replay,

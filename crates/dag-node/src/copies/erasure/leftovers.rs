@@ -7,14 +7,13 @@ use seeding::snapshot::Shelf;
 use seeding::{SeedFault, relocate, trash};
 
 use super::Subject;
-use crate::copies::seeds;
-use crate::node::Node;
+use crate::copies::{CopyNode, seeds};
 use crate::store::strays::{self, Folder};
 
 pub(super) const SEED: &str = "a seed of this database is in progress; wait for it to end";
 
 /// The IDs of the snapshots, and the number of copies in the trash. Blocks.
-pub fn list(node: &Node, subject: Subject) -> Result<(Vec<String>, u32), SeedFault> {
+pub fn list(node: &CopyNode, subject: Subject) -> Result<(Vec<String>, u32), SeedFault> {
     let (mut snapshots, mut discarded) = (Vec::new(), 0);
     for (_, folder) in folders(node, subject)? {
         let kept = Shelf::of(node.store.disk.clone(), &folder).list()?;
@@ -26,7 +25,7 @@ pub fn list(node: &Node, subject: Subject) -> Result<(Vec<String>, u32), SeedFau
 
 /// Empties the trash and removes unused checkpoints. Fails if anything else remains that can hold mail, apart from
 /// the open copy and the snapshots. Blocks.
-pub(super) fn remove(node: &Node, subject: Subject) -> Result<(), String> {
+pub(super) fn remove(node: &CopyNode, subject: Subject) -> Result<(), String> {
     let mut remaining = None;
     for (database, folder) in folders(node, subject).map_err(|fault| fault.to_string())? {
         let found = clear(node, database, &folder).map_err(|fault| fault.to_string())?;
@@ -36,7 +35,7 @@ pub(super) fn remove(node: &Node, subject: Subject) -> Result<(), String> {
 }
 
 /// Removes the checkpoints that no seed can need, which would otherwise stay for their lease. Blocks.
-pub(super) fn remove_checkpoints(node: &Node, database: DatabaseId) -> Result<(), SeedFault> {
+pub(super) fn remove_checkpoints(node: &CopyNode, database: DatabaseId) -> Result<(), SeedFault> {
     if is_seeded(node, database) {
         return Ok(());
     }
@@ -45,12 +44,16 @@ pub(super) fn remove_checkpoints(node: &Node, database: DatabaseId) -> Result<()
 }
 
 /// Whether a seed of the database is in progress, or that is unknown.
-pub(super) fn is_seeded(node: &Node, database: DatabaseId) -> bool {
+pub(super) fn is_seeded(node: &CopyNode, database: DatabaseId) -> bool {
     node.control().is_none_or(|state| state.seeds.iter().any(|seed| seed.database() == database))
 }
 
 /// Returns what remains, if anything does.
-fn clear(node: &Node, database: DatabaseId, folder: &Path) -> Result<Option<String>, SeedFault> {
+fn clear(
+    node: &CopyNode,
+    database: DatabaseId,
+    folder: &Path,
+) -> Result<Option<String>, SeedFault> {
     if is_seeded(node, database) {
         return Ok(Some(SEED.into()));
     }
@@ -78,7 +81,7 @@ fn clear(node: &Node, database: DatabaseId, folder: &Path) -> Result<Option<Stri
     Ok(None)
 }
 
-fn folders(node: &Node, subject: Subject) -> Result<Vec<(DatabaseId, PathBuf)>, SeedFault> {
+fn folders(node: &CopyNode, subject: Subject) -> Result<Vec<(DatabaseId, PathBuf)>, SeedFault> {
     let root = node.store.root.folder();
     let mut folders = node.store.folders().map_err(|error| unlisted(root, &error))?;
     let state = node.control();

@@ -23,10 +23,7 @@ use tokio::time::Instant;
 
 use super::leftovers;
 use super::schedule::PassStart;
-use crate::copies::repair;
-use crate::copies::{indexer, snapshots};
-use crate::mailboxes::sweep;
-use crate::node::Node;
+use crate::copies::{CopyNode, indexer, repair, snapshots};
 
 const LOOK: Duration = Duration::from_millis(20);
 /// How long each wait may take. The node's other copies wait meanwhile.
@@ -40,12 +37,12 @@ const REPAIR_ROUNDS: u32 = 8;
 const STOPPED: &str = "the copy was stopped";
 
 struct Pass<'a> {
-    node: &'a Arc<Node>,
+    node: &'a Arc<CopyNode>,
     group: &'a Group,
 }
 
 /// Blocks its thread. An error says what stopped the pass.
-pub(super) async fn run(node: &Arc<Node>, group: &Group) -> Result<PassStart, String> {
+pub(super) async fn run(node: &Arc<CopyNode>, group: &Group) -> Result<PassStart, String> {
     let pass = Pass { node, group };
     let start = pass.start().await?;
     pass.erase_log().await?;
@@ -73,7 +70,7 @@ impl Pass<'_> {
         self.wait(PATIENCE, || Ok(applied() >= wanted), why).await?;
         let applied = applied();
         let has_mail = spec.database >= DatabaseId::FIRST_MAILBOX_DATABASE && !spec.log_only;
-        let unswept = if has_mail { sweep::next_content_due(self.group, at.0) } else { Ok(None) };
+        let unswept = if has_mail { super::next_content_due(self.group, at.0) } else { Ok(None) };
         let unswept = unswept.map_err(|fault| fault.to_string())?;
         // Items above their quota are due at time 0.
         let clean = unswept.filter(|due_ms| *due_ms > 0).map_or(at, Millis);

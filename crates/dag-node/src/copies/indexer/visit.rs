@@ -13,8 +13,7 @@ use storage::state::StateRead;
 
 use super::build::Built;
 use super::output::{self, IndexError, Output};
-use crate::copies::snapshots;
-use crate::node::Node;
+use crate::copies::{CopyNode, snapshots};
 use crate::store::index::coverage::{Build, Coverage};
 use crate::store::index::ledger::Measure;
 use crate::store::index::name::FileName;
@@ -27,7 +26,7 @@ const BUILD_TIME: Millis = Millis(300);
 
 /// One mailbox of an open copy. The caller holds the folder's turn.
 pub(super) struct Visit<'a> {
-    pub node: &'a Node,
+    pub node: &'a CopyNode,
     pub database: DatabaseId,
     pub copy: &'a OpenCopy,
     pub folder: &'a IndexFolder,

@@ -14,7 +14,7 @@ use mailbox::keys::BodyDigest;
 use mailbox::query;
 
 use super::ledger::{DamageSummary, LostMessages};
-use crate::node::Node;
+use crate::copies::CopyNode;
 use crate::store::machine::{ReadFault, View};
 
 const LOOK: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ struct Census {
 }
 
 /// Keeps the lost messages of all copies up to date, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     let (mut running, mut pause) = (BTreeMap::<DatabaseId, Census>::new(), LOOK);
     while node.pause(pause).await {
         let mut earlier = std::mem::take(&mut running);
@@ -120,7 +120,7 @@ impl Census {
     }
 }
 
-impl Node {
+impl CopyNode {
     /// What this node's copy reports about its bodies; none if it has had no bad one, and its disk is sound.
     pub fn copy_damage(&self, database: DatabaseId) -> Option<api::CopyDamage> {
         let summary = self.bad_bodies.summary(database);

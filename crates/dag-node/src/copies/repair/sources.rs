@@ -23,7 +23,7 @@ use storage::copy_directory::{LOG, STATE};
 use storage::log::remains::LogRemains;
 use storage::state::{StateError, StateRead, applied};
 
-use crate::node::Node;
+use crate::copies::CopyNode;
 use crate::request::status;
 use crate::store::machine::{ReadFault, machine};
 use crate::store::strays::{self, Folder};
@@ -51,13 +51,13 @@ pub(super) struct Answer {
     pub(super) is_final: bool,
 }
 
-pub(super) fn responds(node: &Node, other: NodeId) -> bool {
+pub(super) fn responds(node: &CopyNode, other: NodeId) -> bool {
     other == node.id() || node.reports.of(other).is_some_and(|report| report.is_fresh())
 }
 
 /// Whom to ask, the cheapest first. A node without a copy may have one in its trash.
 pub(super) fn in_order(
-    node: &Node,
+    node: &CopyNode,
     state: &ControlState,
     database: DatabaseId,
 ) -> Vec<(NodeId, Depth)> {
@@ -72,7 +72,7 @@ pub(super) fn in_order(
 
 /// Never fails. A node that stops responding has not answered.
 pub(super) async fn ask(
-    node: &Arc<Node>,
+    node: &Arc<CopyNode>,
     source: NodeId,
     database: DatabaseId,
     keys: Vec<Bytes>,
@@ -97,7 +97,7 @@ pub(super) async fn ask(
 }
 
 async fn ask_for_all(
-    node: &Arc<Node>,
+    node: &Arc<CopyNode>,
     (source, database): (NodeId, DatabaseId),
     mut keys: &[Bytes],
     depth: Depth,
@@ -133,7 +133,7 @@ async fn ask_for_all(
     Ok(is_final)
 }
 
-impl Node {
+impl CopyNode {
     /// Reads rows of bodies for the repair of a copy.
     pub async fn read_body_rows(
         self: &Arc<Self>,
@@ -151,7 +151,7 @@ impl Node {
 }
 
 fn search(
-    node: &Node,
+    node: &CopyNode,
     request: &api::ReadBodyRowsRequest,
 ) -> Result<api::ReadBodyRowsResponse, StateError> {
     let database = DatabaseId(request.database_id);
@@ -203,7 +203,7 @@ struct Remains {
 
 impl Remains {
     fn open(
-        node: &Node,
+        node: &CopyNode,
         database: DatabaseId,
         running: &Option<PathBuf>,
         wanted: &[Bytes],
@@ -235,7 +235,7 @@ impl Remains {
 }
 
 /// The directories of the copies in a database's folder and in its trash.
-fn copies_in(node: &Node, folder: &Path) -> io::Result<Vec<PathBuf>> {
+fn copies_in(node: &CopyNode, folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for within in [folder.to_path_buf(), folder.join(TRASH)] {
         let names = match node.store.disk.list(&within) {

@@ -12,13 +12,15 @@ use dag_types::{
     CopyStatus, DatabaseId, Generation, Lineage, LogId, Millis, NodeId, ReadableVersions, ReplicaId,
 };
 
+use crate::cluster::Member;
 use crate::cluster::gate::show::awaits_grant;
+use crate::cluster::identity::VERSION;
+use crate::cluster::peer_calls::HEARING;
 use crate::cluster::reports::Facts;
+use crate::copies::CopyNode;
 use crate::copies::reports::copies::known_copies;
-use crate::node::show::VERSION;
-use crate::node::{Member, Node};
 
-impl Node {
+impl CopyNode {
     /// Everything that was heard, in the words of decisions; nothing before it belongs to a DAG. What is older
     /// than `fresh` was said by a node that does not answer now.
     pub fn cluster_reports(&self, fresh: Duration) -> Reports {
@@ -26,7 +28,21 @@ impl Node {
         self.reports_of(member, fresh, &known_copies(self), &self.gates(member))
     }
 
-    /// The same from copies and gates as they were looked at before.
+    /// Asks every other node how it stands now, and gives how everything stands: what was heard a second ago may
+    /// be of before the last change. What is older than `fresh` counts as silence.
+    pub async fn ask_all(&self, fresh: Duration) -> Reports {
+        let members = self.member().map(|member| member.peers.members()).unwrap_or_default();
+        let others = members.into_iter().filter(|(id, _)| *id != self.id());
+        let asking = others.map(|(id, _)| async move {
+            if let Some(word) = self.ask(id, api::ListCopiesRequest::default(), HEARING).await {
+                self.reports.heard(id, word);
+            }
+        });
+        futures::future::join_all(asking).await;
+        self.cluster_reports(fresh)
+    }
+
+    /// As [`Self::cluster_reports`], from copies and gates as they were looked at before.
     pub fn reports_of(
         &self,
         member: &Member,

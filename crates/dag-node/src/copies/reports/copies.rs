@@ -7,20 +7,24 @@ use replication::peer::PeerRegistry as _;
 use replication::{GroupStatus, Replay, Role};
 
 use crate::cluster::control_rebuild::RebuildObstacle;
+use crate::cluster::reports::FOLLOWED;
+use crate::copies::CopyNode;
 use crate::copies::reports::{queues, seeds};
-use crate::node::Node;
 
 /// Every copy that this node can tell of.
-pub fn known_copies(node: &Node) -> Vec<api::DatabaseCopy> {
+pub fn known_copies(node: &CopyNode) -> Vec<api::DatabaseCopy> {
     copies_where(node, |_| true)
 }
 
 /// This node's copies for the report to another node, which works out their queues itself.
-pub(crate) fn own_copies(node: &Node) -> Vec<api::DatabaseCopy> {
+pub(crate) fn own_copies(node: &CopyNode) -> Vec<api::DatabaseCopy> {
     copies_where(node, |replica| replica.node() == node.id())
 }
 
-fn copies_where(node: &Node, is_wanted: impl Fn(&ReplicaRecord) -> bool) -> Vec<api::DatabaseCopy> {
+fn copies_where(
+    node: &CopyNode,
+    is_wanted: impl Fn(&ReplicaRecord) -> bool,
+) -> Vec<api::DatabaseCopy> {
     match node.control() {
         Some(state) => all_copies(node, &state, &is_wanted),
         None => failed_control_copy(node).into_iter().collect(),
@@ -32,7 +36,7 @@ const NO_OTHER_COPY: &str =
 
 /// Without a control state a node learns of no database. That its copy of the control group is Failed is told all the
 /// same, or the others would wait for it for ever.
-fn failed_control_copy(node: &Node) -> Option<api::DatabaseCopy> {
+fn failed_control_copy(node: &CopyNode) -> Option<api::DatabaseCopy> {
     let (database, member) = (DatabaseId::CONTROL, node.member().ok()?);
     let (reason, replica) = (node.failed.of(database)?, *node.failed.replicas().get(&database)?);
     let founded = member.formation.control_replicas();
@@ -50,7 +54,11 @@ fn failed_control_copy(node: &Node) -> Option<api::DatabaseCopy> {
 
 /// Says how a failed copy of the control group comes back. The data directory may hold the only copy of some mail, so
 /// no advice is to empty it.
-fn with_control_failure(node: &Node, copy: api::DatabaseCopy, reason: &str) -> api::DatabaseCopy {
+fn with_control_failure(
+    node: &CopyNode,
+    copy: api::DatabaseCopy,
+    reason: &str,
+) -> api::DatabaseCopy {
     let (obstacle, state) = (node.rebuild_obstacle(), node.control());
     let way = match (obstacle, &state) {
         (Some(RebuildObstacle::FilesLost), _) => {
@@ -75,7 +83,7 @@ fn with_control_failure(node: &Node, copy: api::DatabaseCopy, reason: &str) -> a
 }
 
 /// Whether this is a new copy of the control group that has not taken over from the failed one yet.
-fn is_being_rebuilt(node: &Node, status: &GroupStatus) -> bool {
+fn is_being_rebuilt(node: &CopyNode, status: &GroupStatus) -> bool {
     let has_vote = |it: &replication::MemberStatus| {
         it.node == node.id() && it.replica != status.replica && it.voter
     };
@@ -85,7 +93,7 @@ fn is_being_rebuilt(node: &Node, status: &GroupStatus) -> bool {
 
 /// Every copy of every database: this node's by what it knows, the others' by their last word.
 fn all_copies(
-    node: &Node,
+    node: &CopyNode,
     state: &ControlState,
     is_wanted: &dyn Fn(&ReplicaRecord) -> bool,
 ) -> Vec<api::DatabaseCopy> {
@@ -127,7 +135,11 @@ pub(super) fn blank_copy(record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
     }
 }
 
-fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> api::DatabaseCopy {
+fn own_copy(
+    node: &CopyNode,
+    record: &DatabaseRecord,
+    replica: &ReplicaRecord,
+) -> api::DatabaseCopy {
     let salvage = node.examinations.salvage_of(replica.id());
     let copy = api::DatabaseCopy { salvage, ..blank_copy(record, replica) };
     let copy = seeds::with_progress(node, copy);
@@ -213,7 +225,7 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
 }
 
 /// What a copy of this node is doing while its group has not started.
-fn why_not_started(node: &Node, database: DatabaseId) -> String {
+fn why_not_started(node: &CopyNode, database: DatabaseId) -> String {
     let replay = node.store.copy(database).and_then(|copy| Replay::of_committed(&copy).ok());
     match replay.map_or(0, |replay| replay.remaining()) {
         0 => "it is being opened".into(),
@@ -222,14 +234,14 @@ fn why_not_started(node: &Node, database: DatabaseId) -> String {
 }
 
 /// What was decided about a copy of this node that does not run because it is suspended.
-fn rests(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> Option<CopyPolicy> {
+fn rests(node: &CopyNode, record: &DatabaseRecord, replica: &ReplicaRecord) -> Option<CopyPolicy> {
     let policy = node.control()?.copy_policy(record.id(), replica.node());
     let runs = node.member().ok()?.registry.get(record.id()).is_some();
     (policy.suspended && !runs).then_some(policy)
 }
 
 /// The state of the index of this node's copy. None if it has no index, or has not opened it.
-pub fn index_status(node: &Node, database: DatabaseId) -> Option<api::IndexStatus> {
+pub fn index_status(node: &CopyNode, database: DatabaseId) -> Option<api::IndexStatus> {
     let statistics = node.index_statistics(database)?;
     // Without a backlog, it holds up at most a merge.
     let blocked = statistics.blocked.filter(|_| statistics.backlog != Some(0));
@@ -246,7 +258,7 @@ pub fn index_status(node: &Node, database: DatabaseId) -> Option<api::IndexStatu
 }
 
 /// How far this node has read its copy through.
-fn scrub(node: &Node, database: DatabaseId, replica: ReplicaId) -> Option<api::ScrubProgress> {
+fn scrub(node: &CopyNode, database: DatabaseId, replica: ReplicaId) -> Option<api::ScrubProgress> {
     let known = node.scrubs.of(database).filter(|known| known.replica == replica)?;
     Some(api::ScrubProgress {
         reading: known.reading.is_some(),
@@ -258,10 +270,6 @@ fn scrub(node: &Node, database: DatabaseId, replica: ReplicaId) -> Option<api::S
 fn group_needs_mount(record: &DatabaseRecord) -> bool {
     record.id() != DatabaseId::CONTROL
 }
-
-/// A leader that its voters did not answer for so long serves nobody, though Raft lets it lead on; one that was
-/// not heard for so long is none.
-pub(crate) const FOLLOWED: Millis = Millis(5_000);
 
 const BLANK: &str = "it cannot reach an active copy, and has never received anything";
 
@@ -305,7 +313,7 @@ pub(crate) fn judge(status: &GroupStatus, leading_is_mounted: bool) -> (CopyStat
 
 /// A copy on another node, by that node's last word.
 pub(super) fn others_copy(
-    node: &Node,
+    node: &CopyNode,
     record: &DatabaseRecord,
     replica: &ReplicaRecord,
 ) -> api::DatabaseCopy {

@@ -9,12 +9,12 @@ use dag_types::{CopyStatus, DatabaseId, Generation, Millis, NodeId, ReplicaId};
 use seeding::progress::Phase;
 use seeding::target::Way;
 
+use crate::copies::CopyNode;
 use crate::copies::reports::copies::{blank_copy, others_copy, with_status};
-use crate::node::Node;
 
 /// The lines of copies that nodes are to have and have not yet.
 pub(super) fn copies_more(
-    node: &Node,
+    node: &CopyNode,
     state: &ControlState,
     record: &DatabaseRecord,
 ) -> Vec<api::DatabaseCopy> {
@@ -40,7 +40,7 @@ pub(super) fn copies_more(
 }
 
 /// A line of this node's own copy, with the progress of the one that is built beside it, and its old copy.
-pub(super) fn with_progress(node: &Node, mut copy: api::DatabaseCopy) -> api::DatabaseCopy {
+pub(super) fn with_progress(node: &CopyNode, mut copy: api::DatabaseCopy) -> api::DatabaseCopy {
     let Some(state) = node.control() else { return copy };
     let seed = state.seed(DatabaseId(copy.database_id), NodeId(copy.node_id));
     copy.seed = seed.map(|seed| progress(node, seed));
@@ -81,7 +81,7 @@ pub(super) fn old_copy_report(copy: &api::DatabaseCopy) -> OldCopyReport {
     }
 }
 
-fn progress(node: &Node, seed: &SeedRecord) -> api::SeedProgress {
+fn progress(node: &CopyNode, seed: &SeedRecord) -> api::SeedProgress {
     let shown = node.seeds.shown(ReplicaId(seed.replica)).unwrap_or_default();
     let phase = match (seed.phase(), shown.progress.phase) {
         (SeedPhase::Joining, _) => api::SeedPhase::Joining,
@@ -146,7 +146,7 @@ fn beside(seed: &api::SeedProgress) -> String {
 /// What a line says where the copy itself has nothing to say: it was never admitted, or another one
 /// is built in the place of one that failed.
 pub(super) fn instead(
-    node: &Node,
+    node: &CopyNode,
     replica: &ReplicaRecord,
     copy: &api::DatabaseCopy,
 ) -> Option<api::DatabaseCopy> {

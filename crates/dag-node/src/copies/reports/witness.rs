@@ -6,10 +6,11 @@ use active_manager::witness::held_for;
 use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, ReplicaId};
 
+use crate::cluster::Member;
 use crate::cluster::reports::STALE;
-use crate::node::{Member, Node};
+use crate::copies::CopyNode;
 
-impl Node {
+impl CopyNode {
     /// One for each database that has one.
     pub(crate) fn witness_logs(&self) -> Vec<api::WitnessLog> {
         let state = self.control();

@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 
 use super::wire;
 use crate::cluster::reports::STALE;
-use crate::node::Node;
+use crate::copies::CopyNode;
 
 /// How often it is looked for what to build.
 const LOOK: Duration = Duration::from_millis(100);
@@ -47,7 +47,7 @@ impl Building {
 }
 
 /// Builds what the control log wants here, until the node is stopped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     let mut building: BTreeMap<ReplicaId, Building> = BTreeMap::new();
     let mut control = node.control_changes();
     while !node.stopping.is_cancelled() {
@@ -65,7 +65,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-fn look(node: &Arc<Node>, building: &mut BTreeMap<ReplicaId, Building>) {
+fn look(node: &Arc<CopyNode>, building: &mut BTreeMap<ReplicaId, Building>) {
     building.retain(|_, running| !running.is_over());
     let Some(state) = node.control() else { return };
     let here = |seed: &&SeedRecord| seed.node() == node.id() && seed.store() == node.store_id();
@@ -119,7 +119,7 @@ fn prefer_feasible<T: Copy>(
 }
 
 /// The sources of a seed in turn, the best one first.
-fn source(node: &Node, seed: &SeedRecord, turn: usize) -> Option<NodeId> {
+fn source(node: &CopyNode, seed: &SeedRecord, turn: usize) -> Option<NodeId> {
     let state = node.control()?;
     let record = state.database(seed.database())?;
     let reports = node.cluster_reports(STALE);
@@ -128,7 +128,7 @@ fn source(node: &Node, seed: &SeedRecord, turn: usize) -> Option<NodeId> {
     (!sources.is_empty()).then(|| sources[turn % sources.len()])
 }
 
-fn start(node: &Arc<Node>, seed: &SeedRecord) -> Building {
+fn start(node: &Arc<CopyNode>, seed: &SeedRecord) -> Building {
     let stop = Arc::new(AtomicBool::new(false));
     let build = Build { node: node.clone(), seed: seed.clone(), stop: stop.clone() };
     let (running, ended) = oneshot::channel::<()>();
@@ -150,7 +150,7 @@ enum Ended {
 }
 
 struct Build {
-    node: Arc<Node>,
+    node: Arc<CopyNode>,
     seed: SeedRecord,
     stop: Arc<AtomicBool>,
 }

@@ -21,10 +21,10 @@ use storage::state::StateError;
 use tokio::time::Instant;
 
 use super::{UNPOISONED, checkpoints, wire};
-use crate::node::Node;
+use crate::copies::CopyNode;
 
 /// Answers the seed streams that other nodes open to this one.
-pub fn server(node: &Arc<Node>) -> Arc<dyn SeedServer> {
+pub fn server(node: &Arc<CopyNode>) -> Arc<dyn SeedServer> {
     Arc::new(Giver(Arc::downgrade(node)))
 }
 
@@ -33,7 +33,7 @@ const AHEAD: usize = 3;
 /// How long a target waits for the repair of a body that it cannot be given as a gap.
 const REPAIR: Duration = Duration::from_secs(5);
 
-struct Giver(Weak<Node>);
+struct Giver(Weak<CopyNode>);
 
 impl SeedServer for Giver {
     fn serve(&self, from: NodeId, pipe: Pipe) -> BoxFuture<'static, ()> {
@@ -54,7 +54,7 @@ struct Asking {
     limit: Option<u64>,
 }
 
-async fn serve(node: Arc<Node>, from: NodeId, pipe: Pipe) {
+async fn serve(node: Arc<CopyNode>, from: NodeId, pipe: Pipe) {
     let Pipe { sender, receiver } = pipe;
     let requests = receiver.map(|frame| understood(frame.ok()?));
     let answers = requests.take_while(|asked| future::ready(asked.is_some())).map(|asked| {
@@ -116,7 +116,7 @@ fn understood(frame: pb::Frame) -> Option<(Asking, Request)> {
 }
 
 /// Everything that answers a request, when its limit allows it.
-async fn replies(node: &Arc<Node>, asking: Asking, asked: Request) -> Vec<Reply> {
+async fn replies(node: &Arc<CopyNode>, asking: Asking, asked: Request) -> Vec<Reply> {
     loop {
         let (giving, request) = (node.clone(), asked.clone());
         let served = node.background(move || give(&giving, asking, &request)).await;
@@ -169,7 +169,7 @@ fn refused(refusal: Refusal) -> Vec<Reply> {
 }
 
 /// Answers on a thread that may wait for the disk.
-fn give(node: &Node, asking: Asking, request: &Request) -> Result<Served, SeedFault> {
+fn give(node: &CopyNode, asking: Asking, request: &Request) -> Result<Served, SeedFault> {
     if let Some(why) = unfit(node, asking.database) {
         tracing::warn!(db = %asking.database, why, "rejected a seed request");
         return Ok(Served::Replies(refused(Refusal::Unfit)));
@@ -181,7 +181,7 @@ fn give(node: &Node, asking: Asking, request: &Request) -> Result<Served, SeedFa
 }
 
 /// What changes the source. Ranges are read without it, several at a time.
-fn begin(node: &Node, asking: Asking, request: &Request) -> Result<Begun, SeedFault> {
+fn begin(node: &CopyNode, asking: Asking, request: &Request) -> Result<Begun, SeedFault> {
     let source = source(node, asking.database)?;
     let mut source = source.lock().expect(UNPOISONED);
     let now = node.seeds.now();
@@ -202,7 +202,7 @@ fn begin(node: &Node, asking: Asking, request: &Request) -> Result<Begun, SeedFa
 /// second time, as a snapshot. Log waits for checkpoints only while a seed is under way. Checkpoints of an
 /// earlier copy on this node go too, because they share its directory.
 fn retire(
-    node: &Node,
+    node: &CopyNode,
     asking: Asking,
     known: Option<CheckpointId>,
     source: &mut Source,
@@ -227,7 +227,7 @@ fn retire(
 }
 
 /// Why no other copy may be built from this node's.
-pub fn unfit(node: &Node, database: DatabaseId) -> Option<&'static str> {
+pub fn unfit(node: &CopyNode, database: DatabaseId) -> Option<&'static str> {
     let Ok(member) = node.member() else { return Some("this node is not a member") };
     if node.failed.of(database).is_some() {
         return Some("its copy has failed");
@@ -251,7 +251,10 @@ pub fn unfit(node: &Node, database: DatabaseId) -> Option<&'static str> {
 }
 
 /// The source of a database, with the checkpoints that an earlier life left.
-pub(super) fn source(node: &Node, database: DatabaseId) -> Result<Arc<Mutex<Source>>, SeedFault> {
+pub(super) fn source(
+    node: &CopyNode,
+    database: DatabaseId,
+) -> Result<Arc<Mutex<Source>>, SeedFault> {
     let mut sources = node.seeds.sources.lock().expect(UNPOISONED);
     if let Some(source) = sources.get(&database) {
         return Ok(source.clone());
@@ -265,7 +268,7 @@ pub(super) fn source(node: &Node, database: DatabaseId) -> Result<Arc<Mutex<Sour
     Ok(source)
 }
 
-fn take(node: &Node, database: DatabaseId, source: &mut Source) -> Result<(), SeedFault> {
+fn take(node: &CopyNode, database: DatabaseId, source: &mut Source) -> Result<(), SeedFault> {
     let unfit = || SeedFault::Refused(Refusal::Unfit);
     let copy = node.store.copy(database).ok_or_else(unfit)?;
     let group = node.member().ok().and_then(|member| member.registry.get(database));

@@ -14,8 +14,8 @@ use seeding::{SeedFault, install, relocate, trash};
 
 use super::{CHECKPOINTS, UNPOISONED, giver};
 use crate::cluster::reports::STALE;
+use crate::copies::CopyNode;
 use crate::journal::{CopyOf, Event};
-use crate::node::Node;
 use crate::store::strays::{Folder, is_stray, may_be_ahead, parse};
 
 const ROUND: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ const ROUND: Duration = Duration::from_secs(2);
 const SLOW: u32 = 30;
 
 /// Keeps the folders in order until the node is stopped.
-pub async fn keep_house(node: Arc<Node>) {
+pub async fn keep_house(node: Arc<CopyNode>) {
     let mut rounds = 0_u32;
     let mut seen: Option<Seen> = None;
     while !node.stopping.is_cancelled() {
@@ -39,7 +39,7 @@ pub async fn keep_house(node: Arc<Node>) {
 /// What decides which folders are of use: the copies, the seeds and the merge of this node.
 type Seen = (Vec<(DatabaseId, ReplicaId)>, Vec<(ReplicaId, i32)>, Option<u64>, usize);
 
-fn seen(node: &Node, state: &ControlState) -> Seen {
+fn seen(node: &CopyNode, state: &ControlState) -> Seen {
     let copies = state
         .databases
         .iter()
@@ -54,7 +54,7 @@ fn seen(node: &Node, state: &ControlState) -> Seen {
 }
 
 /// One round; gives what it saw where everything is in order now.
-fn round(node: &Node, slow: bool, before: Option<&Seen>) -> Option<Seen> {
+fn round(node: &CopyNode, slow: bool, before: Option<&Seen>) -> Option<Seen> {
     let state = node.control()?;
     let now = seen(node, &state);
     if !slow && before == Some(&now) {
@@ -81,7 +81,11 @@ fn round(node: &Node, slow: bool, before: Option<&Seen>) -> Option<Seen> {
 
 /// Does now what the rounds would do in time, for a database without a seed: moves replaced copies to the trash, and
 /// removes abandoned seeds and all checkpoints.
-pub fn discard_unused(node: &Node, database: DatabaseId, folder: &Path) -> Result<(), SeedFault> {
+pub fn discard_unused(
+    node: &CopyNode,
+    database: DatabaseId,
+    folder: &Path,
+) -> Result<(), SeedFault> {
     let _turn = node.seeds.housekeeping.lock().expect(UNPOISONED);
     if let Some(state) = node.control() {
         discard_strays(node, &state, database, folder)?;
@@ -93,7 +97,7 @@ pub fn discard_unused(node: &Node, database: DatabaseId, folder: &Path) -> Resul
 /// Returns a copy from the trash that the control log names again, as after an activation that has undone the removal
 /// of the copy or its database. For its group, that is a member that was slow to hear of its removal. The copy stays in
 /// the trash if this node has one of a later generation, which its own group knows nothing of.
-pub fn take_back(node: &Node, database: DatabaseId, replica: ReplicaId) -> io::Result<bool> {
+pub fn take_back(node: &CopyNode, database: DatabaseId, replica: ReplicaId) -> io::Result<bool> {
     let _turn = node.seeds.housekeeping.lock().expect(UNPOISONED);
     let (store, mut copies) = (&node.store, Vec::new());
     for (_, folder) in store.folders()?.into_iter().filter(|(id, _)| *id == database) {
@@ -121,7 +125,7 @@ pub fn take_back(node: &Node, database: DatabaseId, replica: ReplicaId) -> io::R
 
 /// Returns false if a copy has to wait for its database to serve.
 fn discard_strays(
-    node: &Node,
+    node: &CopyNode,
     state: &ControlState,
     database: DatabaseId,
     folder: &Path,
@@ -173,7 +177,7 @@ fn generation_of(state: &ControlState, database: DatabaseId) -> Generation {
     state.database(database).map_or(Generation(0), |record| record.generation())
 }
 
-fn list(node: &Node, folder: &Path) -> Result<Vec<std::path::PathBuf>, SeedFault> {
+fn list(node: &CopyNode, folder: &Path) -> Result<Vec<std::path::PathBuf>, SeedFault> {
     node.store.disk.list(folder).map_err(|fault| SeedFault::Disk {
         operation: "list a database's directory",
         folder: folder.display().to_string(),
@@ -182,12 +186,12 @@ fn list(node: &Node, folder: &Path) -> Result<Vec<std::path::PathBuf>, SeedFault
 }
 
 /// Whether a copy of this node is built from itself, so that its checkpoint is of use.
-fn relocates(node: &Node, state: &ControlState, database: DatabaseId) -> bool {
+fn relocates(node: &CopyNode, state: &ControlState, database: DatabaseId) -> bool {
     let seed = state.seed(database, node.id());
     seed.is_some_and(|seed| seed.relocates() && seed.phase() == SeedPhase::Building)
 }
 
-fn remove(node: &Node, folder: &Path) -> Result<(), SeedFault> {
+fn remove(node: &CopyNode, folder: &Path) -> Result<(), SeedFault> {
     node.store.disk.remove_dir_all(folder).map_err(|fault| SeedFault::Disk {
         operation: "remove checkpoints",
         folder: folder.display().to_string(),
@@ -197,7 +201,7 @@ fn remove(node: &Node, folder: &Path) -> Result<(), SeedFault> {
 
 /// Checkpoints without readers, and what lay in the trash for its time.
 fn expire(
-    node: &Node,
+    node: &CopyNode,
     state: &ControlState,
     database: DatabaseId,
     folder: &Path,

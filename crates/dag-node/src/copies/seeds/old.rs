@@ -13,7 +13,7 @@ use storage::copy_directory::STATE;
 use storage::state::{StateError, StateRead};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::copies::CopyNode;
 use crate::store::closed::passes;
 
 /// Where a checkpoint of a copy that goes on meanwhile lies, below the seed's folder.
@@ -25,7 +25,7 @@ const LOOK: Duration = Duration::from_millis(100);
 /// Opens the old copy. Nothing where there is none, or where it does not open: then everything is
 /// sent.
 pub(super) async fn open(
-    node: &Node,
+    node: &CopyNode,
     seed: &SeedRecord,
     staged: &Path,
 ) -> Option<Arc<dyn StateRead>> {
@@ -52,7 +52,7 @@ pub(super) async fn open(
 
 /// The newest copy that the node has, also where it lies in the trash by now. A node that has just come back may
 /// still be closing it, or move it to the trash meanwhile.
-async fn earlier(node: &Node, seed: &SeedRecord, folder: &Path) -> Option<Arc<dyn StateRead>> {
+async fn earlier(node: &CopyNode, seed: &SeedRecord, folder: &Path) -> Option<Arc<dyn StateRead>> {
     let (state, store, database) = (node.control()?, &node.store, seed.database());
     let old = state.database(database)?.replica_on(node.id())?;
     let copies = store.place(database, &old.path).folder;
@@ -79,7 +79,7 @@ async fn earlier(node: &Node, seed: &SeedRecord, folder: &Path) -> Option<Arc<dy
 }
 
 /// Where its state lies, as the control log has it.
-fn closed_state(node: &Node, seed: &SeedRecord) -> Option<PathBuf> {
+fn closed_state(node: &CopyNode, seed: &SeedRecord) -> Option<PathBuf> {
     let (state, replica) = (node.control()?, ReplicaId(seed.replaces));
     let old = state.database(seed.database())?.replica_on(node.id())?;
     if old.id() != replica || old.store() != node.store_id() {
@@ -93,7 +93,7 @@ fn closed_state(node: &Node, seed: &SeedRecord) -> Option<PathBuf> {
 /// Of a copy that goes on meanwhile, second names for its files as they are now; nothing where it
 /// is not open.
 async fn checkpoint(
-    node: &Node,
+    node: &CopyNode,
     seed: &SeedRecord,
     folder: &Path,
 ) -> Option<Result<PathBuf, StateError>> {

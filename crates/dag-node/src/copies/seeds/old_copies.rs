@@ -11,7 +11,7 @@ use active_manager::control::{ControlState, DatabaseRecord};
 use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, ReplicaId};
 
-use crate::node::Node;
+use crate::copies::CopyNode;
 use crate::store::closed::passes;
 
 const LOOK: Duration = Duration::from_millis(500);
@@ -36,7 +36,7 @@ impl OldCopies {
 }
 
 /// Searches whenever this node is left without an admitted copy, until it is stopped. Blocks its thread at times.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     while node.pause(LOOK).await {
         let Some(state) = node.control() else { continue };
         node.seeds.old_copies.searches().retain(|id, _| state.keeps_old_copies(node.id(), *id));
@@ -53,7 +53,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Looks for the newest old copy that opens.
-async fn search(node: &Node, record: &DatabaseRecord, assigned: ReplicaId) -> Search {
+async fn search(node: &CopyNode, record: &DatabaseRecord, assigned: ReplicaId) -> Search {
     let db = record.id();
     let path = record.replica_on(node.id()).map_or("", |own| own.path.as_str());
     let copies = node.store.copies_in(db, &node.store.place(db, path).folder);
@@ -80,7 +80,7 @@ async fn search(node: &Node, record: &DatabaseRecord, assigned: ReplicaId) -> Se
     Search { assigned, found: None, is_final }
 }
 
-impl Node {
+impl CopyNode {
     /// The copy that is assigned to this node, if it has not been admitted and its predecessor has been closed.
     fn lacking_copy(&self, state: &ControlState, record: &DatabaseRecord) -> Option<ReplicaId> {
         let own = record.replica_on(self.id())?.id();

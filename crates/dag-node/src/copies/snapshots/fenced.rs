@@ -15,8 +15,8 @@ use seeding::{SeedFault, install};
 
 use super::{FENCE, breathe};
 use crate::cluster::access::Caller;
+use crate::copies::CopyNode;
 use crate::copies::readable::ReadFailure;
-use crate::node::Node;
 use crate::store::closed::CopyFolder;
 
 /// Where a copy's log is applied to its state.
@@ -25,7 +25,7 @@ const REASON: &str = "it may have mail that the restored mailboxes lack";
 
 /// Saves every such copy, and then moves it to the trash. `unreadable` remembers those that need no second attempt.
 pub(super) async fn save_all(
-    node: &Arc<Node>,
+    node: &Arc<CopyNode>,
     state: &ControlState,
     unreadable: &mut BTreeSet<CopyFolder>,
 ) {
@@ -74,7 +74,7 @@ pub(super) async fn save_all(
 }
 
 /// Returns false if the copy cannot be read.
-async fn save(node: &Arc<Node>, copy: &CopyFolder, name: &str) -> Result<bool, SeedFault> {
+async fn save(node: &Arc<CopyNode>, copy: &CopyFolder, name: &str) -> Result<bool, SeedFault> {
     let identity = node.store.root.copy_identity(copy.database, copy.generation, copy.replica);
     // The same after a restart, so that a copy is saved once.
     let digest = blake3::hash(&[&node.store_id().0[..], &copy.replica.0.to_be_bytes()].concat());
@@ -112,7 +112,7 @@ async fn save(node: &Arc<Node>, copy: &CopyFolder, name: &str) -> Result<bool, S
     Ok(true)
 }
 
-fn retire(node: &Node, copy: &CopyFolder) -> Result<(), SeedFault> {
+fn retire(node: &CopyNode, copy: &CopyFolder) -> Result<(), SeedFault> {
     let identity = node.store.root.copy_identity(copy.database, copy.generation, copy.replica);
     install::retire(&node.store.place_in(copy.within.clone()), &identity, node.retention_start())
 }

@@ -13,13 +13,13 @@ use seeding::trash;
 use super::{FENCE, KEEPER, Wish, fenced, floor, runs};
 use crate::cluster::access::Caller;
 use crate::cluster::reports::STALE;
-use crate::node::Node;
+use crate::copies::CopyNode;
 
 /// Between two rounds.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Looks after snapshots until the node is stopped; blocks its thread.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<CopyNode>) {
     let mut unreadable = std::collections::BTreeSet::new();
     while node.pause(INTERVAL).await {
         node.snapshots.close_idle();
@@ -31,7 +31,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn round(node: &Arc<Node>, state: &ControlState) {
+async fn round(node: &Arc<CopyNode>, state: &ControlState) {
     let shelves = node.snapshots.shelves(node);
     let holds_lost = |shelf: &Shelf| {
         let kept = shelf.list().unwrap_or_default();
@@ -57,7 +57,7 @@ async fn round(node: &Arc<Node>, state: &ControlState) {
 }
 
 /// A snapshot of lost mail is left out, because its content is older than its time says.
-fn note_newest(node: &Arc<Node>, shelves: &[(DatabaseId, Shelf)]) {
+fn note_newest(node: &Arc<CopyNode>, shelves: &[(DatabaseId, Shelf)]) {
     let mut usable = Vec::new();
     for (database, shelf) in shelves.iter().filter(|(id, _)| runs(node, *id).is_none()) {
         let kept = shelf.list().unwrap_or_default();
@@ -87,7 +87,7 @@ fn known(kept: &Kept) -> snapshot::Kept<SnapshotId> {
 }
 
 fn thin(
-    node: &Node,
+    node: &CopyNode,
     state: &ControlState,
     database: DatabaseId,
     shelf: &Shelf,
@@ -110,7 +110,7 @@ fn thin(
 
 /// Below the floor the trash goes first, and then the oldest snapshot; one a round, because what it
 /// frees is known only afterwards.
-fn make_room(node: &Arc<Node>, shelves: &[(DatabaseId, Shelf)]) {
+fn make_room(node: &Arc<CopyNode>, shelves: &[(DatabaseId, Shelf)]) {
     let floor = floor(node);
     let short = |shelf: &Shelf| {
         let folder = shelf.folder().parent()?;
@@ -161,7 +161,7 @@ fn make_room(node: &Arc<Node>, shelves: &[(DatabaseId, Shelf)]) {
 }
 
 fn is_due_here(
-    node: &Arc<Node>,
+    node: &Arc<CopyNode>,
     state: &ControlState,
     record: &DatabaseRecord,
     shelves: &[(DatabaseId, Shelf)],
@@ -179,7 +179,7 @@ fn is_due_here(
 }
 
 /// The nodes of a database as they were heard.
-fn candidates(node: &Arc<Node>, record: &DatabaseRecord) -> Vec<Candidate> {
+fn candidates(node: &Arc<CopyNode>, record: &DatabaseRecord) -> Vec<Candidate> {
     let reports = node.cluster_reports(STALE);
     let active = node.active_node(record.id());
     let candidate = |copy: &active_manager::report::CopyReport| {
@@ -192,7 +192,7 @@ fn candidates(node: &Arc<Node>, record: &DatabaseRecord) -> Vec<Candidate> {
     of_it.map(candidate).collect()
 }
 
-async fn take(node: &Arc<Node>, record: &DatabaseRecord) {
+async fn take(node: &Arc<CopyNode>, record: &DatabaseRecord) {
     let wish = Wish {
         id: SnapshotId(node.random()),
         database: record.id(),

@@ -15,9 +15,9 @@ use mailbox::response::{EmailMerged, History, Presence, Unmerged, UnmergedKind};
 use mailbox::salvage::Fidelity;
 
 use super::progress::{MergeError, place, report};
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::follow::by;
-use crate::node::Node;
 use crate::store::closed::CopyFolder;
 use crate::store::machine::View;
 
@@ -46,7 +46,7 @@ pub(super) struct OldCopy<'a> {
     pub database: DatabaseId,
     pub copy: &'a CopyFolder,
     pub fidelity: Fidelity,
-    pub node: &'a Node,
+    pub node: &'a MailboxNode,
     pub state: &'a ControlState,
     pub anywhere: &'a Anywhere,
     /// See [`Progress::lost`](super::progress::Progress::lost).

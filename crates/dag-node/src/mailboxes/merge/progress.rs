@@ -15,9 +15,9 @@ use seeding::install;
 use storage::state::StateError;
 use tokio::time::Instant;
 
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::follow::by;
-use crate::node::Node;
 use crate::store::closed::CopyFolder;
 use crate::store::machine::ReadFault;
 
@@ -94,7 +94,7 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Starts or continues a round.
-    pub fn enter(&mut self, node: &Node, round: u64) {
+    pub fn enter(&mut self, node: &MailboxNode, round: u64) {
         if self.round == 0
             && let Ok(Some(saved)) = node.store.read_record::<Tally>(FILE)
             && [0, round].contains(&saved.ended_round)
@@ -114,7 +114,7 @@ impl Progress {
 
     pub fn count(
         &mut self,
-        node: &Node,
+        node: &MailboxNode,
         (copy, mailbox): (&CopyFolder, MailboxId),
         count: MergeCount,
     ) {
@@ -150,7 +150,7 @@ impl Progress {
         })
     }
 
-    pub fn save(&mut self, node: &Node) {
+    pub fn save(&mut self, node: &MailboxNode) {
         self.saved_at = Some(Instant::now());
         if let Err(error) = node.store.write_record(FILE, &self.tally) {
             tracing::warn!(%error, "failed to save the counts of the merge");
@@ -158,7 +158,7 @@ impl Progress {
     }
 
     /// Ends the round.
-    pub fn end(&mut self, node: &Node) -> MergeResult {
+    pub fn end(&mut self, node: &MailboxNode) -> MergeResult {
         if std::mem::replace(&mut self.tally.ended_round, self.round) != self.round {
             self.save(node);
         }
@@ -198,7 +198,7 @@ pub(super) async fn report(anywhere: &Anywhere, changes: &[UnmergedChange]) -> R
 }
 
 /// Where an operator finds one of this node's old copies.
-pub(super) fn place(node: &Node, state: &ControlState, copy: &CopyFolder) -> OldCopyPlace {
+pub(super) fn place(node: &MailboxNode, state: &ControlState, copy: &CopyFolder) -> OldCopyPlace {
     let shown =
         |path: &Path| std::path::absolute(path).as_deref().unwrap_or(path).display().to_string();
     let identity = node.store.root.copy_identity(copy.database, copy.generation, copy.replica);
@@ -212,7 +212,7 @@ pub(super) fn place(node: &Node, state: &ControlState, copy: &CopyFolder) -> Old
 
 /// The report's entry for a copy that could not be read in full.
 pub(super) fn damaged_entry(
-    node: &Node,
+    node: &MailboxNode,
     state: &ControlState,
     copy: &CopyFolder,
 ) -> UnmergedChange {

@@ -8,13 +8,13 @@ use directory::report::{ChangeKind, UnmergedChange};
 use seeding::SeedFault;
 
 use super::progress::damaged_entry;
-use crate::node::Node;
+use crate::mailboxes::MailboxNode;
 use crate::store::closed::passes;
 use crate::store::machine::View;
 
 /// Their entries for the report, or one that tells that they are unknown. The copy is read in `folder`, beside it.
 pub(super) async fn lost(
-    node: &Node,
+    node: &MailboxNode,
     state: &ControlState,
     folder: &str,
 ) -> Result<Vec<UnmergedChange>, Problem> {

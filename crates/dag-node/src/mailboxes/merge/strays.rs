@@ -27,9 +27,9 @@ use tokio::time::Instant;
 use super::mail::{Compared, OldCopy};
 use super::progress::MergeError;
 use super::{AGAIN, LOOK, all_copies};
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::follow::by;
-use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::View;
 
@@ -47,7 +47,7 @@ struct Search {
 }
 
 /// Searches the databases that are active here, until the node is stopped.
-pub(super) async fn run(node: &Arc<Node>) {
+pub(super) async fn run(node: &Arc<MailboxNode>) {
     let mut searches = Searches::default();
     while node.pause(LOOK).await {
         let Some(state) = node.control() else { continue };
@@ -59,7 +59,7 @@ pub(super) async fn run(node: &Arc<Node>) {
 struct Searches(BTreeMap<DatabaseId, Search>);
 
 impl Searches {
-    async fn repeat_due(&mut self, node: &Arc<Node>, state: &ControlState) {
+    async fn repeat_due(&mut self, node: &Arc<MailboxNode>, state: &ControlState) {
         let generation = state.directory_generation();
         let may_have_strays = |it: &&DatabaseRecord| {
             it.is_mailbox_database()
@@ -82,7 +82,7 @@ impl Searches {
                     continue;
                 }
             };
-            let anywhere = &Anywhere::new(node.clone());
+            let anywhere = &Anywhere::new(&node);
             let pause = match (Database { node, state, anywhere, group }).settle().await {
                 Ok(()) => pause.min(LONGEST_PAUSE),
                 Err(MergeError::Passing(problem)) => {
@@ -108,7 +108,7 @@ pub(in crate::mailboxes) fn deletes_strays(
     is_whole && record.replicas.iter().any(|copy| !copy.from_snapshot.is_empty())
 }
 
-fn blocks_a_move(node: &Node, database: DatabaseId) -> bool {
+fn blocks_a_move(node: &MailboxNode, database: DatabaseId) -> bool {
     let Ok(directory) = node.group(DatabaseId::DIRECTORY) else { return false };
     let all = moves::all(&View(&*directory.view())).unwrap_or_default();
     all.iter().any(|it| it.to == database.0 && !it.is_relocated && !it.trouble.is_empty())
@@ -116,7 +116,7 @@ fn blocks_a_move(node: &Node, database: DatabaseId) -> bool {
 
 /// Merges the sealed rows that an active copy has of a mailbox into the database that the directory lists for it.
 pub(in crate::mailboxes) async fn merge_stray(
-    node: &Node,
+    node: &MailboxNode,
     anywhere: &Anywhere,
     group: Group,
     id: MailboxId,
@@ -133,7 +133,7 @@ pub(in crate::mailboxes) async fn merge_stray(
 
 /// A database that is active on this node.
 struct Database<'a> {
-    node: &'a Node,
+    node: &'a MailboxNode,
     state: &'a ControlState,
     anywhere: &'a Anywhere,
     group: Group,

@@ -15,9 +15,9 @@ use replication::Group;
 use tokio::time::Instant;
 
 use super::{LOOK, Progress, Relocation, Rows, Source, by};
+use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::merge::merge_stray;
-use crate::node::Node;
 use crate::request::status;
 use crate::store::machine::View;
 
@@ -32,7 +32,7 @@ pub(super) struct Circumstances {
 }
 
 impl Circumstances {
-    pub(super) fn of(node: &Node, from: DatabaseId, to: DatabaseId) -> Self {
+    pub(super) fn of(node: &MailboxNode, from: DatabaseId, to: DatabaseId) -> Self {
         let generation = |id| Some(node.control()?.database(id)?.generation());
         Self {
             generations: [from, to].map(generation),
@@ -43,7 +43,7 @@ impl Circumstances {
 
 /// Whether only this step is left of a move, and its source is out of reach. A target that has lost the mailbox then
 /// creates an empty one. Earlier DAG versions would not merge the source into that.
-pub fn is_stranded(node: &Node, moving: &MoveRecord) -> bool {
+pub fn is_stranded(node: &MailboxNode, moving: &MoveRecord) -> bool {
     let (Some(control), from) = (node.control(), DatabaseId(moving.from)) else { return false };
     let mut copies = control.database(from).into_iter().flat_map(|it| &it.replicas);
     moving.is_relocated
@@ -52,7 +52,7 @@ pub fn is_stranded(node: &Node, moving: &MoveRecord) -> bool {
 }
 
 /// Ends a move into a database that is active here if its source has been removed, because no other node would.
-pub(super) async fn end_if_orphaned(node: &Node, anywhere: &Anywhere, moving: &MoveRecord) {
+pub(super) async fn end_if_orphaned(node: &MailboxNode, anywhere: &Anywhere, moving: &MoveRecord) {
     if moving.is_relocated
         && node.control().is_some_and(|it| it.was_removed(DatabaseId(moving.from)))
         && is_active_here(node, DatabaseId(moving.to))
@@ -63,11 +63,11 @@ pub(super) async fn end_if_orphaned(node: &Node, anywhere: &Anywhere, moving: &M
     }
 }
 
-fn is_active_here(node: &Node, database: DatabaseId) -> bool {
+fn is_active_here(node: &MailboxNode, database: DatabaseId) -> bool {
     node.group(database).is_ok_and(|it| it.serving().is_ok())
 }
 
-fn responds(node: &Node, other: NodeId) -> bool {
+fn responds(node: &MailboxNode, other: NodeId) -> bool {
     other == node.id() || node.reports.of(other).is_some_and(|it| it.is_fresh())
 }
 

@@ -8,7 +8,7 @@ use crate::node::Node;
 
 impl Node {
     /// The counters as of now.
-    pub(crate) fn counters(&self) -> api::GetCountersResponse {
+    pub fn counters(&self) -> api::GetCountersResponse {
         let mut copies = known_copies(self);
         copies.retain(|copy| copy.node_id == self.id().0);
         let longest = |queue: fn(&api::DatabaseCopy) -> u64| copies.iter().map(queue).max();
