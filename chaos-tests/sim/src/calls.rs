@@ -9,13 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use admin_service::AdminService;
 use dag_api::Problem;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::dag_admin_service_server::DagAdminServiceServer;
-use dag_node::admin::AdminService;
+use dag_leader::Leader;
 use dag_node::host::{CallFault, Connection};
-use dag_node::leader::Leader;
-use dag_node::node::Node;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::body::Body;

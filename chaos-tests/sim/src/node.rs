@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dag_leader::Leader;
 use dag_node::cluster::gate::NodeGate;
 use dag_node::formation::Stage;
 use dag_node::journal::Event;
-use dag_node::leader::Leader;
 use dag_node::node::Node as DagNode;
 use dag_node::settings::{Budget, Erasure, Indexing, Listen, NodeSettings, Scrubbing, Size};
 use dag_node::store::{Store, StoreParts, start_root};

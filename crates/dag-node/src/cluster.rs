@@ -16,6 +16,7 @@
 //! | [`absences`], [`outages`] | Records when this node did not run, and when another one was unreachable |
 //! | [`startup`], [`control_rebuild`] | Knows whether this node's control state can be trusted yet |
 //! | [`time`], [`timing`] | Compares the nodes' clocks, and adopts changed timeouts |
+//! | [`version`] | Rejects work while the DAG or a client is too old |
 //! | [`steps`] | Executes each step of a long operation once |
 //! | [`notes`], [`failovers`] | Queues events for the control leader |
 
@@ -45,6 +46,7 @@ pub mod startup;
 pub mod steps;
 pub mod time;
 pub mod timing;
+pub mod version;
 
 use std::collections::HashMap;
 use std::ops::Deref;

@@ -12,6 +12,7 @@
 //! | [`outgoing`] | hands out the outboxes |
 //! | `shares` | keeps the index of shares in step with the rights |
 //! | `sweep` | removes what has expired |
+//! | `default_retention` | gives older mailboxes their retention period |
 //! | `autoexpunge` | empties Junk and Trash by age |
 //! | `accounts` | stamps changes of the directory, and removes the accounts of expired mailboxes |
 //! | `future_time` | corrects a database whose time is in the future |
@@ -21,6 +22,7 @@
 pub(crate) mod accounts;
 pub mod anywhere;
 pub(crate) mod autoexpunge;
+pub(crate) mod default_retention;
 pub mod directory;
 pub mod dry_run;
 mod follow;
@@ -35,7 +37,7 @@ pub mod relocation;
 pub mod restore;
 pub mod search;
 mod shares;
-pub(crate) mod sweep;
+pub mod sweep;
 
 use std::ops::Deref;
 use std::sync::Arc;

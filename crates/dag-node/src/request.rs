@@ -6,7 +6,7 @@
 //! | [`lanes`] | paces large commands |
 //! | [`calls`] | measures calls |
 //! | [`text`], [`named`] | parses identifiers, page tokens and names |
-//! | [`status`], [`absence`] | turns a failure into a gRPC status with its reason |
+//! | [`status`] | turns a failure into a gRPC status with its reason |
 
 pub mod admission;
 pub mod calls;

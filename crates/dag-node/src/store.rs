@@ -12,7 +12,7 @@
 //!  <root>/takeover             what this node forms a control group of (control_copy.rs)
 //!  <root>/control-copy         the copy of the control group that replaced a failed one (control_rebuild.rs)
 //! ```
-//! Everything here blocks and is called from blocking threads, but for [`close`].
+//! Everything here blocks and is called from blocking threads.
 
 pub(crate) mod acknowledged;
 pub mod bodies;

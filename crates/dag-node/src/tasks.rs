@@ -1,23 +1,24 @@
-//! What runs on a node from its start to its end.
+//! The background tasks of a node.
 
 use std::sync::Arc;
 
 use futures::FutureExt as _;
 use tokio::sync::oneshot;
 
+use crate::cluster::version;
 use crate::cluster::{ClusterNode, absences, drift, duplicates, gate, jump, time, timing};
 use crate::copies::snapshots::{self};
 use crate::copies::{
     CopyNode, compare, driver, erasure, indexer, marks, presence, rebuild, repair, scrub, seeds,
     space, tidy,
 };
+use crate::mailboxes::default_retention;
 use crate::mailboxes::{
     MailboxNode, accounts, autoexpunge, future_time, holds, merge, reconcile, relocation, sweep,
 };
 use crate::node::Node;
-use crate::upgrade;
 
-/// Starts everything. The answer is closed when what holds copies and the gate has ended, after a stop.
+/// Starts all tasks. After a stop, the receiver is closed once the tasks that hold the copies and the gate have ended.
 pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     let cluster = || Arc::<ClusterNode>::clone(node);
     let copies = || Arc::<CopyNode>::clone(node);
@@ -56,7 +57,8 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(reconcile::run(mailboxes()));
     node.spawn(holds::run(mailboxes()));
     node.spawn(jump::run(cluster()));
-    node.spawn(upgrade::run(mailboxes()));
+    node.spawn(default_retention::run(mailboxes()));
+    node.spawn(version::warn_while_too_old(cluster()));
     node.spawn(seeds::keep_house(copies()));
     node.spawn(drift::run(cluster()));
     node.spawn(indexer::run(copies()));

@@ -12,6 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use admin_service::AdminService;
+use admin_service::backup::BackupServer;
+use admin_service::consoles::ConsoleServer;
+use admin_service::machines::MachineServer;
+use admin_service::restore::RestoreServer;
 use daemon::Signals;
 use dag_api::access::v1::identity_service_server;
 use dag_api::admin::v1::machine_service_server;
@@ -21,16 +26,11 @@ use dag_api::admin::v1::{
 use dag_api::mailbox::v1::{
     account_service_server, front_end_service_server, mailbox_service_server,
 };
-use dag_node::admin::AdminService;
-use dag_node::admin::backup::BackupServer;
-use dag_node::admin::consoles::ConsoleServer;
-use dag_node::admin::machines::MachineServer;
-use dag_node::admin::restore::RestoreServer;
+use dag_leader::Leader;
 use dag_node::copies::leave;
 use dag_node::formation::{LoadError, Stage};
 use dag_node::host::Host as _;
 use dag_node::journal::{CopyOf, Event, Journal as _};
-use dag_node::leader::Leader;
 use dag_node::node::Node;
 use dag_node::settings::Listen;
 use dag_node::store::watchers::WATCHED_MAX;

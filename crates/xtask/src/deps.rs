@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::Context;
 use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 
-use crate::{homes, layers, versions};
+use crate::{homes, layers, sources, versions};
 
 /// Crates whose decisions must be the same on every copy, for ever.
 const PURE: [&str; 11] = [
@@ -210,6 +210,36 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "dag-leader",
+        &[
+            "active-manager",
+            "dac",
+            "dag-api",
+            "dag-format",
+            "dag-node",
+            "dag-types",
+            "directory",
+            "mailbox",
+            "replication",
+            "seeding",
+        ],
+    ),
+    (
+        "admin-service",
+        &[
+            "active-manager",
+            "compression",
+            "dag-api",
+            "dag-leader",
+            "dag-node",
+            "dag-types",
+            "directory",
+            "mailbox",
+            "replication",
+            "storage",
+        ],
+    ),
+    (
         "mailbox-service",
         &[
             "active-manager",
@@ -231,9 +261,11 @@ const EDGES: &[(&str, &[&str])] = &[
         "dag-server",
         &[
             "active-manager",
+            "admin-service",
             "certificates",
             "daemon",
             "dag-api",
+            "dag-leader",
             "dag-node",
             "dag-types",
             "directory",
@@ -295,6 +327,8 @@ pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
         problems.extend(foreign_use(package, &ours));
         problems.extend(unlisted_edges(package, &ours));
     }
+    let code = sources::product_code(root)?;
+    problems.extend(code.iter().filter_map(|(name, code)| layers::misplaced_methods(name, code)));
     for (name, order) in layers::LAYERED {
         problems.extend(layers::problems(
             &root.join("crates").join(name).join("src"),

@@ -4,26 +4,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Crates of which that is asked, each with the folders that have a fixed order, the highest first.
-pub const LAYERED: [(&str, &[&str]); 5] = [
-    (
-        "dag-node",
-        &["admin", "leader", "copies", "mailboxes", "cluster", "access", "request", "store"],
-    ),
+pub const LAYERED: [(&str, &[&str]); 7] = [
+    ("dag-node", &["node", "mailboxes", "copies", "cluster", "base", "request", "store"]),
+    ("dag-leader", &[]),
+    ("admin-service", &[]),
     ("dag-server", &[]),
     ("mail-front", &["lmtp", "delivery", "account", "auth"]),
     ("dagctl", &["command", "enrol"]),
     ("dag-console", &["sign_in", "layout", "web"]),
 ];
 
-/// What the modules of such a crate share, and what names them all.
-const SHARED: [&str; 2] = ["node", "host"];
-
-/// Modules that do the same in one crate only: the command tree, and the console's state and configuration.
+/// Modules that name all others and are named by them: the command tree, and the console's state and configuration.
 const SHARED_IN: [(&str, &str); 3] =
     [("dagctl", "cli"), ("dag-console", "console"), ("dag-console", "settings")];
 
-/// The executor of long operations, which every operation uses and whose plan names them all.
-const EXECUTOR: (&str, &str) = ("leader", "operation");
+/// The types that own a node's state, each with the only module that may implement it.
+const ROOMS: [(&str, &str); 5] = [
+    ("Node", "node"),
+    ("MailboxNode", "mailboxes"),
+    ("CopyNode", "copies"),
+    ("ClusterNode", "cluster"),
+    ("BaseNode", "base"),
+];
 
 /// The names from the crate's root down to a module or an item.
 type ModulePath = Vec<String>;
@@ -37,9 +39,7 @@ pub fn problems(source: &Path, name: &str, order: &[&str]) -> anyhow::Result<Vec
     let mut uses = Vec::new();
     read(source, &[], &mut uses)?;
     let mut top = imports_among(&uses, &[]);
-    top.retain(|module, _| {
-        !SHARED.contains(&module.as_str()) && !SHARED_IN.contains(&(name, module.as_str()))
-    });
+    top.retain(|module, _| !SHARED_IN.contains(&(name, module.as_str())));
     let mut problems = Vec::new();
     for (level, folder) in order.iter().enumerate() {
         let Some(used) = top.get(*folder) else {
@@ -49,12 +49,20 @@ pub fn problems(source: &Path, name: &str, order: &[&str]) -> anyhow::Result<Vec
         for above in order[..level].iter().filter(|above| used.contains(**above)) {
             problems.push(format!("{name}: {folder} imports {above}, which is above it"));
         }
-        let mut inside = imports_among(&uses, &[(*folder).to_owned()]);
-        inside.retain(|module, _| (*folder, module.as_str()) != EXECUTOR);
+        let inside = imports_among(&uses, &[(*folder).to_owned()]);
         problems.extend(circle(inside, &format!("{name}/{folder}")));
     }
     problems.extend(circle(top, name));
     Ok(problems)
+}
+
+/// Describes each file of `dag-node` that adds methods to the type of another room.
+pub fn misplaced_methods(name: &str, code: &str) -> Option<String> {
+    let module = name.strip_prefix("dag-node/src/")?.split(['/', '.']).next()?;
+    let is_implemented = |room: &str| code.contains(&format!("impl {room} {{"));
+    let (room, home) =
+        ROOMS.into_iter().find(|(room, home)| *home != module && is_implemented(room))?;
+    Some(format!("crates/{name} implements {room}; only the module {home} may"))
 }
 
 /// Reduces all imports to those between the children of `parent`.
@@ -182,6 +190,13 @@ mod tests {
         ];
         let expected = ["it/copies: these modules import each other: one, two"];
         assert_eq!(problems_of(&files, &["copies"]), expected);
+    }
+
+    #[test]
+    fn only_its_own_module_implements_a_room() {
+        let code = "impl CopyNode {}";
+        assert!(misplaced_methods("dag-node/src/copies/held.rs", code).is_none());
+        assert!(misplaced_methods("dag-node/src/cluster/time.rs", code).is_some());
     }
 
     #[test]

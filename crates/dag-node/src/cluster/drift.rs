@@ -23,7 +23,6 @@ use tokio::time::{Instant, timeout};
 use crate::cluster::ClusterNode;
 use crate::request::status;
 use crate::store::Store;
-use crate::upgrade;
 
 const FILE: &str = "inventories";
 /// How long a caller waits for a node's inventory to be gathered again. After that, the last one is used.
@@ -245,7 +244,7 @@ impl ClusterNode {
             })
         });
         if is_kept.await? {
-            return upgrade::check_client("gateway", newest_dag_version);
+            return super::version::check_client("gateway", newest_dag_version);
         }
         let text = format!(
             "the DAG already knows {GATEWAYS_MAX} gateways; remove those that are no longer used \

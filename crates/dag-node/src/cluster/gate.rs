@@ -194,6 +194,7 @@ const UNPOISONED: &str = "no holder of this lock panics";
 mod tests {
     use super::*;
     use dag_types::{Boot, LineageChain, StoreId};
+    use std::sync::Arc;
     use std::time::Duration;
 
     const CHAIN: [u8; 16] = [1; 16];

@@ -129,7 +129,7 @@ impl ClusterNode {
     }
 
     /// The agreed and the steady time, for a backup agent.
-    pub(crate) fn dag_time(&self) -> api::DagTime {
+    pub fn dag_time(&self) -> api::DagTime {
         self.read_clock(|clock, local| api::DagTime {
             time_ms: clock.agreed(local).map_or(0, |agreed| agreed.0),
             expiry_time_ms: clock.steady(local.monotonic).map_or(0, |steady| steady.time.0),
@@ -234,7 +234,7 @@ impl ClusterNode {
     }
 
     /// Shows the agreed and the steady time, and sets the second to the first if the operator asks for it.
-    pub(crate) async fn accept_time(
+    pub async fn accept_time(
         self: &Arc<Self>,
         plan_only: bool,
         caller: &Caller,

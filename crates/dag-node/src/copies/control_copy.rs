@@ -23,7 +23,7 @@ const EARLIER: &str = "earlier";
 
 impl CopyNode {
     /// Writes down what this node forms a control group of. It counts only once the link is in the chain.
-    pub(crate) fn save_takeover(&self, form: &FormControl) -> std::io::Result<()> {
+    pub fn save_takeover(&self, form: &FormControl) -> std::io::Result<()> {
         self.store.write_record(FILE, form)
     }
 

@@ -71,7 +71,7 @@ impl DryRun {
     }
 
     /// The state of a database that is active on this node, with the effects of the plan so far.
-    pub(crate) fn view<'a>(&self, database: DatabaseId, below: &'a dyn StateRead) -> Overlay<'a> {
+    pub fn view<'a>(&self, database: DatabaseId, below: &'a dyn StateRead) -> Overlay<'a> {
         overlay(below, self.lock().get(&database).map_or(&[], |so_far| &so_far.writes))
     }
 
@@ -81,7 +81,7 @@ impl DryRun {
 }
 
 /// Serves `TryCommands`. Returns the reply of the last command.
-pub(crate) async fn try_commands(
+pub async fn try_commands(
     node: &Arc<MailboxNode>,
     request: TryCommandsRequest,
     deadline: Instant,

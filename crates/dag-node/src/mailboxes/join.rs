@@ -33,7 +33,7 @@ const SLICE: Duration = Duration::from_secs(3);
 
 impl MailboxNode {
     /// Serves `JoinMailboxes` where the source's database is active.
-    pub(crate) async fn join_mailboxes(
+    pub async fn join_mailboxes(
         self: &Arc<Self>,
         request: api::JoinMailboxesRequest,
         caller: &Caller,

@@ -45,7 +45,7 @@ const PLACED_AT_ONCE: usize = 100;
 pub struct Restore {
     node: Arc<MailboxNode>,
     anywhere: Anywhere,
-    pub(crate) deadline: Instant,
+    pub deadline: Instant,
 }
 
 /// What a database is used for in a call.
@@ -215,7 +215,7 @@ impl Restore {
     }
 
     /// The database whose mailboxes the caller wants to replace. A failover does not make a database lost.
-    pub(crate) async fn lost(&self, id: u64) -> Result<Option<DatabaseId>, Problem> {
+    pub async fn lost(&self, id: u64) -> Result<Option<DatabaseId>, Problem> {
         let Some(record) = self.node.database(DatabaseId(id)).filter(|_| id != 0) else {
             let was_removed =
                 |id: &DatabaseId| self.node.control().is_some_and(|it| it.was_removed(*id));

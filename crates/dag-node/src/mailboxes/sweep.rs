@@ -86,7 +86,7 @@ async fn sweep_once(node: &MailboxNode, group: &Group) -> Option<bool> {
 
 /// Sweeps until no content is left that had expired when the call began. Returns false if there is more to do than
 /// fits into half the time until the deadline.
-pub(crate) async fn remove_expired_content(
+pub async fn remove_expired_content(
     node: &MailboxNode,
     group: &Group,
     deadline: Instant,

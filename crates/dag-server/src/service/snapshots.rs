@@ -14,8 +14,8 @@ use dag_api::admin::v1::snapshot_service_server::{SnapshotService, SnapshotServi
 use dag_api::limits::CHUNK_BYTES_MAX;
 use dag_api::mailbox::v1::BodyChunk;
 use dag_api::{BadMessage, Problem, Reason};
+use dag_leader::{Caller, Leader};
 use dag_node::copies::snapshots::{Found, Wish, failed};
-use dag_node::leader::{Caller, Leader};
 use dag_node::mailboxes::anywhere::Anywhere;
 use dag_node::mailboxes::directory::mailboxes_in;
 use dag_node::node::Node;

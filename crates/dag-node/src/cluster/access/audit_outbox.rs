@@ -44,9 +44,9 @@ pub struct Outbox {
     /// The number of this start's last event that was told.
     told: watch::Sender<u64>,
     /// An event is ready to be told.
-    pub(crate) ready: Notify,
+    pub ready: Notify,
     /// Somebody waits for that.
-    pub(crate) hurry: Notify,
+    pub hurry: Notify,
 }
 
 #[derive(Default)]
@@ -96,7 +96,7 @@ impl Outbox {
     }
 
     /// The oldest events, up to one whose change is still being carried out.
-    pub(crate) fn first(&self, most: usize) -> Vec<NotedEvent> {
+    pub fn first(&self, most: usize) -> Vec<NotedEvent> {
         let state = self.lock();
         let closed = state.waiting.iter().take(most).take_while(|waiting| !waiting.is_open);
         closed.map(|waiting| waiting.event.clone()).collect()
@@ -223,7 +223,7 @@ impl ClusterNode {
     }
 
     /// The control log has all events up to this one.
-    pub(crate) async fn forget_told(self: &Arc<Self>, last: &NotedEvent) {
+    pub async fn forget_told(self: &Arc<Self>, last: &NotedEvent) {
         let place = |event: &NotedEvent| (event.boot_counter, event.number);
         {
             let mut state = self.outbox.lock();

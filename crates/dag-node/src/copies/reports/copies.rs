@@ -355,8 +355,8 @@ pub(super) fn with_status(
     copy
 }
 
-/// A group's status for tests, with nothing in it.
-#[cfg(test)]
+/// An empty status of a group, for the tests of this crate and of `dag-leader`.
+#[doc(hidden)]
 pub fn a_status(role: Role) -> GroupStatus {
     GroupStatus {
         database: DatabaseId(16),

@@ -10,7 +10,7 @@ use mail_mime::search::{self as text_rule, PieceSearch, Section, Visitor};
 use mailbox::query::{self, Email, Message};
 
 use super::Search;
-use super::plan::{Node, Plan, Scope, Term};
+use super::plan::{Clause, Plan, Scope, Term};
 use super::term_set::Pass;
 use super::verdicts::Verdicts;
 use crate::request::text::{email_id, thread_id};
@@ -56,43 +56,49 @@ impl<'c, 's> Candidate<'c, 's> {
 
     /// The value of a condition. Unless it `may_read`, only the message's row and the index are used, which can
     /// leave the value unknown. So can a bad body.
-    pub fn meets(&mut self, node: &Node, may_read: bool) -> Result<Option<bool>, ReadFault> {
+    pub fn meets(&mut self, node: &Clause, may_read: bool) -> Result<Option<bool>, ReadFault> {
         Ok(unless_bad(self.evaluate(node, may_read))?.flatten())
     }
 
-    fn evaluate(&mut self, node: &Node, may_read: bool) -> Result<Option<bool>, ReadFault> {
+    fn evaluate(&mut self, node: &Clause, may_read: bool) -> Result<Option<bool>, ReadFault> {
         let (message, mailbox) = (self.message, self.search.mailbox);
         Ok(Some(match node {
-            Node::All(nodes) => return Node::combine(nodes, false, |it| self.meets(it, may_read)),
-            Node::Any(nodes) => return Node::combine(nodes, true, |it| self.meets(it, may_read)),
-            Node::Not(node) => return Ok(self.meets(node, may_read)?.map(|value| !value)),
-            Node::Uids(uids) => uids.contains(message.uid),
-            Node::Flags(flags) => message.system_flags & flags == *flags,
-            Node::Keyword(name) => message.keywords.iter().any(|it| it.eq_ignore_ascii_case(name)),
-            Node::ChangedSince(modseq) => message.modseq > *modseq,
-            Node::SavedSince(time) => (message.saved.0 / 1_000) as i64 >= *time,
-            Node::LargerThan(size) if message.size > *size => true,
+            Clause::All(nodes) => {
+                return Clause::combine(nodes, false, |it| self.meets(it, may_read));
+            }
+            Clause::Any(nodes) => {
+                return Clause::combine(nodes, true, |it| self.meets(it, may_read));
+            }
+            Clause::Not(node) => return Ok(self.meets(node, may_read)?.map(|value| !value)),
+            Clause::Uids(uids) => uids.contains(message.uid),
+            Clause::Flags(flags) => message.system_flags & flags == *flags,
+            Clause::Keyword(name) => {
+                message.keywords.iter().any(|it| it.eq_ignore_ascii_case(name))
+            }
+            Clause::ChangedSince(modseq) => message.modseq > *modseq,
+            Clause::SavedSince(time) => (message.saved.0 / 1_000) as i64 >= *time,
+            Clause::LargerThan(size) if message.size > *size => true,
             // Line ends are counted as CRLF, which at most doubles the size.
-            Node::LargerThan(size) if 2 * message.size <= *size => false,
-            Node::Term(term) => match self.verdicts.of_term(*term, message.email_id) {
+            Clause::LargerThan(size) if 2 * message.size <= *size => false,
+            Clause::Term(term) => match self.verdicts.of_term(*term, message.email_id) {
                 Some(verdict) => verdict,
                 None if may_read => self.has(&self.plan.terms[*term])?,
                 None => return Ok(None),
             },
             _ if !may_read => return Ok(None),
-            Node::LargerThan(size) => self.size_with_crlf()? > *size,
-            Node::ReceivedSince(time) => self.received()? >= *time,
-            Node::SentSince(time) => {
+            Clause::LargerThan(size) => self.size_with_crlf()? > *size,
+            Clause::ReceivedSince(time) => self.received()? >= *time,
+            Clause::SentSince(time) => {
                 let header = self.fields("date")?;
                 let field = fields::first(&header, "date").map(|it| mail_mime::to_crlf(it.0));
                 let sent = field.and_then(|field| fields::RawField(&field).date());
                 sent.map_or_else(|| self.received(), |sent| Ok(sent.to_timestamp_local()))? >= *time
             }
-            Node::EmailId(id) => {
+            Clause::EmailId(id) => {
                 let (mailbox, number) = self.email()?.origin.unwrap_or((mailbox, message.email_id));
                 email_id(mailbox, number) == *id
             }
-            Node::ThreadId(id) => thread_id(mailbox, self.email()?.thread_id) == *id,
+            Clause::ThreadId(id) => thread_id(mailbox, self.email()?.thread_id) == *id,
         }))
     }
 

@@ -16,18 +16,18 @@ const CONDITIONS_MAX: usize = 10_000;
 
 /// A query that has been checked and prepared.
 pub struct Plan {
-    pub(super) root: Node,
-    /// The text conditions, which [`Node::Term`] refers to by position.
+    pub(super) root: Clause,
+    /// The text conditions, which [`Clause::Term`] refers to by position.
     pub(super) terms: Vec<Term>,
     /// The terms of each scope that has several.
     pub(super) sets: Vec<TermSet>,
 }
 
 /// A condition on a message.
-pub(super) enum Node {
-    All(Vec<Node>),
-    Any(Vec<Node>),
-    Not(Box<Node>),
+pub(super) enum Clause {
+    All(Vec<Clause>),
+    Any(Vec<Clause>),
+    Not(Box<Clause>),
     Uids(Ranges),
     Flags(u32),
     Keyword(String),
@@ -71,7 +71,7 @@ impl Plan {
     }
 }
 
-impl Node {
+impl Clause {
     /// A range of UIDs outside of which nothing matches.
     pub fn bounds(&self) -> Option<UidRange> {
         match self {
@@ -101,24 +101,24 @@ impl Node {
     }
 }
 
-fn node(query: api::Query, terms: &mut Vec<Term>) -> Node {
-    let Some(condition) = query.condition else { return Node::All(Vec::new()) };
+fn node(query: api::Query, terms: &mut Vec<Term>) -> Clause {
+    let Some(condition) = query.condition else { return Clause::All(Vec::new()) };
     match condition {
-        Condition::AllOf(list) => Node::All(nodes(list, terms)),
-        Condition::AnyOf(list) => Node::Any(nodes(list, terms)),
-        Condition::NoneOf(list) => Node::Not(Box::new(Node::Any(nodes(list, terms)))),
+        Condition::AllOf(list) => Clause::All(nodes(list, terms)),
+        Condition::AnyOf(list) => Clause::Any(nodes(list, terms)),
+        Condition::NoneOf(list) => Clause::Not(Box::new(Clause::Any(nodes(list, terms)))),
         Condition::Uids(set) => {
-            Node::Uids(Ranges::new(set.ranges.iter().map(|it| (it.first, it.last))))
+            Clause::Uids(Ranges::new(set.ranges.iter().map(|it| (it.first, it.last))))
         }
-        Condition::Flags(flags) => Node::Flags(flags),
-        Condition::Keyword(keyword) => Node::Keyword(keyword),
-        Condition::ChangedSince(modseq) => Node::ChangedSince(modseq),
-        Condition::SavedSince(time) => Node::SavedSince(time),
-        Condition::LargerThan(size) => Node::LargerThan(size),
-        Condition::ReceivedSince(time) => Node::ReceivedSince(time),
-        Condition::SentSince(time) => Node::SentSince(time),
-        Condition::EmailId(id) => Node::EmailId(id),
-        Condition::ThreadId(id) => Node::ThreadId(id),
+        Condition::Flags(flags) => Clause::Flags(flags),
+        Condition::Keyword(keyword) => Clause::Keyword(keyword),
+        Condition::ChangedSince(modseq) => Clause::ChangedSince(modseq),
+        Condition::SavedSince(time) => Clause::SavedSince(time),
+        Condition::LargerThan(size) => Clause::LargerThan(size),
+        Condition::ReceivedSince(time) => Clause::ReceivedSince(time),
+        Condition::SentSince(time) => Clause::SentSince(time),
+        Condition::EmailId(id) => Clause::EmailId(id),
+        Condition::ThreadId(id) => Clause::ThreadId(id),
         Condition::Field(field) => {
             term(Scope::Field(field.name.to_ascii_lowercase()), &field.text, terms)
         }
@@ -127,19 +127,19 @@ fn node(query: api::Query, terms: &mut Vec<Term>) -> Node {
     }
 }
 
-fn nodes(mut list: api::Queries, terms: &mut Vec<Term>) -> Vec<Node> {
+fn nodes(mut list: api::Queries, terms: &mut Vec<Term>) -> Vec<Clause> {
     list.queries.sort_by_cached_key(cost);
     list.queries.into_iter().map(|query| node(query, terms)).collect()
 }
 
-fn term(scope: Scope, text: &str, terms: &mut Vec<Term>) -> Node {
+fn term(scope: Scope, text: &str, terms: &mut Vec<Term>) -> Clause {
     let text = fold(text);
     // An empty text is in every message, but not every message has a given field.
     if text.is_empty() && !matches!(scope, Scope::Field(_)) {
-        return Node::All(Vec::new());
+        return Clause::All(Vec::new());
     }
     terms.push(Term { scope, finder: Finder::new(&text).into_owned(), text, in_set: None });
-    Node::Term(terms.len() - 1)
+    Clause::Term(terms.len() - 1)
 }
 
 fn sets(terms: &mut [Term]) -> Vec<TermSet> {
@@ -201,13 +201,13 @@ mod tests {
             (&[unknown, no], no, unknown),
             (&[unknown, unknown], unknown, unknown),
         ] {
-            let nodes: Vec<Node> = (0..values.len()).map(Node::Term).collect();
-            let value_of = |node: &Node| match node {
-                Node::Term(at) => Ok(values[*at]),
+            let nodes: Vec<Clause> = (0..values.len()).map(Clause::Term).collect();
+            let value_of = |node: &Clause| match node {
+                Clause::Term(at) => Ok(values[*at]),
                 _ => Err(()),
             };
-            assert_eq!(Node::combine(&nodes, false, value_of), Ok(all), "{values:?}");
-            assert_eq!(Node::combine(&nodes, true, value_of), Ok(any), "{values:?}");
+            assert_eq!(Clause::combine(&nodes, false, value_of), Ok(all), "{values:?}");
+            assert_eq!(Clause::combine(&nodes, true, value_of), Ok(any), "{values:?}");
         }
     }
 

@@ -5,7 +5,7 @@ use mailbox::records::Placement;
 use prost::Message as _;
 
 use super::Search;
-use super::plan::{Node, Plan};
+use super::plan::{Clause, Plan};
 use super::verdicts::Verdicts;
 use crate::store::bodies::damaged;
 use crate::store::machine::ReadFault;
@@ -68,13 +68,13 @@ pub(super) fn uids(
 }
 
 /// The ascending ids of all covered emails that can meet a condition, if the index limits them.
-fn possible(node: &Node, verdicts: &Verdicts) -> Option<Vec<u64>> {
+fn possible(node: &Clause, verdicts: &Verdicts) -> Option<Vec<u64>> {
     match node {
-        Node::Term(term) => verdicts.possible(*term, IDS_MAX),
-        Node::All(nodes) => {
+        Clause::Term(term) => verdicts.possible(*term, IDS_MAX),
+        Clause::All(nodes) => {
             nodes.iter().filter_map(|node| possible(node, verdicts)).min_by_key(Vec::len)
         }
-        Node::Any(nodes) => {
+        Clause::Any(nodes) => {
             let mut all = Vec::new();
             for node in nodes {
                 all.extend(possible(node, verdicts)?);
@@ -91,18 +91,18 @@ fn possible(node: &Node, verdicts: &Verdicts) -> Option<Vec<u64>> {
 }
 
 /// The value of a condition according to the index alone.
-fn verdict(node: &Node, verdicts: &Verdicts, email: u64) -> Option<bool> {
-    let combine = |nodes: &[Node], decisive| {
+fn verdict(node: &Clause, verdicts: &Verdicts, email: u64) -> Option<bool> {
+    let combine = |nodes: &[Clause], decisive| {
         let value_of =
-            |node: &Node| Ok::<_, std::convert::Infallible>(verdict(node, verdicts, email));
-        let Ok(value) = Node::combine(nodes, decisive, value_of);
+            |node: &Clause| Ok::<_, std::convert::Infallible>(verdict(node, verdicts, email));
+        let Ok(value) = Clause::combine(nodes, decisive, value_of);
         value
     };
     match node {
-        Node::All(nodes) => combine(nodes, false),
-        Node::Any(nodes) => combine(nodes, true),
-        Node::Not(node) => verdict(node, verdicts, email).map(|value| !value),
-        Node::Term(term) => verdicts.of_term(*term, email),
+        Clause::All(nodes) => combine(nodes, false),
+        Clause::Any(nodes) => combine(nodes, true),
+        Clause::Not(node) => verdict(node, verdicts, email).map(|value| !value),
+        Clause::Term(term) => verdicts.of_term(*term, email),
         _ => None,
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use dag_format::body::BodyPointer;
-use dag_types::{DagVersion, Write};
+use dag_types::Write;
 use storage::body_file::{BodyFile, BodyRules};
 use storage::disk::Disk;
 use storage::log::{BodyConsumer, LogEntry, LogExpectations, LogFault};

@@ -1,0 +1,730 @@
+//! A database that lost its majority goes on from the best copy that is left. `active_manager::reform` says
+//! whether it may, from which copy, and what is lost.
+//!
+//! ```text
+//!  dagctl ──► control leader: checks, verdict, token      (plan only: that was all)
+//!               ├──► every node with a copy: stop it, say where its log ends
+//!               ├──► the node of the best one: read it (source.rs)
+//!               │  the next generation, from the one that ends last       in the control log
+//!               ├──► its node makes the first copy of it (driver.rs), and serves
+//!               ▼  the others are built anew like any failed copy
+//! ```
+//! Until the record of the next generation stands nothing has changed but that copies stand still,
+//! and a hold ends with its operation. Where it is known that nothing is lost, nobody has to ask.
+
+use std::time::Duration;
+
+use active_manager::control::command::{EndReform, ReformDatabase};
+use active_manager::control::{
+    ControlState, DatabaseRecord, Operation, OperationState, Order, openings_of,
+};
+use active_manager::course::{Next, Row};
+use active_manager::reform::{
+    self, LostSince, Survivor, Verdict, in_started_sites, plan_reform, survivors,
+};
+use active_manager::report::{CopyReport, Reports};
+use active_manager::restore::SnapshotPlace;
+use dag_api::admin::v1 as api;
+use dag_api::{Problem, Reason};
+use dag_node::cluster::reports::STALE;
+use dag_node::copies::held::SUSPENDED_AND_HELD;
+use dag_node::copies::reports::cluster::whole;
+use dag_node::request::named::named;
+use dag_types::{CopyStatus, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId};
+use seeding::snapshot::SnapshotId;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::operation::{Execution, StepError, StepResult, Steps, begun_by};
+use super::orders::{Leadership, peer_error, refuse, show_checks};
+use super::source::{self, BEING_READ};
+use super::{Caller, Leader, Look, Plan};
+
+/// How long a node may take to stop a copy.
+const HOLD: Duration = Duration::from_secs(8);
+/// How long all copies may take to stand still, beyond the takeover wait of a new control leader.
+const FORM: Duration = Duration::from_secs(30);
+/// How long the first copy of a generation may take until it serves.
+const SERVE: Duration = Duration::from_secs(120);
+/// How long an urgent reform keeps waiting for a source that is being read.
+const URGENT_READING: Duration = Duration::from_secs(3);
+const LOOK: Duration = Duration::from_millis(200);
+/// Nodes that were heard a moment ago, and a leader that took office a moment ago, pass.
+const PASSING: [&str; 5] =
+    ["takeover-wait", "gates-closed", "survivor", "survivor-gate", "no-copy-left"];
+
+/// A database whose majority is lost, and that goes on from one copy, or from a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reform {
+    /// The request that began it; a repetition finds the operation by it.
+    pub request: String,
+    pub database: u64,
+    pub name: String,
+    /// The incarnation that lost its majority.
+    pub generation: u32,
+    /// The node whose copy was the best when it was planned.
+    pub node: u64,
+    /// It is known that nothing is lost; else a person said that it may be.
+    pub lossless: bool,
+    /// What may be lost, and why, for people.
+    pub verdict: String,
+    /// 32 hexadecimal digits: no copy is left, and `node` has this snapshot. Empty: it goes on from a copy.
+    #[serde(default)]
+    pub snapshot: String,
+    /// The generation that it begins; 0: the next number.
+    #[serde(default)]
+    pub next: u32,
+    /// No current copy is left, and an operator has accepted a copy of an earlier generation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub from_old_copy: bool,
+    /// An operator has accepted the loss of the salvage plan with this token. Empty: no salvage.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub salvage: String,
+    /// The source is read before the generation is formed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verifies: bool,
+    /// It is part of a site activation, and waits only a few seconds for the source to be read. Every copy is kept until
+    /// it has been merged and its replacement has been admitted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_urgent: bool,
+}
+
+/// A step of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReformStep {
+    /// All copies that are left stand still, and the best one begins the next generation.
+    Form,
+    /// It serves.
+    Serve,
+}
+
+impl Reform {
+    const STEPS: [ReformStep; 2] = [ReformStep::Form, ReformStep::Serve];
+
+    pub(super) fn of(
+        state: &ControlState,
+        database: &DatabaseRecord,
+        found: &reform::Reform,
+        request: &str,
+    ) -> Self {
+        Self {
+            request: request.to_owned(),
+            database: database.database,
+            name: database.name.clone(),
+            generation: database.generation,
+            node: found.best.as_ref().map_or(0, |best| best.node.0),
+            lossless: found.verdict == Verdict::Zero,
+            verdict: match found.missing_after {
+                None if found.no_loss_found => format!("no loss was found: {}", found.reason),
+                None => format!("{}: {}", verdict_words(&found.verdict), found.reason),
+                after => format!("it is missing {}", missing_words(&found.verdict, after)),
+            },
+            snapshot: String::new(),
+            next: state.next_generation(database).0,
+            from_old_copy: false,
+            salvage: String::new(),
+            verifies: false,
+            is_urgent: false,
+        }
+    }
+
+    pub(super) fn id(&self) -> DatabaseId {
+        DatabaseId(self.database)
+    }
+
+    /// The generation that it begins.
+    pub(super) fn next_generation(&self) -> Generation {
+        Generation(self.next.max(self.generation + 1))
+    }
+
+    pub(super) fn words(&self) -> String {
+        let Self { name, node, verdict, .. } = self;
+        let next = self.next_generation();
+        let copy = match (self.from_old_copy, self.salvage.is_empty()) {
+            (true, _) => "old copy",
+            (false, true) => "copy",
+            (false, false) => "failed copy",
+        };
+        format!("{name} is reformed from the {copy} on node {node} in generation {next}: {verdict}")
+    }
+
+    pub(super) fn step_words(&self, step: ReformStep) -> String {
+        let (name, next) = (&self.name, self.next_generation());
+        match step {
+            ReformStep::Form if !self.snapshot.is_empty() => {
+                format!("form generation {next} of {name} from snapshot {}", self.snapshot)
+            }
+            ReformStep::Form if !self.salvage.is_empty() => format!(
+                "form generation {next} of {name} from what is readable; the damaged files go to \
+                 the trash once they have been replaced"
+            ),
+            ReformStep::Form if self.from_old_copy => {
+                format!("form generation {next} of {name} from an old copy")
+            }
+            ReformStep::Form => {
+                format!("stop every copy of {name} and form generation {next} from the best one")
+            }
+            ReformStep::Serve => format!("wait until generation {next} of {name} serves"),
+        }
+    }
+
+    /// The request to read the copy or the snapshot that it goes on from; `operation` is 0 for a plan.
+    fn examination(
+        &self,
+        (operation, control_term): (u64, u64),
+        (generation, replica): (Generation, ReplicaId),
+    ) -> api::ExamineSourceRequest {
+        api::ExamineSourceRequest {
+            database_id: self.database,
+            control_term,
+            operation,
+            generation: generation.0,
+            replica_id: replica.0,
+            snapshot_id: self.snapshot.clone(),
+            salvage: false,
+        }
+    }
+
+    /// What to do if that source is damaged.
+    fn without_source(&self) -> String {
+        let name = &self.name;
+        match self.snapshot.is_empty() {
+            true => format!(
+                "run `dagctl db reform {name} --plan` again for another copy, or `dagctl db salvage \
+                 {name} --plan` if none is left"
+            ),
+            false => format!(
+                "choose another snapshot, or compare with `dagctl db salvage {name} --plan`"
+            ),
+        }
+    }
+
+    /// There is no way back: before the first step is done nothing has changed, and after it the old
+    /// generation is no more.
+    pub(super) fn course(&self, known: &Operation) -> Next<ReformStep> {
+        let mut known = known.clone();
+        if known.steps.first().is_some_and(|formed| formed.succeeded) {
+            // What is formed is seen through, also where a person would rather not.
+            known.state = OperationState::Running.into();
+        }
+        let row = Row { forward: Self::STEPS.to_vec(), back: |_: &ReformStep| None, halves: false };
+        let served = format!("{} serves in generation {}", self.name, self.next_generation());
+        row.next(&known, served, format!("{} is unchanged", self.name))
+    }
+}
+
+impl Steps for Reform {
+    type Step = ReformStep;
+
+    async fn next(
+        &self,
+        _: &Leader,
+        _: &ControlState,
+        known: &Operation,
+    ) -> Result<Next<ReformStep>, Problem> {
+        Ok(self.course(known))
+    }
+
+    fn describe(&self, step: &ReformStep, _: bool) -> (u64, String) {
+        (self.node, self.step_words(*step))
+    }
+
+    async fn perform(
+        &self,
+        leader: &Leader,
+        at: &Execution,
+        _: u32,
+        step: &ReformStep,
+    ) -> StepResult {
+        match step {
+            ReformStep::Form => leader.form_generation(at, self).await,
+            ReformStep::Serve => leader.await_generation(at, self).await,
+        }
+    }
+}
+
+/// What the first copy of a generation is made of, once everything allows it.
+pub(super) struct Ready {
+    /// The order that puts the generation on record.
+    pub order: Order,
+    /// What came of it, for people.
+    pub outcome: String,
+}
+
+/// The snapshot that a request names; none: a database goes on from its best copy.
+fn snapshot_of(request: &api::ReformDatabaseRequest) -> Result<Option<SnapshotPlace>, Problem> {
+    if request.snapshot_id.is_empty() {
+        return Ok(None);
+    }
+    let (id, node) = (snapshot_id(&request.snapshot_id)?, NodeId(request.snapshot_node_id));
+    Ok(Some(SnapshotPlace { node, snapshot: id.0 }))
+}
+
+pub(super) fn snapshot_id(text: &str) -> Result<SnapshotId, Problem> {
+    text.parse().map_err(|_| {
+        let text = format!("{text} is not a valid snapshot ID");
+        Problem::new(Reason::InvalidRequest, text).next("dagctl snapshot list")
+    })
+}
+
+impl Leader {
+    /// Lets a database go on, or says whether and how it would.
+    pub async fn reform_database(
+        &self,
+        request: api::ReformDatabaseRequest,
+        caller: Caller,
+        deadline: Instant,
+    ) -> Result<api::ReformDatabaseResponse, Problem> {
+        let (lead, lost) = self.confirm_unless_lost(request.plan_only, deadline).await?;
+        if let Some(operation) = begun_by(&lead.state, &request.request_id) {
+            return Ok(api::ReformDatabaseResponse { operation, ..Default::default() });
+        }
+        let database = named(&lead.state, &request.database_name)?.clone();
+        let reports = self.node.ask_all(STALE).await;
+        let last_resort = self.plan_last_resort(&lead, &reports, &database);
+        let generation = last_resort.as_ref().map_or(database.generation(), |it| it.1.1.generation);
+        let mut examined = None;
+        let (mut found, plan) = match (snapshot_of(&request)?, last_resort) {
+            (Some(_), _) if request.salvage => {
+                let text = "a salvage does not use a snapshot; specify only one of them";
+                return Err(Problem::new(Reason::InvalidRequest, text));
+            }
+            (None, _) if request.salvage => {
+                let left = survivors(&reports, &database);
+                let found;
+                (found, examined) = self.plan_salvage(&lead, &reports, &database, &left).await;
+                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
+                let salvage = found.token.clone();
+                (found, Reform { salvage, ..plan })
+            }
+            (Some(from), _) => {
+                let found = self.plan_restore(&lead, &reports, &database, from).await?;
+                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
+                let snapshot = SnapshotId(from.snapshot).to_string();
+                (found, Reform { node: from.node.0, snapshot, ..plan })
+            }
+            (None, Some((found, _))) => {
+                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
+                (found, Reform { from_old_copy: true, ..plan })
+            }
+            (None, None) => {
+                let left = in_started_sites(&lead.state, survivors(&reports, &database));
+                let found = self.plan_reform(&lead, &reports, &database, &left).await?;
+                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
+                (found, plan)
+            }
+        };
+        let plan = Reform { verifies: true, ..plan };
+        // The operation reads its source itself, and a plan must not get in its way.
+        let is_idle = found.checks.iter().all(|it| it.passed || it.name != "operation-running");
+        let has_source = plan.node != 0 && source::is_needed(&found.checks);
+        if request.plan_only && !request.salvage && is_idle && has_source {
+            let replica = found.best.as_ref().map(|best| best.replica).unwrap_or_default();
+            let examination = plan.examination((0, lead.term), (generation, replica));
+            let source = self.examine(NodeId(plan.node), examination).await;
+            found.checks.push(source.check(&plan.without_source()));
+            examined = Some(source);
+        }
+        let fenced = active_manager::restore::fenced(&lead.state, &database);
+        found.checks.splice(..0, lost.into_iter().chain(fenced));
+        let mut response = show(&found, &plan);
+        examined.into_iter().for_each(|examined| examined.show(&mut response));
+        if request.plan_only || response.examined_bytes.is_some() {
+            return Ok(response);
+        }
+        refuse(&found.checks, &database.name)?;
+        check_accepted(&database, &found, &request)?;
+        let request_id = request.request_id;
+        let operation = self.start(&request_id, Plan::Reform(plan), lead.term, caller).await?;
+        Ok(api::ReformDatabaseResponse { operation, ..response })
+    }
+
+    /// The plan for these copies, by how things stand now.
+    pub(super) async fn plan_reform(
+        &self,
+        lead: &Leadership,
+        reports: &Reports,
+        database: &DatabaseRecord,
+        left: &[Survivor],
+    ) -> Result<reform::Reform, Problem> {
+        let missing = reform::missing(&lead.state, reports, database, left);
+        let wait = self.takeover_wait(lead, &missing);
+        Ok(plan_reform(&lead.state, reports, database, left, wait))
+    }
+
+    /// Lets the operation go on once its source on a node has been read and found usable.
+    pub(super) async fn verify_source(
+        &self,
+        at: &Execution,
+        planned: &Reform,
+        node: NodeId,
+        copy: (Generation, ReplicaId),
+    ) -> Result<(), StepError> {
+        if !planned.verifies {
+            return Ok(());
+        }
+        let examination = planned.examination((at.operation, at.term), copy);
+        self.examine(node, examination).await.require(&planned.without_source())
+    }
+
+    /// What is left until the gates of these nodes are surely closed; none where this node cannot say.
+    pub(super) fn takeover_wait(&self, lead: &Leadership, nodes: &[NodeId]) -> Option<Millis> {
+        // They were silent for two lease times before this control group was formed.
+        if !nodes.is_empty() && nodes.iter().all(|node| lead.state.is_outside(*node)) {
+            return Some(Millis(0));
+        }
+        let fenced = self.node.fence(nodes);
+        fenced.filter(|fenced| fenced.term == lead.term).map(|fenced| fenced.left)
+    }
+
+    /// Puts the next generation on record as soon as everything allows it.
+    async fn form_generation(&self, at: &Execution, planned: &Reform) -> StepResult {
+        let wait = self.node.member()?.lease_times().takeover_wait();
+        let mut end = Instant::now() + Duration::from_millis(wait.0) + FORM;
+        let (planned, mut reading_since) = (&mut planned.clone(), None);
+        loop {
+            let (lead, known) = self.record(at).await?;
+            let Some(database) = lead.state.database(planned.id()) else {
+                return Err(StepError::failed(format!("{} no longer exists", planned.name)));
+            };
+            if database.generation() >= planned.next_generation() {
+                return Ok(format!("generation {} is formed", planned.next_generation()));
+            }
+            if known.state() == OperationState::Cancelling {
+                let text = format!("cancelled; {} is unchanged", planned.name);
+                return Err(StepError::failed(text));
+            }
+            let ready = match planned.snapshot.is_empty() {
+                true if !planned.salvage.is_empty() => {
+                    self.prepare_salvage(at, planned, &lead, database).await
+                }
+                true if planned.from_old_copy => {
+                    self.prepare_old_copy(at, planned, &lead, database).await
+                }
+                true => self.prepare_copy(at, planned, &lead, database).await,
+                false => self.prepare_snapshot(at, planned, &lead, database).await,
+            };
+            match ready {
+                Ok(ready) => {
+                    self.order_at(at, ready.order).await?;
+                    return Ok(ready.outcome);
+                }
+                Err(StepError::Failed(it)) if it.facts.check.as_deref() == Some(BEING_READ) => {
+                    end = end.max(Instant::now() + FORM);
+                    let reading = reading_since.get_or_insert_with(Instant::now).elapsed();
+                    planned.verifies &= !planned.is_urgent || reading < URGENT_READING;
+                }
+                Err(StepError::Failed(problem)) if passes(&problem) && Instant::now() < end => {
+                    tokio::time::sleep(LOOK).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Has all copies that are left stopped, and chooses the best of them.
+    async fn prepare_copy(
+        &self,
+        at: &Execution,
+        planned: &Reform,
+        lead: &Leadership,
+        database: &DatabaseRecord,
+    ) -> Result<Ready, StepError> {
+        let reports = self.node.ask_all(STALE).await;
+        let left = in_started_sites(&lead.state, self.hold_all(at, database, &reports).await);
+        let found = self.plan_reform(lead, &reports, database, &left).await?;
+        check_all(&found)?;
+        for copy in reform::suspended(&lead.state, &reports, database) {
+            self.hold_suspended(at, database, copy.node()).await?;
+        }
+        if planned.lossless && found.verdict != Verdict::Zero {
+            let text = format!("the DAG has changed since the plan was created: {}", found.reason);
+            return Err(StepError::failed(text));
+        }
+        let best = found.best.ok_or_else(|| StepError::failed("no copy is left"))?;
+        self.verify_source(at, planned, best.node, (database.generation(), best.replica)).await?;
+        let lossless = found.verdict == Verdict::Zero;
+        let chosen = self.choose(at, database, &left, (best.node, lossless)).await;
+        // It may answer in a moment.
+        chosen.map_err(|problem| StepError::Failed(problem.check("survivor")))?;
+        let mut order = planned.order(at, &lead.state, database, (best.node, best.replica.0));
+        if found.merges {
+            order.missing_after_ms = Some(found.missing_after.map_or(0, |after| after.0));
+        }
+        let outcome = format!(
+            "generation {} from node {}, whose log ends at {}; loss: {}",
+            planned.next_generation(),
+            best.node,
+            best.last,
+            missing_words(&found.verdict, found.missing_after)
+        );
+        Ok(Ready { order: Order::ReformDatabase(order), outcome })
+    }
+
+    /// Tells the node of the chosen copy what all copies know together. It makes the next generation once
+    /// that is on record.
+    async fn choose(
+        &self,
+        at: &Execution,
+        database: &DatabaseRecord,
+        left: &[Survivor],
+        (node, lossless): (NodeId, bool),
+    ) -> Result<(), Problem> {
+        let committed = left.iter().filter_map(|left| left.committed).max_by_key(|id| id.index);
+        let committed = committed.map(api::LogEntryId::from);
+        let chosen = Some(api::ChosenCopy { committed, lossless });
+        let request = api::HoldCopyRequest { chosen, ..hold_of(at, database) };
+        self.hold_at(node, request).await.map(drop)
+    }
+
+    /// Has every copy stopped whose node answers; gives how they stand.
+    pub(super) async fn hold_all(
+        &self,
+        at: &Execution,
+        database: &DatabaseRecord,
+        reports: &Reports,
+    ) -> Vec<Survivor> {
+        let nodes = database.replicas.iter().map(|copy| copy.node());
+        let asking = nodes.filter(|node| reports.reaches(*node)).map(|node| async move {
+            match self.hold_at(node, hold_of(at, database)).await {
+                Ok(held) => Some(survivor(node, held)),
+                Err(refused) => {
+                    let why = refused.message;
+                    tracing::info!(
+                        db = %database.database, peer = %node, why,
+                        "a copy is not available for the reform"
+                    );
+                    None
+                }
+            }
+        });
+        futures::future::join_all(asking).await.into_iter().flatten().collect()
+    }
+
+    /// A suspended copy is behind an open gate, so it could serve the old generation if somebody resumed it now.
+    async fn hold_suspended(
+        &self,
+        at: &Execution,
+        database: &DatabaseRecord,
+        node: NodeId,
+    ) -> Result<(), StepError> {
+        let refusal = self.hold_at(node, hold_of(at, database)).await.err();
+        if refusal.is_some_and(|it| it.facts.check.as_deref() == Some(SUSPENDED_AND_HELD)) {
+            return Ok(());
+        }
+        let text = format!("node {node} has not confirmed that its suspended copy stays closed");
+        Err(StepError::Failed(Problem::new(Reason::CheckFailed, text).check("gates-closed")))
+    }
+
+    async fn hold_at(
+        &self,
+        node: NodeId,
+        request: api::HoldCopyRequest,
+    ) -> Result<api::HoldCopyResponse, Problem> {
+        if node == self.node.id() {
+            return self.node.hold_copy(request).await;
+        }
+        let mut request = tonic::Request::new(request);
+        request.set_timeout(HOLD);
+        let answer = self.node.admin_client(node)?.hold_copy(request).await;
+        answer.map(tonic::Response::into_inner).map_err(|refused| peer_error(node, &refused))
+    }
+
+    async fn await_generation(&self, at: &Execution, planned: &Reform) -> StepResult {
+        let end = Instant::now() + SERVE;
+        let (id, next) = (planned.id(), planned.next_generation());
+        loop {
+            self.record(at).await?;
+            let reports = self.node.cluster_reports(STALE);
+            if let Some(node) = reports.serving(id, next) {
+                return Ok(format!("mounted on node {node}"));
+            }
+            if let Some(why) = first_copy_failed(&reports, id, next) {
+                let text = format!("the first copy of generation {next} failed: {why}");
+                return Err(StepError::failed(text));
+            }
+            if Instant::now() >= end {
+                let text = format!("generation {next} was formed, but is not serving after");
+                let text = format!("{text} {} s; `dagctl status` shows why", SERVE.as_secs());
+                return Err(StepError::failed(text));
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    /// Begins a reform that loses nothing, where the takeover wait is over.
+    async fn reform_by_itself(self, database: DatabaseRecord, found: reform::Reform, term: u64) {
+        let fenced = self.node.fence(&found.missing);
+        if fenced.is_none_or(|fenced| fenced.term != term || fenced.left > Millis(0)) {
+            return;
+        }
+        let (request, Some(state)) = (self.node.new_id(), self.node.control()) else { return };
+        let plan = Reform::of(&state, &database, &found, &request);
+        let plan = Plan::Reform(Reform { verifies: true, ..plan });
+        tracing::warn!(db = %database.database, "the database lost its majority but no mail; \
+            reforming it automatically");
+        let caller = Caller::node(&self.node, "a majority of its voters was lost");
+        if let Err(problem) = self.start(&request, plan, term, caller).await {
+            tracing::debug!(problem = problem.message, "failed to reform a database");
+        }
+    }
+}
+
+/// Databases that lost their majority, and nothing else, go on; those that serve again are no longer new.
+pub(super) fn look(look: &Look<'_>, lost: &mut LostSince) {
+    let Look { leader, term, state, reports, under_way } = *look;
+    let anew = state.databases.iter().filter(|database| database.reforming != 0);
+    for database in anew.filter(|it| reports.serving(it.id(), it.generation()).is_some()) {
+        let DatabaseRecord { database, generation, .. } = *database;
+        let end = Order::EndReform(EndReform { database, generation, term });
+        look.order(reform::object(database), end, String::new());
+    }
+    let now = leader.node.boottime().0;
+    for (database, found) in reform::due_by_itself(state, reports, lost, now) {
+        let work = leader.clone().reform_by_itself(database.clone(), found, term);
+        under_way.once(&leader.node, reform::object(database.database), work);
+    }
+}
+
+impl Reform {
+    /// The order that begins the next generation with the copy on a node.
+    pub(super) fn order(
+        &self,
+        at: &Execution,
+        state: &ControlState,
+        database: &DatabaseRecord,
+        (node, replica): (NodeId, u64),
+    ) -> ReformDatabase {
+        let others: Vec<NodeId> = database.replicas.iter().map(|copy| copy.node()).collect();
+        ReformDatabase {
+            database: self.database,
+            generation: self.generation,
+            node: node.0,
+            replica,
+            openings: openings_of(state, &others),
+            operation: at.operation,
+            term: at.term,
+            missing_after_ms: None,
+        }
+    }
+}
+
+/// Whether a check may hold in a moment.
+fn passes(problem: &Problem) -> bool {
+    problem.facts.check.as_deref().is_some_and(|check| PASSING.contains(&check))
+}
+
+/// The first check that does not hold, but for the one that finds this very operation.
+pub(super) fn check_all(found: &reform::Reform) -> Result<(), StepError> {
+    let mut checks = found.checks.iter().filter(|check| check.name != "operation-running");
+    let Some(check) = checks.find(|check| !check.passed) else { return Ok(()) };
+    let text = format!("{}: found {}; needed {}", check.name, check.value, check.limit);
+    Err(StepError::Failed(Problem::new(Reason::CheckFailed, text).check(check.name)))
+}
+
+fn hold_of(at: &Execution, database: &DatabaseRecord) -> api::HoldCopyRequest {
+    api::HoldCopyRequest {
+        database_id: database.database,
+        generation: database.generation,
+        operation: at.operation,
+        control_term: at.term,
+        chosen: None,
+    }
+}
+
+fn survivor(node: NodeId, held: api::HoldCopyResponse) -> Survivor {
+    Survivor {
+        node,
+        replica: ReplicaId(held.replica_id),
+        last: LogId { term: held.last_log_term, index: held.last_log_index },
+        committed: held.committed.map(LogId::from),
+        terms: held.terms.into_iter().map(LogId::from).collect(),
+        voters: held.voters.into_iter().map(ReplicaId).collect(),
+        joint: held.joint,
+        whole: held.whole_until.and_then(whole),
+    }
+}
+
+/// Why the one copy that a generation begins with is not made; the others say that they were left behind.
+fn first_copy_failed(
+    reports: &Reports,
+    database: DatabaseId,
+    generation: Generation,
+) -> Option<&str> {
+    let failed = |copy: &&CopyReport| {
+        copy.database == database
+            && copy.generation == generation
+            && copy.voter
+            && copy.status == CopyStatus::Failed
+    };
+    reports.copies.iter().find(failed).map(|copy| copy.message.as_str())
+}
+
+pub(super) fn verdict_words(verdict: &Verdict) -> &'static str {
+    match verdict {
+        Verdict::Zero => "ZERO",
+        Verdict::Unknown => "UNKNOWN",
+    }
+}
+
+/// The same with the time before which nothing is missing.
+fn missing_words(verdict: &Verdict, after: Option<Millis>) -> String {
+    let Some(Millis(after)) = after else { return verdict_words(verdict).to_owned() };
+    let (day, tenths) = (after / 1000 % 86_400, after % 1000 / 100);
+    let (hour, minute, second) = (day / 3600, day / 60 % 60, day % 60);
+    format!("nothing that was acknowledged before {hour:02}:{minute:02}:{second:02}.{tenths} UTC")
+}
+
+/// A loss is accepted by the token of the plan that stated it.
+fn check_accepted(
+    database: &DatabaseRecord,
+    found: &reform::Reform,
+    request: &api::ReformDatabaseRequest,
+) -> Result<(), Problem> {
+    let refused = |check, text: String| {
+        let next = match request.salvage {
+            true => format!("dagctl db salvage {} --plan", database.name),
+            false => format!("dagctl db reform {} --plan", database.name),
+        };
+        let text = format!("{check}: {text}");
+        Err(Problem::new(Reason::CheckFailed, text).check(check).database(database.id()).next(next))
+    };
+    match (request.token.as_str(), &found.verdict) {
+        ("", Verdict::Zero) => Ok(()),
+        ("", Verdict::Unknown) => refused(
+            "loss-acknowledged",
+            format!(
+                "acknowledged mail may be lost: {}; to accept this, pass the token of a plan",
+                found.reason
+            ),
+        ),
+        (token, _) if token == found.token => Ok(()),
+        _ => refused(
+            "plan-token",
+            "the plan is out of date: the DAG has changed since it was created".into(),
+        ),
+    }
+}
+
+fn show(found: &reform::Reform, plan: &Reform) -> api::ReformDatabaseResponse {
+    let verdict = match found.verdict {
+        Verdict::Zero => api::LossVerdict::Zero,
+        Verdict::Unknown => api::LossVerdict::Unknown,
+    };
+    api::ReformDatabaseResponse {
+        checks: show_checks(&found.checks),
+        steps: Reform::STEPS.iter().map(|step| plan.step_words(*step)).collect(),
+        verdict: verdict.into(),
+        verdict_reason: found.reason.clone(),
+        node_id: plan.node,
+        generation: plan.next_generation().0,
+        missing: found.missing.iter().map(|node| node.0).collect(),
+        token: found.token.clone(),
+        operation: 0,
+        estimated_loss: found.estimated_loss,
+        missing_after_ms: found.missing_after.map_or(0, |at| at.0),
+        examined_bytes: None,
+        source: None,
+        no_loss_found: found.no_loss_found,
+    }
+}

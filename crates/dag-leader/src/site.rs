@@ -1,0 +1,598 @@
+//! Making a site the one that serves. `active_manager::site` says whether it may, and what becomes of each
+//! database.
+//!
+//! ```text
+//!  the others answer:  every database moves ──► primary site ──► control voters
+//!  they are silent:    a new lineage without them ──► control voters ──► every database goes on here
+//!  no majority here:   the control group anew (takeover.rs) ──► gates open ──► every database goes on ──► voters
+//! ```
+//! Giving a site up cannot be taken back: its nodes close their gates as soon as they hear of the lineage. The
+//! entry that does it begins the operation, so no other one stands in its way.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use active_manager::control::command::{ActivateSite, ConfirmLink};
+use active_manager::control::rehearsal::{is_rehearsed_activation, running_operation};
+use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState, Order};
+use active_manager::course::{Next, Row};
+use active_manager::movement::is_settled;
+use active_manager::reform::{self, Verdict, in_started_sites, survivors};
+use active_manager::rehearsal::journey::is_moved;
+use active_manager::report::Reports;
+use active_manager::site::{
+    Activation, Failover, Fate, Planned, SITES, control_voters, failover, may_gain_vote,
+    plan_activation, serving,
+};
+use active_manager::takeover::is_confirmed;
+use active_manager::{old_copy, recovery};
+use dag_api::admin::v1 as api;
+use dag_api::{Problem, Reason};
+use dag_node::cluster::reports::STALE;
+use dag_node::node::sites::show_losses;
+use dag_node::request::named::{nodes_named, site_named};
+use dag_types::{ActivationId, CopyStatus, DatabaseId, Millis, NodeId};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::balance::ToSite;
+use super::operation::{Execution, StepError, StepResult, Steps, begun_by, part_of};
+use super::orders::{Leadership, refuse, show_checks, unreadable};
+use super::reform::Reform;
+use super::{CONTROL, Caller, Leader, Plan};
+
+/// How long databases may take to go on, beyond the takeover wait.
+const GO_ON: Duration = Duration::from_secs(90);
+/// For how long a database without any copy here is waited for, beyond the takeover wait: its node may answer.
+const COPY: Duration = Duration::from_secs(10);
+/// How long a link may take until this node has read it from its control log.
+const APPLIED: Duration = Duration::from_secs(10);
+/// How long the last moves of a rehearsal that has ended may take.
+const LAST_MOVES: Duration = Duration::from_secs(30);
+const LOOK: Duration = Duration::from_millis(200);
+
+/// A site that becomes the one that serves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Activate {
+    /// The request that began it; a repetition finds the operation by it.
+    pub request: String,
+    pub site: String,
+    /// The silent sites that are given up.
+    pub lost: Vec<String>,
+    pub steps: Vec<ActivateStep>,
+    /// Those that move, or go on here.
+    pub databases: Vec<(u64, String)>,
+    /// The databases for which the operator has accepted a copy of an earlier generation.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub old_copies: Vec<u64>,
+    /// The token of its plan, by which a repetition of the command is recognised.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub token: String,
+}
+
+/// A step of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ActivateStep {
+    /// Enough nodes have the link of a takeover on disk.
+    Confirm,
+    /// Every database moves to the site.
+    Move,
+    /// The control log names the site as the primary one.
+    Decide,
+    /// The control group's majority stands there.
+    Votes,
+    /// What served in a lost site goes on here.
+    GoOn,
+}
+
+impl Activate {
+    /// `forms`: the control group is formed anew.
+    pub(super) fn of(found: &Activation, site: &str, request: &str, forms: bool) -> Self {
+        use ActivateStep::{Confirm, Decide, GoOn, Move, Votes};
+        let is_lost = |it: &Planned| it.fate.may_lack_mail() && it.fate != Fate::Waits;
+        let steps = match (forms, found.lost.is_empty()) {
+            // A change of the voters may take the lead from the former; mail does not wait for that.
+            (true, _) => vec![Confirm, GoOn, Votes],
+            (false, false) => vec![Votes, GoOn],
+            (false, true) if found.databases.iter().any(is_lost) => vec![GoOn, Move, Decide, Votes],
+            (false, true) => vec![Move, Decide, Votes],
+        };
+        // Without a loss those that stand here may still have their voters elsewhere.
+        let goes = |it: &&Planned| steps.contains(&Move) || !matches!(it.fate, Fate::Serves(_));
+        let databases = found.databases.iter().filter(goes);
+        let databases = databases.map(|it| (it.database.0, it.name.clone())).collect();
+        let (request, site, lost) = (request.to_owned(), site.to_owned(), found.lost.clone());
+        let old = found.databases.iter().filter(|it| matches!(it.fate, Fate::FromOldCopy(..)));
+        let old_copies = old.map(|it| it.database.0).collect();
+        Self { request, site, lost, steps, databases, old_copies, token: found.token.clone() }
+    }
+
+    /// For a site that has all databases already.
+    pub(super) fn after_moves(site: &str, request: &str) -> Self {
+        Self {
+            request: request.to_owned(),
+            site: site.to_owned(),
+            lost: Vec::new(),
+            steps: vec![ActivateStep::Decide, ActivateStep::Votes],
+            databases: Vec::new(),
+            old_copies: Vec::new(),
+            token: String::new(),
+        }
+    }
+
+    /// Whether it begins with a link of the lineage.
+    pub(super) fn has_link(&self) -> bool {
+        !self.steps.contains(&ActivateStep::Decide)
+    }
+
+    /// The order that appends that link.
+    pub(super) fn order(&self, id: ActivationId, term: u64) -> Order {
+        Order::ActivateSite(ActivateSite {
+            site: self.site.clone(),
+            lost: self.lost.clone(),
+            activation: id.0.to_vec().into(),
+            term,
+            plan: Plan::Activate(self.clone()).written(),
+        })
+    }
+
+    pub(super) fn show(&self, found: &Activation) -> api::ActivateSiteResponse {
+        let given_up =
+            self.lost.iter().map(|it| format!("declare {it} lost: its gates can no longer open"));
+        let failed = found.checks.iter().filter(|check| !check.passed);
+        api::ActivateSiteResponse {
+            checks: show_checks(&found.checks),
+            to_declare_lost: failed.flat_map(|check| check.to_declare_lost.clone()).collect(),
+            steps: given_up.chain(self.steps.iter().map(|step| self.step_words(*step))).collect(),
+            lost: found.lost.clone(),
+            databases: found.databases.iter().map(show_database).collect(),
+            token: found.token.clone(),
+            was_so: found.is_so,
+            ..api::ActivateSiteResponse::default()
+        }
+    }
+
+    pub(super) fn words(&self) -> String {
+        match self.lost.as_slice() {
+            [] => format!("site {} is active", self.site),
+            lost => {
+                format!("site {} is active and continues without {}", self.site, lost.join(", "))
+            }
+        }
+    }
+
+    fn step_words(&self, step: ActivateStep) -> String {
+        let site = &self.site;
+        match step {
+            ActivateStep::Move => format!("move all databases to {site}"),
+            ActivateStep::Decide => format!("make {site} the primary site"),
+            ActivateStep::Confirm => format!("wait until {site} follows the new control group"),
+            ActivateStep::Votes => format!("give {site} the majority of the control group"),
+            ActivateStep::GoOn if !self.old_copies.is_empty() => format!(
+                "recover {} databases in {site}, {} of them from old copies",
+                self.databases.len(),
+                self.old_copies.len()
+            ),
+            ActivateStep::GoOn => {
+                format!("recover {} databases in {site}", self.databases.len())
+            }
+        }
+    }
+
+    /// The planned databases that are not at home in the site yet. Some were there before, or were recovered there.
+    async fn still_away(
+        &self,
+        leader: &Leader,
+        at: &Execution,
+    ) -> Result<Vec<(u64, String)>, Problem> {
+        // A move of the rehearsal that this activation has ended could take a database away again.
+        let have_finished = |lead: &Leadership, _: &_| {
+            let mut plans = lead.state.running().filter_map(Plan::of);
+            !plans.any(|plan| plan.is_part_of_rehearsal(&lead.state))
+        };
+        let waited = leader.until(at, "no rehearsal moves a database", LAST_MOVES, have_finished);
+        if let Err(StepError::LetGo(problem)) = waited.await {
+            return Err(problem);
+        }
+        let (Leadership { state, .. }, _) = leader.record(at).await?;
+        let reports = leader.node.ask_all(STALE).await;
+        let is_home = |id: DatabaseId| {
+            state.database(id).is_none_or(|record| {
+                reports.active(id).is_some_and(|at| is_settled(&state, record, at, &self.site))
+            })
+        };
+        Ok(self.databases.iter().filter(|(id, _)| !is_home(DatabaseId(*id))).cloned().collect())
+    }
+
+    /// What is decided is seen through, also where a person would rather not.
+    fn course(&self, known: &Operation) -> Next<ActivateStep> {
+        let mut known = known.clone();
+        if self.has_link() {
+            known.state = OperationState::Running.into();
+        }
+        let row = Row { forward: self.steps.clone(), back: |_: &ActivateStep| None, halves: false };
+        let stays = format!("cancelled; what moved to {} stays there", self.site);
+        row.next(&known, self.words(), stays)
+    }
+}
+
+impl Steps for Activate {
+    type Step = ActivateStep;
+
+    async fn next(
+        &self,
+        _: &Leader,
+        _: &ControlState,
+        known: &Operation,
+    ) -> Result<Next<ActivateStep>, Problem> {
+        Ok(self.course(known))
+    }
+
+    fn describe(&self, step: &ActivateStep, _: bool) -> (u64, String) {
+        (0, self.step_words(*step))
+    }
+
+    async fn perform(
+        &self,
+        leader: &Leader,
+        at: &Execution,
+        _: u32,
+        step: &ActivateStep,
+    ) -> StepResult {
+        match step {
+            ActivateStep::Move => {
+                let skip = vec!["move-block-time".to_owned()];
+                let (site, databases) = (self.site.clone(), self.still_away(leader, at).await?);
+                let moves = ToSite { site, skip, databases }.moves(at);
+                match leader.move_all(at, moves).await? {
+                    (OperationState::Done, outcome) => Ok(outcome),
+                    (_, outcome) => Err(StepError::failed(outcome)),
+                }
+            }
+            ActivateStep::Decide => {
+                let order =
+                    ActivateSite { site: self.site.clone(), term: at.term, ..Default::default() };
+                leader.order_at(at, Order::ActivateSite(order)).await
+            }
+            ActivateStep::Confirm => leader.confirm_link(at).await,
+            ActivateStep::Votes => leader.settle_control_voters(at).await,
+            ActivateStep::GoOn => {
+                let outcome = leader.go_on(at, &self.old_copies).await;
+                // A failure ends the operation, but the databases that do serve need the new control voters.
+                let is_takeover = self.steps.contains(&ActivateStep::Confirm);
+                if is_takeover && matches!(outcome, Err(StepError::Failed(_))) {
+                    leader.settle_control_voters(at).await?;
+                }
+                outcome
+            }
+        }
+    }
+}
+
+impl Leader {
+    /// Makes a site the one that serves, or says whether and how it would.
+    pub async fn activate_site(
+        &self,
+        request: api::ActivateSiteRequest,
+        caller: Caller,
+    ) -> Result<api::ActivateSiteResponse, Problem> {
+        // A takeover changes everything that its own repetition would be judged by.
+        let begun = self.node.control().and_then(|state| begun_by(&state, &request.request_id));
+        if let Some(operation) = begun {
+            return Ok(api::ActivateSiteResponse { operation, ..Default::default() });
+        }
+        match self.take_over(&request, &caller).await? {
+            Some(response) => Ok(response),
+            None => self.activate_with_majority(request, caller).await,
+        }
+    }
+
+    pub(super) async fn activate_with_majority(
+        &self,
+        request: api::ActivateSiteRequest,
+        caller: Caller,
+    ) -> Result<api::ActivateSiteResponse, Problem> {
+        let lead = self.confirm(Instant::now() + self.node.settings.attempt).await?;
+        let site = site_named(&lead.state, &request.site)?;
+        let named = nodes_named(&lead.state, &request.lost)?;
+        let began = Instant::now();
+        let reports = self.node.ask_all(STALE).await;
+        let asked = Millis(began.elapsed().as_millis() as u64);
+        let found = plan_activation(&lead.state, (&reports, asked), &site, &named);
+        // Typed by two people, it is one activation.
+        let running = under_way(&lead.state, &site).filter(|_| found.lost.is_empty());
+        let begun = begun_by(&lead.state, &request.request_id);
+        // With nothing left to start, success would claim that this token's plan was carried out.
+        let is_idle = begun.is_none() && (running.is_some() || found.is_so);
+        if is_idle && !request.token.is_empty() && !repeats(&lead.state, &request.token) {
+            check_accepted(&found, &site, &request.token)?;
+        }
+        if let Some(operation) = begun.or(running) {
+            return Ok(api::ActivateSiteResponse { operation, ..Default::default() });
+        }
+        let plan = Activate::of(&found, &site, &request.request_id, false);
+        let lost: Vec<NodeId> =
+            found.lost.iter().flat_map(|it| lead.state.data_nodes(it)).collect();
+        let wait = self.takeover_wait(&lead, &lost).filter(|_| !lost.is_empty());
+        let wait_ms = wait.map_or(0, |wait| wait.0);
+        let mut response = api::ActivateSiteResponse { wait_ms, ..plan.show(&found) };
+        response.steps.splice(..0, recovery::waiting_steps(&lead.state, &reports, &found));
+        if let Some(rehearsal) = running_operation(&lead.state).filter(|_| !found.is_so) {
+            let number = rehearsal.operation;
+            response.steps.insert(0, format!("end the rehearsal (operation {number}) where it is"));
+        }
+        if request.plan_only || found.is_so {
+            return Ok(response);
+        }
+        refuse(&found.checks, &site)?;
+        check_accepted(&found, &site, &request.token)?;
+        let operation = match plan.has_link() {
+            true => self.give_up(&lead, &plan, &caller).await?,
+            false => {
+                self.start(&request.request_id, Plan::Activate(plan), lead.term, caller).await?
+            }
+        };
+        Ok(api::ActivateSiteResponse { operation, ..response })
+    }
+
+    /// Gives up a site without which every database serves. None is formed anew for it, whatever happens meanwhile.
+    pub(super) async fn give_up_outlasted(
+        &self,
+        due: &Failover,
+        caller: &Caller,
+    ) -> Result<(), Problem> {
+        let lead = self.confirm(Instant::now() + self.node.settings.attempt).await?;
+        if failover(&lead.state, &self.node.ask_all(STALE).await).as_ref() != Some(due) {
+            return Ok(());
+        }
+        let mut lost: Vec<String> =
+            due.silent.iter().map(|node| lead.state.site_of(*node).to_owned()).collect();
+        lost.dedup();
+        let (request, site) = (self.node.new_id(), due.site.clone());
+        let plan = Activate {
+            request,
+            site,
+            lost,
+            steps: vec![ActivateStep::Votes],
+            databases: Vec::new(),
+            old_copies: Vec::new(),
+            token: String::new(),
+        };
+        self.give_up(&lead, &plan, caller).await.map(drop)
+    }
+
+    /// Appends the link. Gives the operation that began with it.
+    async fn give_up(
+        &self,
+        lead: &Leadership,
+        plan: &Activate,
+        caller: &Caller,
+    ) -> Result<u64, Problem> {
+        let nodes: Vec<NodeId> = lead.state.nodes.iter().map(|node| node.id()).collect();
+        let id = ActivationId::made_by(self.node.id(), &nodes, false, self.node.random());
+        self.order(plan.order(id, lead.term), caller).await?;
+        self.await_state(|state| {
+            let is_behind = state.last_lineage() == lead.state.last_lineage();
+            last_activation(state).filter(|_| !is_behind)
+        })
+        .await
+    }
+
+    /// What is found in this node's control state as soon as that has it.
+    pub(super) async fn await_state<T>(
+        &self,
+        find: impl Fn(&ControlState) -> Option<T>,
+    ) -> Result<T, Problem> {
+        let (mut changes, mut found) = (self.node.control_changes(), None);
+        let waiting = changes.wait_for(|state| {
+            found = state.as_deref().and_then(&find);
+            found.is_some()
+        });
+        drop(tokio::time::timeout(APPLIED, waiting).await);
+        found.ok_or_else(unreadable)
+    }
+
+    /// Waits without a limit: a node that is missing may start again, or is named by the next takeover.
+    async fn confirm_link(&self, at: &Execution) -> StepResult {
+        loop {
+            let (lead, _) = self.record(at).await?;
+            let status = self.node.group(CONTROL)?.status();
+            // Only a node with the link on its disk is sent the new log.
+            let follows = |node| {
+                node == self.node.id()
+                    || super::members::matched(&lead.state, &status, node).is_some()
+            };
+            if is_confirmed(&lead.state, follows) {
+                return self.order_at(at, Order::ConfirmLink(ConfirmLink { term: at.term })).await;
+            }
+            tokio::time::sleep(LOOK / 4).await;
+        }
+    }
+
+    /// The control group's voters stand where the started sites want them. After a loss silent nodes are left out,
+    /// and get their votes when they are back.
+    pub(super) async fn settle_control_voters(&self, at: &Execution) -> StepResult {
+        let (Leadership { state, .. }, _) = self.record(at).await?;
+        let reports = self.node.ask_all(STALE).await;
+        let nodes = state.nodes.iter().map(|node| node.id()).filter(|_| state.lineage.len() > 1);
+        let silent: Vec<NodeId> =
+            nodes.filter(|it| !may_gain_vote(&state, &reports, *it)).collect();
+        let wanted = control_voters(&state, &silent);
+        let wanted: Vec<u64> = wanted.iter().map(|node| node.0).collect();
+        self.place_control_voters(at, &wanted).await
+    }
+
+    /// Lets every database go on that serves nowhere, each by an operation of its own. One that has no copy here
+    /// waits, and the others do not wait for it. Succeeds only if every database serves.
+    async fn go_on(&self, at: &Execution, old_copies: &[u64]) -> StepResult {
+        let wait = Duration::from_millis(self.node.member()?.lease_times().takeover_wait().0);
+        let (begin, mut tries) = (Instant::now(), BTreeMap::new());
+        loop {
+            let (lead, _) = self.record(at).await?;
+            let reports = self.node.cluster_reports(STALE);
+            // What a node said before it had the link, it said before its gate closed.
+            let is_current =
+                |node| reports.node(node).is_some_and(|it| it.lineage == lead.state.last_lineage());
+            let idle = |database: &&DatabaseRecord| {
+                is_moved(database) && !serving(&reports, database).is_some_and(is_current)
+            };
+            let idle: Vec<&DatabaseRecord> = lead.state.databases.iter().filter(idle).collect();
+            let mut copyless = Vec::new();
+            for database in &idle {
+                let database_and_consent = (*database, old_copies.contains(&database.database));
+                if !self.let_go_on(at, &lead, &reports, database_and_consent, &mut tries).await? {
+                    copyless.push(database.name.as_str());
+                }
+            }
+            let served = lead.state.databases.iter().filter(|it| is_moved(it)).count() - idle.len();
+            if idle.is_empty() {
+                return Ok(format!("all {served} databases are serving"));
+            }
+            if copyless.len() == idle.len() && begin.elapsed() >= wait + COPY {
+                let list = copyless.join(", ");
+                return Err(StepError::failed(format!(
+                    "{served} databases are serving; these have no usable copy here and are not: \
+                     {list}; start a node that has a copy and activate the site again, or use the \
+                     source that `dagctl status` names"
+                )));
+            }
+            if begin.elapsed() >= wait + GO_ON {
+                let list: Vec<&str> = idle.iter().map(|database| database.name.as_str()).collect();
+                let mut text =
+                    format!("{served} databases are serving; these are not: {}", list.join(", "));
+                let site = &lead.state.dag.primary_site;
+                let left = plan_activation(&lead.state, (&reports, Millis(0)), site, &[]);
+                let commands = recovery::restrictions(&lead.state, &reports, &left).join("` and `");
+                if !commands.is_empty() {
+                    text.push_str(&format!("; run `{commands}`, and activate the site again"));
+                }
+                return Err(StepError::failed(text));
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    /// Begins to form a database anew where that is what it needs. Gives whether any copy of it is left.
+    async fn let_go_on(
+        &self,
+        at: &Execution,
+        lead: &Leadership,
+        reports: &Reports,
+        (database, may_use_old_copy): (&DatabaseRecord, bool),
+        tries: &mut BTreeMap<u64, u32>,
+    ) -> Result<bool, Problem> {
+        let object = reform::object(database.database);
+        if lead.state.running().any(|known| known.object == object) {
+            return Ok(true);
+        }
+        let left = in_started_sites(&lead.state, survivors(reports, database));
+        let last_resort =
+            self.plan_last_resort(lead, reports, database).filter(|_| may_use_old_copy);
+        let from_old_copy = last_resort.is_some();
+        let found = match last_resort {
+            Some((found, _)) => found,
+            None => self.plan_reform(lead, reports, database, &left).await?,
+        };
+        let is_started = |node| lead.state.is_started(lead.state.site_of(node));
+        let is_here = found.best.as_ref().is_some_and(|best| is_started(best.node));
+        if found.is_possible() && is_here {
+            let number = tries.entry(database.database).or_insert(0);
+            *number += 1;
+            let request =
+                format!("{}-{}-{number}", part_of(at.operation, database.database), at.term);
+            let plan = Reform::of(&lead.state, database, &found, &request);
+            // A damaged copy fails and is not chosen again. No other obstacle to reading it may prolong the outage.
+            let verifies = *number as usize <= database.replicas.len();
+            let plan = Plan::Reform(Reform { from_old_copy, verifies, is_urgent: true, ..plan });
+            if let Err(problem) = self.start(&request, plan, at.term, at.caller.clone()).await {
+                tracing::debug!(problem = problem.message, "failed to reform a database");
+            }
+        }
+        let is_looking = old_copy::pending_on(&lead.state, reports, database).is_some();
+        // The other copies start again after a reform has rejected its source.
+        let mut nodes = database.replicas.iter().map(|copy| copy.node());
+        let is_starting = nodes.any(|node| {
+            let status = reports.copy(database.id(), node).map(|copy| copy.status);
+            is_started(node) && status == Some(CopyStatus::Initializing)
+        });
+        Ok(is_here || is_starting || (may_use_old_copy && is_looking))
+    }
+}
+
+/// The newest activation, whether it is over or not.
+pub(super) fn last_activation(state: &ControlState) -> Option<u64> {
+    let activates = |known: &&Operation| matches!(Plan::of(known), Some(Plan::Activate(_)));
+    state.operations.iter().rfind(activates).map(|known| known.operation)
+}
+
+/// Whether the last activation began with the plan of this token.
+fn repeats(state: &ControlState, token: &str) -> bool {
+    let last = last_activation(state);
+    let last = state.operations.iter().find(|known| Some(known.operation) == last);
+    matches!(last.and_then(Plan::of), Some(Plan::Activate(planned)) if planned.token == token)
+}
+
+/// The activation of a site that is under way.
+fn under_way(state: &ControlState, site: &str) -> Option<u64> {
+    let same = |known: &&Operation| matches!(Plan::of(known), Some(Plan::Activate(planned)) if planned.site == site);
+    let is_real =
+        |known: &&Operation| known.object == SITES && !is_rehearsed_activation(state, known);
+    state.running().filter(is_real).find(same).map(|known| known.operation)
+}
+
+fn show_database(planned: &Planned) -> api::SiteDatabase {
+    let mut after = None;
+    let (fate, node, missing) = match &planned.fate {
+        Fate::Serves(node) => (api::SiteFate::Serves, node.0, api::LossVerdict::Zero),
+        Fate::Moves(node) => (api::SiteFate::Moves, node.0, api::LossVerdict::Zero),
+        Fate::GoesOn(node, verdict, missing_after) => {
+            after = *missing_after;
+            let missing = match verdict {
+                Verdict::Zero => api::LossVerdict::Zero,
+                Verdict::Unknown => api::LossVerdict::Unknown,
+            };
+            (api::SiteFate::GoesOn, node.0, missing)
+        }
+        Fate::FromOldCopy(node, missing_after) => {
+            after = *missing_after;
+            (api::SiteFate::GoesOn, node.0, api::LossVerdict::Unknown)
+        }
+        Fate::Waits => (api::SiteFate::Waits, 0, api::LossVerdict::Unspecified),
+    };
+    api::SiteDatabase {
+        name: planned.name.clone(),
+        fate: fate.into(),
+        node_id: node,
+        missing: missing.into(),
+        missing_after_ms: after.map_or(0, |after| after.0),
+        earlier_losses: show_losses(&planned.name, &planned.earlier),
+        from_old_copy: matches!(planned.fate, Fate::FromOldCopy(..)),
+        failed_copy_nodes: planned.failed_copies.iter().map(|node| node.0).collect(),
+    }
+}
+
+/// What may be missing is accepted by the token of the plan that stated it.
+pub(super) fn check_accepted(found: &Activation, site: &str, token: &str) -> Result<(), Problem> {
+    let unknown = found.databases.iter().filter(|planned| planned.fate.may_lack_mail()).count();
+    let (check, text) = match token {
+        "" if unknown == 0 => return Ok(()),
+        "" => (
+            "loss-acknowledged",
+            format!(
+                "databases that may be missing mail: {unknown}, needed: 0, or the token of a \
+                 plan that names them"
+            ),
+        ),
+        token if token == found.token => return Ok(()),
+        _ => (
+            "plan-token",
+            format!(
+                "{token}, needed: the token of a current plan; the DAG has changed since the \
+                 plan was created"
+            ),
+        ),
+    };
+    let next = format!("dagctl site activate {site} --plan");
+    Err(Problem::new(Reason::CheckFailed, format!("{check}: {text}")).check(check).next(next))
+}

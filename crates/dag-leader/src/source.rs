@@ -1,0 +1,101 @@
+//! Has the source of a reform, a restore or a salvage read on its node; see [`dag_node::copies::examination`].
+
+use std::time::Duration;
+
+use active_manager::check::Check;
+use dag_api::admin::v1 as api;
+use dag_api::admin::v1::examine_source_response::Result as Finding;
+use dag_api::{Problem, Reason};
+use dag_types::NodeId;
+
+use super::Leader;
+use super::operation::StepError;
+use super::orders::peer_error;
+
+const CHECK: &str = "source-verified";
+/// The check of a step that is only waiting for the source to be read.
+pub(super) const BEING_READ: &str = "source-being-read";
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// What is known about a source.
+pub(super) enum Examined {
+    /// So many bytes have been read.
+    Pending(u64),
+    Usable(api::SourceReport),
+    Unusable(String),
+    /// Its node did not say.
+    Unanswered(String),
+}
+
+impl Examined {
+    /// `advice` is for a source that cannot be used.
+    pub(super) fn check(&self, advice: &str) -> Check {
+        let again = "run the command again";
+        let (passed, value, advice) = match self {
+            Self::Usable(_) => (true, "it is readable".into(), ""),
+            Self::Pending(bytes) => {
+                (false, format!("it is being read ({} MiB so far)", bytes >> 20), again)
+            }
+            Self::Unanswered(why) => (false, why.clone(), again),
+            Self::Unusable(why) => (false, why.clone(), advice),
+        };
+        Check::new(CHECK, passed, value, "a readable source").advice(advice)
+    }
+
+    /// Lets a step go on only with a source that is usable.
+    pub(super) fn require(&self, advice: &str) -> Result<(), StepError> {
+        let (check, why) = match self {
+            Self::Usable(_) => return Ok(()),
+            Self::Pending(_) => (BEING_READ, "the source is being read"),
+            // It may answer in a moment.
+            Self::Unanswered(why) => ("survivor", why.as_str()),
+            Self::Unusable(why) => (CHECK, why.as_str()),
+        };
+        let text = format!("{CHECK}: {why}; nothing was given up; {advice}");
+        Err(StepError::Failed(Problem::new(Reason::CheckFailed, text).check(check)))
+    }
+
+    /// Adds what was found to a plan.
+    pub(super) fn show(self, response: &mut api::ReformDatabaseResponse) {
+        match self {
+            Self::Pending(bytes) => response.examined_bytes = Some(bytes),
+            Self::Usable(report) => response.source = Some(report),
+            Self::Unusable(_) | Self::Unanswered(_) => {}
+        }
+    }
+}
+
+/// Whether the database needs a source at all. A plan for one that serves reads nothing.
+pub(super) fn is_needed(checks: &[Check]) -> bool {
+    let decisive =
+        ["not-mounted", "majority-lost", "no-copy-left", "snapshot-node", "newer-program"];
+    checks.iter().all(|check| check.passed || !decisive.contains(&check.name))
+}
+
+impl Leader {
+    pub(super) async fn examine(
+        &self,
+        node: NodeId,
+        request: api::ExamineSourceRequest,
+    ) -> Examined {
+        let answer = if node == self.node.id() {
+            self.node.examine_source(request).await
+        } else {
+            let mut client = match self.node.admin_client(node) {
+                Ok(client) => client,
+                Err(problem) => return Examined::Unanswered(problem.message),
+            };
+            let mut request = tonic::Request::new(request);
+            request.set_timeout(PATIENCE);
+            match client.examine_source(request).await {
+                Ok(answer) => answer.into_inner(),
+                Err(status) => return Examined::Unanswered(peer_error(node, &status).message),
+            }
+        };
+        match answer.result {
+            None => Examined::Pending(answer.examined_bytes),
+            Some(Finding::Report(report)) => Examined::Usable(report),
+            Some(Finding::Failure(why)) => Examined::Unusable(why),
+        }
+    }
+}
