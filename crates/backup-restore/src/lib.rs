@@ -20,7 +20,7 @@
 //! | `holding` | the database that receives mail in the meantime |
 //! | [`job`] | many mailboxes in parallel, in the order of `queue` |
 //! | `transfer` | one mailbox, in the requests that `batches` forms |
-//! | `sorter`, `outgoing` | its rows in bounded memory: sorted, checked and prepared |
+//! | `outgoing` | its rows in bounded memory: sorted, checked and prepared |
 //! | [`report`] | the plan and the result |
 //!
 //! Single messages are appended to a live mailbox instead:
@@ -63,7 +63,6 @@ pub mod restore;
 mod running;
 pub mod saved;
 mod service;
-mod sorter;
 pub mod source;
 mod transfer;
 

@@ -4,10 +4,12 @@
 //! grow with its messages. All rows are checked as they stream past, the outline is prepared as if the mailbox were
 //! empty, and the rest is sent as it was saved. The node checks the result again before it becomes a mailbox.
 
-use std::{io, mem};
+use std::path::PathBuf;
+use std::{env, io, mem};
 
 use bytes::Bytes;
 use dag_types::{MailboxId, Write};
+use external_sort::{Sorted, Sorter};
 use mailbox::backup::{Checker, Damage, Preparation, Prepared, RowSum, prepare};
 use mailbox::keys::{self, table};
 use mailbox::map_view::MapView;
@@ -15,8 +17,8 @@ use mailbox::records::{FolderRecord, MailboxRecord, MailboxSettings};
 use mailbox::view::Row;
 use prost::Message as _;
 
-use crate::sorter::{Sorted, weight};
-
+/// The memory for the rows that a transfer sorts, and then sends, at a time.
+pub const WINDOW_BYTES: usize = 16 << 20;
 const OUTLINE: [u8; 9] = [
     table::MAILBOX,
     table::ADDRESS,
@@ -28,6 +30,22 @@ const OUTLINE: [u8; 9] = [
     table::SUBSCRIBED_NAME,
     table::LOST_NUMBERS,
 ];
+
+/// A row of the backup. Rows are ordered by their keys.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct SavedRow {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: Bytes,
+}
+
+/// A sorter for the rows of one mailbox. It prefers `/var/tmp`, because `/tmp` is often in memory.
+pub fn row_sorter() -> Sorter<SavedRow> {
+    let on_disk = || Some(PathBuf::from("/var/tmp")).filter(|it| it.is_dir());
+    let chosen = env::var_os("TMPDIR").map(PathBuf::from);
+    Sorter::new(WINDOW_BYTES, chosen.or_else(on_disk).unwrap_or_else(env::temp_dir))
+}
 
 /// A mailbox that is ready to be sent.
 pub struct Outgoing {
@@ -43,15 +61,19 @@ pub struct Outgoing {
     pub outline: MapView,
     /// The rows that go before `rest`.
     first: Vec<Row>,
-    rest: Sorted,
+    rest: Sorted<SavedRow>,
 }
 
 impl Outgoing {
     /// Checks and prepares the saved rows. The outer error is that of the temporary file.
-    pub fn of(id: MailboxId, rows: Sorted, how: &Preparation) -> io::Result<Result<Self, Damage>> {
+    pub fn of(
+        id: MailboxId,
+        rows: Sorted<SavedRow>,
+        how: &Preparation,
+    ) -> io::Result<Result<Self, Damage>> {
         let (mut checker, mut outline, mut sum) = (Checker::new(id), Vec::new(), RowSum::default());
         for row in rows.clone() {
-            let (key, value) = row?;
+            let SavedRow { key, value } = row?;
             if let Err(damage) = checker.add(&key, &value) {
                 return Ok(Err(damage));
             }
@@ -73,7 +95,7 @@ impl Outgoing {
     }
 
     /// `sum` is that of the rows which are sent from `rest`.
-    fn new(id: MailboxId, prepared: Prepared, rest: Sorted, mut sum: RowSum) -> Self {
+    fn new(id: MailboxId, prepared: Prepared, rest: Sorted<SavedRow>, mut sum: RowSum) -> Self {
         let Prepared { record, rows: first, last_uid_validity, saved, .. } = prepared;
         let mut outline = MapView::default();
         for (key, value) in first.iter().cloned().chain([(keys::mailbox(id), record.clone())]) {
@@ -90,11 +112,11 @@ impl Outgoing {
     pub fn window(&mut self, limit: usize) -> io::Result<Vec<Row>> {
         let (mut rows, mut bytes) = (mem::take(&mut self.first), 0);
         while bytes < limit
-            && let Some(row) = self.rest.next().transpose()?
+            && let Some(SavedRow { key, value }) = self.rest.next().transpose()?
         {
-            if !OUTLINE.contains(&row.0[0]) {
-                bytes += weight(&row);
-                rows.push(mailbox::backup::restored(row));
+            if !OUTLINE.contains(&key[0]) {
+                bytes += size_of::<Row>() + key.len() + value.len();
+                rows.push(mailbox::backup::restored((key, value)));
             }
         }
         Ok(rows)
@@ -148,7 +170,6 @@ mod tests {
     use mailbox::{Command, Operation, Outcome, flags};
 
     use super::*;
-    use crate::sorter::Sorter;
 
     const ID: MailboxId = MailboxId([7; 16]);
 
@@ -177,9 +198,11 @@ mod tests {
     }
 
     fn outgoing(rows: &[Row], how: &Preparation) -> Result<Outgoing, Damage> {
-        let mut sorter = Sorter::new(2_000);
-        rows.rchunks(7).for_each(|rows| sorter.add(rows.to_vec()).unwrap());
-        Outgoing::of(ID, sorter.finish().unwrap(), how).unwrap()
+        let mut sorter = Sorter::new(2_000, env::temp_dir());
+        for (key, value) in rows.iter().rev().cloned() {
+            sorter.push(SavedRow { key, value }).unwrap();
+        }
+        Outgoing::of(ID, sorter.sorted().unwrap(), how).unwrap()
     }
 
     #[test]

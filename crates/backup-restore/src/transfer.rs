@@ -25,9 +25,8 @@ use tonic::{Request, Response, Status};
 
 use super::batches::{BATCH_BYTES, Batch, Division};
 use super::job::{Event, Job, Task};
-use super::outgoing::Outgoing;
+use super::outgoing::{Outgoing, SavedRow, WINDOW_BYTES, row_sorter};
 use super::service::Client;
-use super::sorter::{self, Sorter, WINDOW_BYTES};
 use super::source::{State, UNKNOWN_ORIGIN, is_on_hold};
 use crate::repository::cannot_use;
 
@@ -81,10 +80,7 @@ impl From<Damage> for Fault {
 
 impl From<io::Error> for Fault {
     fn from(error: io::Error) -> Self {
-        Self::Rejected(format!(
-            "its rows cannot be sorted in {}: {error}; make room there, or set TMPDIR",
-            sorter::directory().display()
-        ))
+        Self::Rejected(format!("its rows cannot be sorted: {error}"))
     }
 }
 
@@ -245,18 +241,22 @@ impl<'a> Transfer<'a> {
         state: &State,
         how: Preparation,
     ) -> Result<(Outgoing, SavedBodies), Fault> {
-        let (id, mut sorter) = (self.task.mailbox.id, Ok(Sorter::new(WINDOW_BYTES)));
+        let id = self.task.mailbox.id;
+        let mut sorter = Ok(row_sorter());
         let collect = |scanned| match scanned {
             Scanned::Rows(rows) => {
-                if let Ok(Err(error)) = sorter.as_mut().map(|sorter| sorter.add(rows)) {
+                let mut rows = rows.into_iter().map(|(key, value)| SavedRow { key, value });
+                if let Ok(open) = &mut sorter
+                    && let Err(error) = rows.try_for_each(|row| open.push(row))
+                {
                     sorter = Err(error);
                 }
             }
-            Scanned::Restart => sorter = Ok(Sorter::new(WINDOW_BYTES)),
+            Scanned::Restart => sorter = Ok(row_sorter()),
         };
         let repository = self.context.job.repository;
         let bodies = repository.scan_mailbox(state.point, &state.entry, collect).await?;
-        let outgoing = blocking(move || Outgoing::of(id, sorter?.finish()?, &how)).await??;
+        let outgoing = blocking(move || Outgoing::of(id, sorter?.sorted()?, &how)).await??;
         Ok((outgoing, bodies))
     }
 

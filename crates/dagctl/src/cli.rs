@@ -235,13 +235,6 @@ pub enum Command {
         /// Output directory, created if it does not exist
         folder: PathBuf,
     },
-    /// Print the words that may follow, for the completion script
-    #[command(hide = true)]
-    Complete {
-        /// Words typed so far
-        #[arg(last = true)]
-        words: Vec<String>,
-    },
     /// Show help for a command or a topic
     Help {
         /// A command, or one of the topics `recovery`, `commands` and `exit-codes`
@@ -357,9 +350,8 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
         Command::Upkeep(args) => crate::command::upkeep::run(&args, &cli.target).await,
         Command::Postfix(command) => crate::command::postfix::run(command, form),
         Command::Demo(args) => demo::run(args, form).await,
-        Command::Completion { shell } => completion::script(shell),
+        Command::Completion { shell } => completion::run(shell),
         Command::Man { folder } => manual::write(&folder),
-        Command::Complete { words } => completion::complete(&words, admin().ok()).await,
         Command::Help { topic } => help::run(&topic),
     }
 }

@@ -1,21 +1,20 @@
 //! The PROXY protocol, versions 1 and 2, by which a load balancer names its client before any other byte.
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
+use ppp::{v1, v2};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::timeout;
 
 const TEXT_SIGNATURE: &[u8] = b"PROXY ";
 const TEXT_BYTES_MAX: usize = 107;
-const BINARY_SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
-const BINARY_FIXED_BYTES: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Progress {
-    /// The header has at least so many more bytes.
+    /// The header has at least this many more bytes.
     Needs(usize),
     /// With the client's address. A health check has none.
     Complete(Option<IpAddr>),
@@ -42,7 +41,7 @@ pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Ip
 
 /// Whether the first bytes of a connection are a header. `PROXY` alone is a valid IMAP tag.
 pub fn is_header(bytes: &[u8]) -> bool {
-    [BINARY_SIGNATURE, b"PROXY TCP4 ", b"PROXY TCP6 ", b"PROXY UNKNOWN"]
+    [v2::PROTOCOL_PREFIX, b"PROXY TCP4 ", b"PROXY TCP6 ", b"PROXY UNKNOWN"]
         .iter()
         .any(|it| bytes.starts_with(it))
 }
@@ -55,66 +54,40 @@ pub fn unexpected(peer: IpAddr) -> io::Error {
 }
 
 fn parse(header: &[u8]) -> Result<Progress, &'static str> {
-    if header.starts_with(TEXT_SIGNATURE) {
-        match header.strip_suffix(b"\n") {
-            Some(line) => text(line).ok_or("the PROXY header of version 1 is malformed"),
-            None if header.len() < TEXT_BYTES_MAX => Ok(Progress::Needs(1)),
-            None => Err("the PROXY header of version 1 is longer than 107 bytes"),
-        }
-    } else if header.starts_with(BINARY_SIGNATURE) {
-        binary(header).ok_or("the PROXY header of version 2 is malformed")
-    } else if TEXT_SIGNATURE.starts_with(header) || BINARY_SIGNATURE.starts_with(header) {
-        Ok(Progress::Needs(1))
-    } else {
-        Err("the connection does not start with a PROXY header")
+    use v2::{Addresses, Command, ParseError, Protocol};
+    match v2::Header::try_from(header) {
+        Ok(header) => match (header.command, header.protocol, header.addresses) {
+            (Command::Local, ..) | (.., Addresses::Unspecified | Addresses::Unix(_)) => {
+                Ok(Progress::Complete(None))
+            }
+            (_, Protocol::Stream, Addresses::IPv4(it)) => Ok(client(it.source_address)),
+            (_, Protocol::Stream, Addresses::IPv6(it)) => Ok(client(it.source_address)),
+            _ => Err("the PROXY header does not describe a TCP connection"),
+        },
+        Err(ParseError::Incomplete(_)) => Ok(Progress::Needs(1)),
+        Err(ParseError::Partial(read, length)) => Ok(Progress::Needs(length - read)),
+        Err(ParseError::Prefix) => parse_text(header),
+        Err(_) => Err("the PROXY header of version 2 is malformed"),
     }
 }
 
-/// Section 2.1 of the protocol.
-fn text(line: &[u8]) -> Option<Progress> {
-    let line = str::from_utf8(line.strip_suffix(b"\r")?).ok()?;
-    let is_port = |text: &str| !text.starts_with('+') && text.parse::<u16>().is_ok();
-    match line.split(' ').collect::<Vec<_>>()[1..] {
-        ["UNKNOWN", ..] => Some(Progress::Complete(None)),
-        [family @ ("TCP4" | "TCP6"), source, target, source_port, target_port] => {
-            let address = |text: &str| {
-                text.parse::<IpAddr>().ok().filter(|it| it.is_ipv4() == (family == "TCP4"))
-            };
-            let source = address(source)?;
-            let is_valid =
-                address(target).is_some() && is_port(source_port) && is_port(target_port);
-            is_valid.then_some(Progress::Complete(Some(source)))
-        }
-        _ => None,
+fn parse_text(header: &[u8]) -> Result<Progress, &'static str> {
+    if !header.starts_with(TEXT_SIGNATURE) && !TEXT_SIGNATURE.starts_with(header) {
+        return Err("the connection does not start with a PROXY header");
+    }
+    if !header.ends_with(b"\n") && header.len() < TEXT_BYTES_MAX {
+        return Ok(Progress::Needs(1));
+    }
+    match v1::Header::try_from(header).map(|header| header.addresses) {
+        Ok(v1::Addresses::Tcp4(it)) => Ok(client(it.source_address)),
+        Ok(v1::Addresses::Tcp6(it)) => Ok(client(it.source_address)),
+        Ok(v1::Addresses::Unknown) => Ok(Progress::Complete(None)),
+        Err(_) => Err("the PROXY header of version 1 is malformed"),
     }
 }
 
-/// Section 2.2. The extensions that follow the addresses are skipped.
-fn binary(header: &[u8]) -> Option<Progress> {
-    const LOCAL: u8 = 0x20;
-    const PROXY: u8 = 0x21;
-    let [command, family, high, low, ref body @ ..] = header[BINARY_SIGNATURE.len()..] else {
-        return Some(Progress::Needs(BINARY_FIXED_BYTES - header.len()));
-    };
-    let address_bytes = match (command, family) {
-        // An unspecified family, or a Unix socket.
-        (LOCAL, _) | (PROXY, 0x00 | 0x31) => 0,
-        (PROXY, 0x11) => 12,
-        (PROXY, 0x21) => 36,
-        _ => return None,
-    };
-    let length = usize::from(u16::from_be_bytes([high, low]));
-    if length < address_bytes {
-        return None;
-    }
-    if body.len() < length {
-        return Some(Progress::Needs(length - body.len()));
-    }
-    Some(Progress::Complete(match address_bytes {
-        12 => Some(Ipv4Addr::from(*body.first_chunk::<4>()?).into()),
-        36 => Some(Ipv6Addr::from(*body.first_chunk::<16>()?).into()),
-        _ => None,
-    }))
+fn client(address: impl Into<IpAddr>) -> Progress {
+    Progress::Complete(Some(address.into()))
 }
 
 #[cfg(test)]
@@ -122,11 +95,11 @@ mod tests {
     use super::*;
 
     fn binary(rest: &[u8]) -> Vec<u8> {
-        [BINARY_SIGNATURE, rest].concat()
+        [v2::PROTOCOL_PREFIX, rest].concat()
     }
 
     pub fn valid_headers() -> Vec<(Vec<u8>, Option<&'static str>)> {
-        let ipv6 = "2001:db8::7".parse::<Ipv6Addr>().unwrap().octets();
+        let ipv6 = "2001:db8::7".parse::<std::net::Ipv6Addr>().unwrap().octets();
         vec![
             (b"PROXY TCP4 192.0.2.7 192.0.2.1 56324 143\r\n".into(), Some("192.0.2.7")),
             (b"PROXY TCP6 2001:db8::7 ::1 0 65535\r\n".into(), Some("2001:db8::7")),
@@ -173,7 +146,7 @@ mod tests {
             [TEXT_SIGNATURE, &[b'x'; 101]].concat(),
             binary(b"\x11\x11\0\x0c"),
             binary(b"\x22\x11\0\x0c"),
-            binary(b"\x21\x12\0\x0c"),
+            binary(b"\x21\x12\0\x0c\xc0\0\x02\x07\xc0\0\x02\x01\xdc\x04\0\x8f"),
             binary(b"\x21\x21\0\x0c"),
         ] {
             let error = read(&mut &header[..]).await.unwrap_err();
@@ -197,7 +170,7 @@ mod fuzz {
         let target = fuzzing::Target {
             name: "proxy",
             samples: tests::valid_headers().into_iter().map(|(header, _)| header).collect(),
-            words: &[b"\r\n", b" ", b"::", b"\xff\xff", BINARY_SIGNATURE],
+            words: &[b"\r\n", b" ", b"::", b"\xff\xff", v2::PROTOCOL_PREFIX],
             longest: 200,
         };
         fuzzing::run(target, |input| {
@@ -206,7 +179,7 @@ mod fuzz {
                 match parse(header) {
                     Ok(Progress::Needs(count)) => {
                         length += count;
-                        assert!(count > 0 && length <= BINARY_FIXED_BYTES + 65_535);
+                        assert!(count > 0 && length <= 16 + 65_535);
                     }
                     end => {
                         assert!(end.is_err() || is_header(header));

@@ -8,7 +8,7 @@
 //! | `users.rs`, `homes.rs` | which directory is whose mail |
 //! | `tree.rs` | which places there are, and which account each belongs to |
 //! | `source.rs`, `item.rs` | the outcome of each file |
-//! | `listing.rs`, `sorter.rs` | directories of any size |
+//! | `listing.rs` | directories of any size |
 //! | `metadata.rs` | the files that programs keep for themselves |
 //! | `extras.rs` | the manifest of an export, and the subscriptions of a server |
 //! | `layout.rs` | which folder a place in a tree is |
@@ -41,7 +41,6 @@ mod mh;
 mod names;
 mod packed;
 mod read;
-mod sorter;
 mod source;
 mod tree;
 mod users;
@@ -59,9 +58,11 @@ pub(crate) use marks::dates_in_header;
 pub use mbox::write as write_mbox;
 pub use names::INBOX;
 pub use read::Kind;
-pub use sorter::{Sorter, temporary};
 pub use tree::{Scope, Survey, survey};
 pub use users::{Assignment, User, Users, find_users};
+
+/// Sorts records of bytes in a fixed amount of memory.
+pub(crate) type Sorter = external_sort::Sorter<Vec<u8>>;
 
 #[cfg(test)]
 mod fuzz_test;

@@ -1,19 +1,21 @@
-//! Opens a file as text: unpacked where it is packed, in UTF-8 where it was saved as UTF-16, without a byte
-//! order mark, with lines that end.
+//! Opens a file as text. It is decompressed, converted from UTF-16 to UTF-8 if it has a byte order
+//! mark, and given line feeds if it has only carriage returns.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
 use crate::files::form::Form;
 use crate::files::packed;
 
-/// What is looked at to know a file.
+/// The number of bytes from which the format of a file is detected.
 const HEAD: usize = 16 << 10;
 /// A packed file may be packed once more.
 const LAYERS: usize = 3;
 
-/// Bytes of a list that a person wrote.
+/// The largest list, in bytes.
 const LIST_MAX: u64 = 64 << 20;
 
 type Text = Box<dyn BufRead + Send>;
@@ -33,12 +35,7 @@ pub(crate) fn open(path: &Path) -> io::Result<Opened> {
 
 /// A list that a person wrote, whatever the editor saved it as.
 pub fn read_list(path: &Path) -> io::Result<String> {
-    let mut list = Vec::new();
-    open(path)?.text.take(LIST_MAX + 1).read_to_end(&mut list)?;
-    let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
-    if list.len() as u64 > LIST_MAX {
-        return Err(invalid(format!("it is larger than {} MiB; split it", LIST_MAX >> 20)));
-    }
+    let list = list_bytes(path)?;
     String::from_utf8(list).map_err(|error| {
         let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         let line = memchr::memchr_iter(b'\n', valid).count() + 1;
@@ -48,11 +45,7 @@ pub fn read_list(path: &Path) -> io::Result<String> {
 
 /// A list as a spreadsheet saves it: what is not Unicode is read as Windows-1252.
 pub fn read_sheet(path: &Path) -> io::Result<String> {
-    let mut list = Vec::new();
-    open(path)?.text.take(LIST_MAX + 1).read_to_end(&mut list)?;
-    if list.len() as u64 > LIST_MAX {
-        return Err(io::Error::other(format!("it is larger than {} MiB", LIST_MAX >> 20)));
-    }
+    let list = list_bytes(path)?;
     if matches!(Form::of(&list[..list.len().min(HEAD)]), Form::Unread(_)) || list.contains(&0) {
         return Err(io::Error::other("it is not a text file; save the sheet as CSV in UTF-8"));
     }
@@ -62,6 +55,19 @@ pub fn read_sheet(path: &Path) -> io::Result<String> {
         Err(_) => encoding_rs::WINDOWS_1252.decode_without_bom_handling(line).0.into_owned(),
     };
     Ok(list.split_inclusive(|byte| *byte == b'\n').map(line).collect())
+}
+
+fn list_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut list = Vec::new();
+    open(path)?.text.take(LIST_MAX + 1).read_to_end(&mut list)?;
+    if list.len() as u64 > LIST_MAX {
+        return Err(invalid(format!("it is larger than {} MiB; split it", LIST_MAX >> 20)));
+    }
+    Ok(list)
+}
+
+fn invalid(message: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// The lines of a file that a program keeps beside mail, without those that are blank.
@@ -87,16 +93,11 @@ fn unpacked(raw: Box<dyn Read + Send>) -> io::Result<Text> {
     Ok(text)
 }
 
-fn text(mut text: Text) -> io::Result<Opened> {
-    let little = text.fill_buf()?.starts_with(b"\xff\xfe");
-    if little || text.fill_buf()?.starts_with(b"\xfe\xff") {
-        text = Box::new(Headed::new(Box::new(Utf16::new(text, little)?))?);
-    }
-    if text.fill_buf()?.starts_with(b"\xef\xbb\xbf") {
-        text.consume(3);
-    }
+fn text(raw: Text) -> io::Result<Opened> {
+    let decoded = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(raw);
+    let mut text: Text = Box::new(Headed::new(Box::new(decoded))?);
     let head = text.fill_buf()?;
-    // Old programs of the Mac ended lines so.
+    // Classic Mac OS ended lines with a carriage return.
     if memchr::memchr(b'\r', head).is_some() && memchr::memchr(b'\n', head).is_none() {
         text = Box::new(Headed::new(Box::new(Returns { text, owed: false }))?);
     }
@@ -155,55 +156,7 @@ impl BufRead for Headed {
     }
 }
 
-/// Gives UTF-16 as UTF-8.
-struct Utf16 {
-    text: Text,
-    little: bool,
-    /// Written and not asked for yet.
-    left: Vec<u8>,
-}
-
-impl Utf16 {
-    /// Passes over the byte order mark.
-    fn new(text: Text, little: bool) -> io::Result<Self> {
-        let mut utf16 = Self { text, little, left: Vec::new() };
-        utf16.unit()?;
-        Ok(utf16)
-    }
-
-    fn unit(&mut self) -> io::Result<Option<u16>> {
-        let mut pair = [0; 2];
-        for byte in &mut pair {
-            let Some(next) = self.text.fill_buf()?.first() else { return Ok(None) };
-            *byte = *next;
-            self.text.consume(1);
-        }
-        Ok(Some(if self.little { u16::from_le_bytes(pair) } else { u16::from_be_bytes(pair) }))
-    }
-}
-
-impl Read for Utf16 {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if self.left.is_empty() {
-            let mut units = Vec::with_capacity(HEAD);
-            while units.len() < HEAD {
-                let Some(unit) = self.unit()? else { break };
-                units.push(unit);
-            }
-            // A letter of two units is not cut.
-            if units.last().is_some_and(|unit| (0xd800..0xdc00).contains(unit)) {
-                units.extend(self.unit()?);
-            }
-            self.left = String::from_utf16_lossy(&units).into_bytes();
-        }
-        let bytes = self.left.len().min(into.len());
-        into[..bytes].copy_from_slice(&self.left[..bytes]);
-        self.left.drain(..bytes);
-        Ok(bytes)
-    }
-}
-
-/// Gives lines that end with a carriage return alone the end that mails have.
+/// Adds a line feed after each carriage return.
 struct Returns {
     text: Text,
     /// A carriage return was given, and its line feed not yet.
@@ -213,7 +166,8 @@ struct Returns {
 impl Read for Returns {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let from = self.text.fill_buf()?;
-        let (mut taken, mut given) = (0, 0);
+        let mut taken = 0;
+        let mut given = 0;
         while given < into.len() {
             if std::mem::take(&mut self.owed) {
                 into[given] = b'\n';

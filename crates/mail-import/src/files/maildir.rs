@@ -6,9 +6,9 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use crate::files::Sorter;
 use crate::files::input;
 use crate::files::listing::{self, Entry, name_of};
-use crate::files::sorter::Sorter;
 
 /// The directories that contain messages.
 pub(crate) const PARTS: [&str; 2] = ["cur", "new"];

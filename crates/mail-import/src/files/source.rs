@@ -10,13 +10,13 @@ use std::time::SystemTime;
 
 use jiff::Timestamp;
 
+use crate::files::Sorter;
 use crate::files::index::Index;
 use crate::files::item::{Item, LeftOut, Tally};
 use crate::files::layout::{Spot, file_spot};
 use crate::files::listing::{self, name_of, number, why};
 use crate::files::marks::Marks;
 use crate::files::read::{CHANGED, Kind, MailFile, Size};
-use crate::files::sorter::Sorter;
 use crate::files::tree::{Place, PlaceKind, Scope, Survey, Tree, is_spool};
 use crate::files::{courier, maildir, metadata, mh};
 

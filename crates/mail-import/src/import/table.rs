@@ -4,8 +4,6 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-use crate::files::temporary;
-
 /// A digest, whose first bytes are evenly distributed. It is never all zeros.
 pub type Key = [u8; 16];
 /// Four numbers, which are 0 until they are set.
@@ -115,6 +113,10 @@ impl Table {
         }
         Ok(())
     }
+}
+
+fn temporary(error: io::Error) -> io::Error {
+    external_sort::temporary_file_error(&std::env::temp_dir(), error)
 }
 
 #[cfg(test)]
