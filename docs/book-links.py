@@ -1,7 +1,7 @@
 """An mdBook preprocessor that lets the same links work in the repository and in the book.
 
 Pages link to each other as plain files. mdBook needs three adjustments:
-- A chapter outside docs/ (ARCHITECTURE.md) is moved into the book.
+- A chapter outside docs/ (ARCHITECTURE.md, CHANGELOG.md) is moved into the book.
 - A README.md is published as index.html, so links to it must follow.
 - A link to a file that is not a chapter becomes text that gives the file's path.
 """
