@@ -12,6 +12,9 @@ use local_cluster::mail::Template;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const CLIENTS: u64 = 1_024;
+/// The clients share connections, as the sessions of a gateway do. With three connections for each
+/// client, this process is the bottleneck and reads the responses after their deadline.
+const FRONT_ENDS: u64 = 8;
 const ADDRESS: &str = "busy@example.org";
 
 /// With one thread for each core, the clients would be the bottleneck on a busy machine instead of the node.
@@ -32,34 +35,34 @@ async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is
     cluster.pause(&follower)?;
 
     let mounts_before = mounts(&cluster, database.0)?;
-    let reader = trial::client(&cluster, Duration::from_secs(20))?;
     let flood = Arc::new(Flood::default());
     let mut clients = tokio::task::JoinSet::new();
     // Impatient, so that a refusal is seen instead of waited for.
     let patience = Duration::from_millis(if cluster::is_strict()? { 300 } else { 3_000 });
-    for number in 0..CLIENTS {
-        let client = trial::client(&cluster, patience)?;
-        clients.spawn(flood.clone().send(client, number));
+    for first in 0..FRONT_ENDS {
+        let front_end = trial::client(&cluster, patience)?;
+        for number in (first..CLIENTS).step_by(FRONT_ENDS as usize) {
+            clients.spawn(flood.clone().send(front_end.clone(), number));
+        }
     }
-    until_stored(&reader, 1_000).await?;
+    flood.until_stored(1_000).await?;
     let early = cluster.figures();
-    until_stored(&reader, 4_000).await?;
+    flood.until_stored(4_000).await?;
     let late = cluster.figures();
     flood.stop.store(true, Ordering::Relaxed);
     while let Some(ended) = clients.join_next().await {
         ended?;
     }
-    let acknowledged = flood.acknowledged.load(Ordering::Relaxed);
     let refused = flood.refused.load(Ordering::Relaxed);
     let mib = |bytes: u64| bytes >> 20;
     eprintln!(
-        "{acknowledged} acknowledged, {refused} refused as OVERLOADED; memory {} -> {} MiB",
+        "{} stored, {refused} refused as OVERLOADED; memory {} -> {} MiB",
+        flood.stored.load(Ordering::Relaxed),
         mib(early.anonymous_bytes),
         mib(late.anonymous_bytes)
     );
     let elections = mounts(&cluster, database.0)? - mounts_before;
     ensure!(elections == 0, "the flood caused {elections} elections");
-    ensure!(acknowledged > 0, "nothing was acknowledged");
     ensure!(refused > 0, "nothing was refused");
     let grown = late.anonymous_bytes.saturating_sub(early.anonymous_bytes);
     ensure!(grown < 256 << 20, "memory grew by {} MiB for 3,000 mails", mib(grown));
@@ -67,18 +70,7 @@ async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is
     cluster.resume(&follower)?;
     ask::wait_healthy(&cluster, Duration::from_secs(120))?;
     ask::expect_equal(&cluster, "DB1", 3)?;
-    flood.expect_exactly_once(&reader).await
-}
-
-/// Counts in the mailbox, because the flood's clients saturate this process and read most answers too late.
-async fn until_stored(reader: &Client, count: u64) -> anyhow::Result<()> {
-    wait::until_async(Duration::from_secs(180), async || {
-        let stored = reader.inbox(ADDRESS).await?.exists;
-        wait::expect(stored >= count, || {
-            format!("only {stored} mails were stored beside the frozen node")
-        })
-    })
-    .await
+    flood.expect_exactly_once(&trial::client(&cluster, Duration::from_secs(20))?).await
 }
 
 /// How often a database has been mounted on any node.
@@ -92,7 +84,7 @@ fn mounts(cluster: &ScratchCluster, database: u64) -> anyhow::Result<usize> {
 #[derive(Default)]
 struct Flood {
     stop: AtomicBool,
-    acknowledged: AtomicU64,
+    stored: AtomicU64,
     refused: AtomicU64,
     /// Every mail by its digest, and whether it was acknowledged.
     sent: Mutex<HashMap<[u8; 32], bool>>,
@@ -114,7 +106,7 @@ impl Flood {
             match report.and_then(|mut report| report.recipients.remove(0).result) {
                 Ok(_) => {
                     self.sent.lock().expect("no panic inside").insert(digest, true);
-                    self.acknowledged.fetch_add(1, Ordering::Relaxed);
+                    self.stored.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) if says_overloaded(&error) => {
                     self.refused.fetch_add(1, Ordering::Relaxed);
@@ -122,6 +114,16 @@ impl Flood {
                 Err(_) => {}
             }
         }
+    }
+
+    async fn until_stored(&self, count: u64) -> anyhow::Result<()> {
+        wait::until_async(Duration::from_secs(180), async || {
+            let stored = self.stored.load(Ordering::Relaxed);
+            wait::expect(stored >= count, || {
+                format!("only {stored} mails were stored beside the frozen node")
+            })
+        })
+        .await
     }
 
     /// What was acknowledged is there once, what was not at most once, and nothing else is.
