@@ -73,7 +73,7 @@ machines-test: deb ## docs/getting-started.md on three machines under systemd, t
 
 .PHONY: year-test
 year-test: deb ## A first year under systemd, from the last release on one machine to two sites and a restore (as root)
-	tools/year-test "$$(tools/released --package 7755771)/holdfast.deb"
+	tools/year-test "$$(tools/released --package 95e3d34e)/holdfast.deb"
 
 .PHONY: install-test
 install-test: prepare ## The documented `cargo install --git` of the last commit delivers every program

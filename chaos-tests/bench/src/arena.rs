@@ -194,7 +194,6 @@ impl Arena {
             let signer = Authority::read(&certificates, CLIENTS_AUTHORITY)?;
             signer.issue(FRONT_END, &[])?.write(&certificates, FRONT_END)?;
         }
-        testkit::scratch::take_out_what_is_new(&cluster)?;
         let cluster = cluster.started(Lifetime::WithParent).await?;
         Ok(Self { cluster, databases: Vec::new(), bins, _folder: Some(scratch) })
     }

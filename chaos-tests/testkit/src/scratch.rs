@@ -94,7 +94,6 @@ impl Scratch {
     pub async fn up(self) -> anyhow::Result<ScratchCluster> {
         let folder = folder("holdfast-")?;
         let bins = bins()?;
-        let is_earlier = self.daemons.is_some();
         let mut cluster = LocalCluster::make(&UpOptions {
             shape: Shape::read(&shapes().join(&self.shape))?,
             folder: folder.path().to_path_buf(),
@@ -104,9 +103,6 @@ impl Scratch {
             timeouts: self.timeouts,
             tls: self.tls,
         })?;
-        if is_earlier {
-            take_out_what_is_new(&cluster)?;
-        }
         let names = cluster.names();
         cluster.start_all(&names, Lifetime::WithParent).await?;
         Ok(ScratchCluster { cluster, bins, directory: Arc::new(folder) })
@@ -119,19 +115,6 @@ impl Scratch {
         cluster.dagctl(["dag".as_ref(), "create".as_ref(), "--from".as_ref(), file.as_os_str()])?;
         Ok(cluster)
     }
-}
-
-/// An earlier release refuses settings that it does not know.
-pub fn take_out_what_is_new(cluster: &LocalCluster) -> anyhow::Result<()> {
-    for node in cluster.nodes() {
-        let mut settings: toml::Table = toml::from_str(&std::fs::read_to_string(&node.settings)?)?;
-        settings.remove("journal_limit");
-        if let Some(listen) = settings.get_mut("listen").and_then(toml::Value::as_table_mut) {
-            listen.remove("web");
-        }
-        std::fs::write(&node.settings, toml::to_string(&settings)?)?;
-    }
-    Ok(())
 }
 
 /// A test's cluster; dropping it ends the nodes and removes the folder.

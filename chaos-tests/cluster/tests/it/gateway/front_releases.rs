@@ -8,12 +8,10 @@ use cluster::front::{Front, IMAP, WEB, Wire};
 use cluster::gateway::GatewayProcess;
 use cluster::{ANN, ask};
 use testkit::scratch::{Scratch, ScratchCluster};
-use tonic::transport::Endpoint;
 
-use crate::backup::backup_reads;
 use crate::store::sent::{CALM, Sent, activate};
 use crate::store::summaries::{COMMANDS, MESSAGES, await_bodies_read, message};
-use crate::store::upgrade::{LAST_RELEASE, SECOND_RELEASE, released};
+use crate::store::upgrade::released;
 
 const OTHER_COMMANDS: [&str; 6] = [
     "STATUS INBOX (MESSAGES UNSEEN UIDNEXT)",
@@ -36,14 +34,12 @@ fn old_gateway(cluster: &ScratchCluster, programs: &Path) -> anyhow::Result<Gate
     gateway.start().map(|()| gateway)
 }
 
-/// Each command that the gateway supports, with its responses.
+/// Each command, with its responses.
 fn responses(imap: &mut Wire) -> anyhow::Result<Vec<(String, String)>> {
-    let is_new = imap.ok("CAPABILITY")?.contains("THREAD=");
-    let is_supported = |it: &&str| is_new || !(it.contains("THREAD") || it.contains("DISPLAY"));
     let one_by_one = (100..120).map(|uid| format!("UID FETCH {uid} BODY.PEEK[]"));
     let commands = ["SELECT INBOX"].into_iter().chain(COMMANDS).chain(OTHER_COMMANDS);
     let run = |command: String| imap.ok(&command).map(|said| (command, said));
-    commands.filter(is_supported).map(String::from).chain(one_by_one).map(run).collect()
+    commands.map(String::from).chain(one_by_one).map(run).collect()
 }
 
 fn expect_responses(imap: &mut Wire, expected: &[(String, String)]) -> anyhow::Result<()> {
@@ -63,19 +59,9 @@ async fn upgrade(cluster: &mut ScratchCluster, node: &str) -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-7755771"]
+#[ignore = "needs release-95e3d34e"]
 async fn old_and_new_gateways_read_from_old_and_new_nodes() -> anyhow::Result<()> {
-    read_across(LAST_RELEASE).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-6445618"]
-async fn gateways_and_nodes_of_the_second_release_work_with_new_ones() -> anyhow::Result<()> {
-    read_across(SECOND_RELEASE).await
-}
-
-async fn read_across(release: &str) -> anyhow::Result<()> {
-    let programs = released(release)?;
+    let programs = released()?;
     let cluster = Scratch::shape("two-servers").daemons(&programs).formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     sent.deliver_all((1..=MESSAGES + 70).map(message), 16).await?;
@@ -90,17 +76,16 @@ async fn read_across(release: &str) -> anyhow::Result<()> {
     old.ok("SELECT INBOX")?;
     let (of_old, of_new) = (responses(&mut old)?, responses(&mut new)?);
     ensure!(of_new[1].1.split(' ').count() > MESSAGES as usize, "{:?}", of_new[1]);
-    // The node's rule decides what a search matches, whichever gateway asks.
     let search = "UID SEARCH BODY cafe";
     let found = format!("* SEARCH {accented}\n");
-    new.expect(search, if release == SECOND_RELEASE { "* SEARCH\n" } else { &found })?;
+    new.expect(search, &found)?;
 
     // The other voters remain old, and confirm the new leader for its reads.
     let (first, second) =
         (ask::passive(&front.cluster, "DB1")?, ask::active(&front.cluster, "DB1")?);
     upgrade(&mut front.cluster, &first).await?;
     activate(&front.cluster, &first)?;
-    // Messages that an earlier release has stored get their summaries without a command.
+    // The new node has the summaries of the messages that the last release has stored.
     await_bodies_read(&sent, "References", [0; 4]).await?;
     expect_responses(&mut old, &of_old).context("the old gateway with a new node")?;
     expect_responses(&mut new, &of_new).context("the new gateway with a new node")?;
@@ -108,33 +93,9 @@ async fn read_across(release: &str) -> anyhow::Result<()> {
         imap.expect(search, &found)?;
     }
 
-    // The same sessions fall back when an old node becomes active again.
+    // The same sessions continue when an old node becomes active again.
     activate(&front.cluster, &second)?;
     expect_responses(&mut new, &of_new).context("the new gateway with an old node again")?;
     old.ok("STORE 40 +FLAGS \\Flagged")?;
     new.expect("NOOP", "* 40 FETCH (UID 40 FLAGS (\\Flagged))")
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-7755771"]
-async fn an_old_gateway_or_backup_agent_blocks_the_raise_unless_that_is_skipped()
--> anyhow::Result<()> {
-    let programs = released(LAST_RELEASE)?;
-    let mut cluster = Scratch::shape("two-servers").daemons(&programs).formed().await?;
-    for node in cluster.names() {
-        upgrade(&mut cluster, &node).await?;
-    }
-    let _gateway = old_gateway(&cluster, &programs)?;
-    let node = Endpoint::from_shared(format!("http://{}", cluster.node("n1")?.admin))?;
-    backup_reads::report(node.connect().await?, "old", 1).await?;
-    ask::eventually("both are named", CALM, || {
-        let shown = cluster.dagctl(["dag", "version"])?;
-        let is_named = shown.contains("runs on gateway ") && shown.contains("agent of s3://old");
-        Ok(is_named && shown.matches("FAILS").count() == 1)
-    })?;
-    ask::refused_by_check(&cluster, "dag version --raise", "newer-clients")?;
-    let raise = "dag version --raise --skip newer-clients";
-    ask::exits_with(&cluster, &format!("{raise} --plan"), 10, raise)?;
-    ensure!(ask::json(&cluster, raise)?["raised"] == true);
-    Ok(())
 }

@@ -1,4 +1,4 @@
-//! `docs/runbooks/key-stolen.md`, `operator-keys-lost.md`, and the first grants of a DAG that is older than grants.
+//! `docs/runbooks/key-stolen.md`, `operator-keys-lost.md`, and the first grants of a running DAG.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use dag_client::{Client, Delivery};
 use local_cluster::mail::mixed;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use testkit::scratch::{Scratch, bins};
+use testkit::scratch::Scratch;
 use tokio::task::JoinHandle;
 
 /// A front end that delivers one mail after the other, and ends with the first that fails.
@@ -171,13 +171,8 @@ async fn the_gateway_files_mail_with_the_role_delivery() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-5eecefc"]
-async fn a_released_dag_gets_its_first_grants_under_load() -> anyhow::Result<()> {
-    let mut cluster = Secured::up(
-        Scratch::shape("three-node")
-            .daemons(&crate::store::upgrade::released(crate::store::upgrade::FIRST_RELEASE)?),
-    )
-    .await?;
+async fn a_dag_gets_its_first_grants_under_load() -> anyhow::Result<()> {
+    let cluster = Secured::up(Scratch::shape("three-node")).await?;
     cluster.certify("front-end", &["mx"])?;
     cluster.certify("operator", &["webmail"])?;
     let senders = [
@@ -185,24 +180,9 @@ async fn a_released_dag_gets_its_first_grants_under_load() -> anyhow::Result<()>
         Sender::start(cluster.client_as("webmail")?, "web"),
     ];
     let grant = "access grant operator=operator clients/mx=delivery webmail=mail";
-    cluster.use_daemons(&bins()?)?;
-    let names = cluster.names();
-    for (done, name) in names.iter().enumerate() {
-        if done > 0 {
-            let words = ask::refused(&cluster, grant)?;
-            // Only a control leader that is upgraded already can name the nodes that are not.
-            let is_named = words.contains(name) || words.contains("the node that would execute");
-            ensure!(words.contains("an older program runs on") && is_named, "{words}");
-        }
-        ask::json(&cluster, &format!("node drain {name} --skip move-block-time --timeout 60"))?;
-        cluster.stop(name)?;
-        cluster.restart(std::slice::from_ref(name)).await?;
-        ask::json(&cluster, &format!("node undrain {name}"))?;
-        ask::wait_healthy(&cluster, CALM)?;
-        senders[0].progress().await;
+    for sender in &senders {
+        sender.progress().await;
     }
-    ensure!(ask::refused(&cluster, grant)?.contains("dag version --raise"));
-    ask::json(&cluster, "dag version --raise")?;
     ask::refused_by_check(
         &cluster,
         "access grant operator=operator webmail=mail",

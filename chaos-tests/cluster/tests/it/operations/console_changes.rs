@@ -251,26 +251,3 @@ async fn a_lost_site_is_given_up_only_with_its_name_and_a_statement() -> anyhow:
     browser.wait_for(&operation, "Site activation Done")?;
     BETA.expect_inbox(&cluster, &["before"]).await.map(drop)
 }
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-6445618"]
-async fn with_old_nodes_only_what_has_a_token_is_executed() -> anyhow::Result<()> {
-    let old = crate::store::upgrade::released(crate::store::upgrade::SECOND_RELEASE)?;
-    let cluster = Scratch::shape("three-node").daemons(&old).formed().await?;
-    ask::json(&cluster, "db create DB1")?;
-    ask::wait_healthy(&cluster, CALM)?;
-    let console = Console::personal(&cluster)?;
-    let browser = console.sign_in("")?;
-    let [first, second, _] = places(&cluster)?;
-    for address in [format!("drain?node={first}"), format!("reseed?database=DB1&node={second}")] {
-        let page = browser.wait_for(&format!("/plan/{address}"), "cannot execute this plan")?;
-        ensure!(!has_form(&page) && page.text().contains("earlier release"));
-    }
-    let form = Form::ready(&browser, &format!("/plan/switchover?database=DB1&to={second}"))?;
-    let operation = target(&form.send(&browser, &[REASON])?)?;
-    ensure!(target(&form.send(&browser, &[REASON])?)? == operation);
-    browser.wait_for(&operation, "Switchover of DB1 Done")?;
-    ensure!(ask::active(&cluster, "DB1")? == second);
-    ensure!(ask::json(&cluster, &format!("node drain {second}"))?["was_so"] == false);
-    Ok(())
-}

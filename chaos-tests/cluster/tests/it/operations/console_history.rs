@@ -146,15 +146,3 @@ async fn a_gateway_has_graphs_and_a_wrong_address_is_explained() -> anyhow::Resu
     }
     Ok(())
 }
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-6445618"]
-async fn old_nodes_have_a_timeline_and_say_why_they_have_no_graphs() -> anyhow::Result<()> {
-    let old = crate::store::upgrade::released(crate::store::upgrade::SECOND_RELEASE)?;
-    let cluster = Scratch::shape("single-node").daemons(&old).formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    let console = Console::personal(&cluster)?;
-    let browser = console.sign_in("")?;
-    browser.wait_for("/timeline", "create database DB1")?;
-    browser.wait_for("/graphs", "runs an older release; upgrade it to see its graphs").map(drop)
-}

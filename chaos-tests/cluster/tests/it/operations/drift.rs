@@ -15,8 +15,6 @@ use rustix::process::Signal;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-use crate::store::upgrade::{SECOND_RELEASE, released};
-
 /// The commands whose accepted plans are compared with their execution here.
 pub const ACCEPTED: [&str; 3] = ["lint accept", "lint revoke", "lint forget"];
 
@@ -370,38 +368,4 @@ async fn differences_between_gateways_are_named_without_their_secrets() -> anyho
     expect(&cluster, &[])?;
     reconfigure(&mut gateways[1], "drift", "name = 'g1'")?;
     expect(&cluster, &["DRIFT_UNKNOWN g1: several gateways report under this name"])
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-6445618"]
-async fn a_node_of_the_second_release_is_unknown_and_nothing_is_stored_before_the_raise()
--> anyhow::Result<()> {
-    let mut cluster =
-        Scratch::shape("two-servers").daemons(&released(SECOND_RELEASE)?).formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ensure!(ask::refused(&cluster, "lint drift")?.contains("earlier release"));
-    let names = cluster.names();
-    let programs = cluster.bins().to_owned();
-    cluster.use_daemons(&programs)?;
-    configure(&cluster.node(&names[0])?.settings, "drift", "interval = '1s'")?;
-    restart(&mut cluster, &names[..1]).await?;
-    let upgraded = cluster.node(&names[0])?.clone();
-    let output = std::process::Command::new(programs.join("dagctl"))
-        .args(["lint", "--nodes", &upgraded.admin.to_string()])
-        .output()?;
-    let text = String::from_utf8(output.stdout)?;
-    for old in &names[1..] {
-        ensure!(text.contains(&format!("DRIFT_UNKNOWN  {old}: no inventory")), "{text}");
-    }
-    restart(&mut cluster, &names[1..]).await?;
-    expect(&cluster, &[])?;
-    let saved = upgraded.folder.join("inventories");
-    let was_saved = saved.exists();
-    let is_raised = ask::json(&cluster, "dag version")?["dag_version"] != 2;
-    ensure!(is_raised || !was_saved, "inventories were stored before the raise");
-    // The control leader may still have a node's report from before its restart.
-    ask::eventually("the version is raised", CALM, || {
-        Ok(cluster.try_dagctl(["dag", "version", "--raise"])?.status.success())
-    })?;
-    ask::eventually("the inventories are stored", CALM, || Ok(saved.exists()))
 }

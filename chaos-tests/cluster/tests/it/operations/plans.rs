@@ -10,7 +10,7 @@ use cluster::secured::{CALM, reason_in};
 use cluster::states::{Stage, State};
 use cluster::{ANN, ask};
 use serde_json::Value;
-use testkit::scratch::{Scratch, bins};
+use testkit::scratch::bins;
 
 /// A command line, and whether a healthy DAG accepts it after the lines before it in its chain.
 type Case = (&'static str, bool);
@@ -568,24 +568,4 @@ async fn without_a_majority_recovery_plans_and_the_trace_still_answer() -> anyho
         ensure!(output.status.code() == Some(4) && is_advised, "{plan}: {}", told(&output));
     }
     ask::json(&stage.cluster, "dag version").map(drop)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-6445618"]
-async fn with_old_nodes_a_plan_says_what_is_not_checked() -> anyhow::Result<()> {
-    let old = crate::store::upgrade::released(crate::store::upgrade::SECOND_RELEASE)?;
-    let cluster = Scratch::shape("single-node").daemons(&old).formed().await?;
-    ask::json(&cluster, "db create DB1")?;
-    for command in ["db create DB2", "mailbox create ann@example.org", "snapshot create DB1"] {
-        let plan = ask::plan(&cluster, command)?;
-        let mut checks = plan["checks"].as_array().context("checks")?.iter();
-        ensure!(checks.any(|check| check["not_checked"] == true), "{command}: {plan:#}");
-    }
-    ask::refused_by_check(&cluster, "db create DB1 --plan", "name-free")?;
-    for command in ["db reindex DB1 --plan", "db reindex DB1"] {
-        ask::refused_by_check(&cluster, command, "node-release")?;
-    }
-    ensure!(ask::json(&cluster, "db list")?[1].is_null(), "a plan was executed");
-    ensure!(ask::json(&cluster, "mailbox list")?[0].is_null(), "a plan was executed");
-    Ok(())
 }

@@ -9,12 +9,9 @@ use cluster::front::Wire;
 use cluster::secured::{CALM, Secured};
 use cluster::sites::{ALPHA, BETA};
 use cluster::{ANN, ask};
-use dag_types::{DatabaseId, probe};
 use serde_json::{Value, json};
-use testkit::scratch::Scratch;
 
 use crate::store::reforming::possible;
-use crate::store::upgrade::{SECOND_RELEASE, released};
 
 fn wait_state(probed: &Probed, database: &str, state: &str) -> anyhow::Result<Value> {
     probed.wait_for(&format!("{database} is {state}"), |service| {
@@ -102,37 +99,4 @@ async fn they_follow_the_restore_of_the_whole_dag() -> anyhow::Result<()> {
     probed.gateways[0].start()?;
     expect_recovered(&probed, 1)?;
     probed.wait_for("the outage is on record", |it| it["interruptions"][0].is_object()).map(drop)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-6445618"]
-async fn they_are_refused_before_the_raise_and_need_no_restart_of_a_gateway_after_it()
--> anyhow::Result<()> {
-    let scratch = Scratch::shape("single-node").daemons(&released(SECOND_RELEASE)?);
-    let mut probed = Probed::without_grant(Secured::up(scratch).await?, 1)?;
-    probed.cluster.grant("console-1=viewer")?;
-    let expect_no_probes = |probed: &mut Probed| {
-        let refusal = probed.console.start().err().context("the console has started")?;
-        ensure!(refusal.to_string().contains("needs DAG version 3"), "{refusal}");
-        let address = probe::address(DatabaseId::FIRST_MAILBOX_DATABASE);
-        ask::eventually("the gateway rejects a probe", CALM, || {
-            let sent = Wire::lmtp(probed.gateways[0].host)?.deliver("early", &address, "x");
-            Ok(sent.is_err_and(|codes| codes.to_string().contains("550")))
-        })
-    };
-    expect_no_probes(&mut probed)?;
-
-    let names = probed.cluster.names();
-    let programs = probed.cluster.bins().to_owned();
-    probed.cluster.use_daemons(&programs)?;
-    probed.cluster.kill_all(&names)?;
-    probed.cluster.restart(&names).await?;
-    ask::wait_healthy(&probed.cluster, CALM)?;
-    expect_no_probes(&mut probed)?;
-    ask::eventually("the version is raised", CALM, || {
-        Ok(probed.cluster.try_dagctl(["dag", "version", "--raise"])?.status.success())
-    })?;
-    probed.cluster.grant("console-1=delegate,operator,support")?;
-    probed.start()?;
-    expect_recovered(&probed, 0)
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::damage::{
@@ -21,7 +20,6 @@ use testkit::scratch::{Scratch, ScratchCluster};
 use tonic::transport::Endpoint;
 
 use super::sent::{CALM, activate};
-use super::upgrade::{LAST_RELEASE, released};
 
 const SMALL: usize = 2_000;
 /// The log puts a body of this size into the file that it shares with the state.
@@ -375,22 +373,5 @@ async fn a_disk_that_loses_repaired_bodies_again_gives_up_the_active_role() -> a
         ask::active_in(status, "DB1").is_some_and(|active| active != victim)
             && ask::has_warning(status, "DISK_FAILING")
     })?;
-    expect_no_failure(&cluster)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-7755771"]
-async fn a_node_of_the_last_release_can_be_the_only_source() -> anyhow::Result<()> {
-    let scratch = Scratch::shape("two-servers").daemons(&released(LAST_RELEASE)?);
-    let mut cluster = with_mail(scratch, 3, LARGE).await?;
-    let programs = cluster.bins().to_path_buf();
-    ensure!(cluster.stop("n1")?, "n1 had to be killed");
-    cluster.use_daemons(&programs)?;
-    cluster.restart(&["n1".to_owned()]).await?;
-    ask::wait_healthy(&cluster, Duration::from_secs(120)).context("after the upgrade of n1")?;
-    activate(&cluster, "n1")?;
-    flip_bodies(&cluster, "n1", "DB1", [0, 2])?;
-    ensure!(unreadable(&cluster, LARGE).await?.is_empty());
-    ensure!(repairs(&cluster, "n1")? == 2);
     expect_no_failure(&cluster)
 }

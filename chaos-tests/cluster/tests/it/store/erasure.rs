@@ -10,13 +10,12 @@ use cluster::{ANN, ask, mail, node};
 use dag_client::FieldMask;
 use dag_client::v1::{MailboxSettings, UidSet, UpdateMailboxRequest};
 use serde_json::Value;
-use testkit::scratch::{Scratch, ScratchCluster, bins};
+use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::catch_up::differences;
 use crate::store::scanner::{Encoding, Finding, scan, word};
 use crate::store::sent::{CALM, MIB, Sent, insist, restart_with, text};
 use crate::store::snapshots;
-use crate::store::upgrade::{FIRST_RELEASE, SECOND_RELEASE, released};
 
 const EVE: &str = "eve@example.org";
 const ERASE: &str = "db erase --apply --timeout 120";
@@ -312,34 +311,4 @@ async fn a_crash_during_an_erasure_under_load_loses_nothing() -> anyhow::Result<
     secrets.expect_gone(&trial.cluster, None)?;
     sent.expect_all().await?;
     trial.end(work).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-5eecefc"]
-async fn blob_files_of_the_first_release_are_erased() -> anyhow::Result<()> {
-    erase_after_upgrade_from(FIRST_RELEASE).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-6445618"]
-async fn blob_files_of_the_second_release_are_erased() -> anyhow::Result<()> {
-    erase_after_upgrade_from(SECOND_RELEASE).await
-}
-
-async fn erase_after_upgrade_from(release: &str) -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").daemons(&released(release)?).formed().await?;
-    let (mut sent, mut secrets) = (with_eve(&cluster)?, Secrets::default());
-    secrets.deliver(&mut sent, "released", &SIZES).await?;
-    ask::expect_equal(&cluster, "DB1", 3)?;
-    cluster.use_daemons(&bins()?)?;
-    restart_with(&mut cluster, &[]).await?;
-    insist(&cluster, "dag version --raise")?;
-    purge_eve(&cluster, &mut sent)?;
-    let found = secrets.expect_present(&cluster)?;
-    let is_in_blob = |it: &Finding| it.file.extension().is_some_and(|kind| kind == "blob");
-    ensure!(found.iter().any(is_in_blob), "no blob file has a word: {found:#?}");
-    ask::json(&cluster, ERASE)?;
-    secrets.expect_gone(&cluster, None)?;
-    cluster.dagctl(["db", "verify", "DB1", "--deep", "--wait", "60"])?;
-    sent.expect_all().await
 }

@@ -32,7 +32,7 @@ use crate::store::filters;
 use crate::store::scanner::scan;
 use crate::store::sent::{CALM, insist, restart_with};
 use crate::store::snapshots::ended;
-use crate::store::upgrade::{LAST_RELEASE, released};
+use crate::store::upgrade::released;
 
 /// The methods whose names start like this change no mailbox, account, domain or forward.
 const READING: &str = "Export Fetch Get List Locate Notify Plan Query Read Report Resolve Scan \
@@ -107,9 +107,9 @@ async fn a_time_correction() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs faketime, release-7755771"]
+#[ignore = "needs faketime, release-95e3d34e"]
 async fn an_upgrade() -> anyhow::Result<()> {
-    let scratch = Scratch::shape("single-node").daemons(&released(LAST_RELEASE)?);
+    let scratch = Scratch::shape("single-node").daemons(&released()?);
     let mut run = single_node(scratch, "DB1").await?;
     let ending = async {
         let cases = run.cases("upgrade", "DB1", SAVED).await?;

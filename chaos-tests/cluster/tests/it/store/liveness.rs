@@ -9,7 +9,7 @@ use history::journal::Event;
 use testkit::scratch::Scratch;
 
 use super::cut_off::journal_after;
-use super::upgrade::{LAST_RELEASE, exchange, released};
+use super::upgrade::{exchange, released};
 
 const DATABASES: [&str; 3] = ["DB1", "DB2", "DB3"];
 const CALM: Duration = Duration::from_secs(120);
@@ -40,17 +40,18 @@ async fn no_node_votes_after_a_pause_of_all_nodes_under_load() -> anyhow::Result
 
 /// With one and then two of three nodes upgraded, every node is killed and cut off in turn.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root, namespaces, release-7755771"]
+#[ignore = "needs root, namespaces, release-95e3d34e"]
 async fn a_mixed_cluster_under_load_loses_nothing_in_failovers_and_partitions() -> anyhow::Result<()>
 {
-    let scratch = Scratch::shape("three-node").daemons(&released(LAST_RELEASE)?);
+    let old = released()?;
+    let scratch = Scratch::shape("three-node").daemons(&old);
     let Some(cluster) = cuts::separable_cluster(scratch).await? else { return Ok(()) };
     cluster.dagctl(["dag", "create"])?;
     let (reproduce, faults) = ("make chaos ONLY=a_mixed_cluster", &["killed", "cut off"]);
     let promise = Promise { reproduce, faults, acknowledged_min: 50 };
     let (mut trial, work) = Trial::with(cluster, &DATABASES, promise)?.load().await?;
-    let (nodes, old, new) =
-        (trial.cluster.names(), released(LAST_RELEASE)?, trial.cluster.bins().to_path_buf());
+    let nodes = trial.cluster.names();
+    let new = trial.cluster.bins().to_path_buf();
     for upgraded in 0..2 {
         exchange(&mut trial, &nodes[upgraded], &new).await?;
         for (number, node) in nodes.iter().enumerate() {

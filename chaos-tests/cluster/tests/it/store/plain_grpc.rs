@@ -1,12 +1,9 @@
 //! What a node tells a client that has only generated stubs and the manual.
 
-use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
-use cluster::front::{IMAP, WEB, Wire};
-use cluster::gateway::GatewayProcess;
 use cluster::secured::{CALM, Secured};
 use cluster::{ANN, BOB, CAT, ask, mail, setup, trial, wait};
 use dag_api::limits::CHUNK_BYTES_MAX;
@@ -27,7 +24,6 @@ use tonic_health::pb::health_client::HealthClient;
 use tonic_reflection::pb::v1 as reflection;
 
 use super::accounts::directory_node;
-use super::upgrade::{LAST_RELEASE, SECOND_RELEASE, released};
 
 type Stub = MailboxServiceClient<Channel>;
 
@@ -149,32 +145,6 @@ async fn only_the_directory_says_that_a_mailbox_does_not_exist() -> anyhow::Resu
     expect(located(&mut stub, CAT).await, Reason::MailboxNotFound)?;
     let error = mail::deliver_one(&client, "after", CAT, "x").await.err().context("stored")?;
     ensure!(error.problem().is_some_and(|it| it.reason == Reason::MailboxNotFound), "{error}");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-6445618, release-7755771"]
-async fn released_gateways_still_bounce_mail_for_a_deleted_mailbox() -> anyhow::Result<()> {
-    let (cluster, _) = single_node().await?;
-    let node = cluster.node("n1")?;
-    let (host, clients) = (node.peers.ip(), node.clients);
-    let settings = format!(
-        "nodes = ['{clients}']\ninsecure = true\n[auth]\npasswd_file = 'users'\ndomain = 'example.org'\n\
-         [listen]\nlmtp = '{host}:1024'\nimap = '{host}:{IMAP}'\nweb = '{host}:{WEB}'"
-    );
-    for release in [SECOND_RELEASE, LAST_RELEASE] {
-        let (folder, address) = (cluster.folder().join(release), format!("{release}@example.org"));
-        fs::create_dir(&folder)?;
-        ask::json(&cluster, &format!("mailbox create {address}"))?;
-        let mut gateway = GatewayProcess::prepare(&released(release)?, &folder, host, &settings)?;
-        gateway.start()?;
-        let mut lmtp = Wire::lmtp(host)?;
-        let codes = lmtp.codes(&format!("MAIL FROM:<>\r\nRCPT TO:<{address}>\r\nDATA"), 3)?;
-        ensure!(codes == "250 250 354", "{release}: {codes}");
-        ask::json(&cluster, &format!("mailbox delete {address}"))?;
-        let code = lmtp.codes("Subject: late\r\n\r\nText\r\n.", 1)?;
-        ensure!(code == "550", "{release}: {code}");
-    }
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use cluster::{BOB, ask, mail, node, wait};
 use dag_client::Client;
 use dag_client::v1::{SystemFlag, UidSet};
 use serde_json::Value;
-use testkit::scratch::{Scratch, ScratchCluster, bins};
+use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::turned_back::{put_back, snapshot};
 
@@ -342,30 +342,4 @@ async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::
     BETA.wait_for_return(&cluster, ALPHA)?;
     expect_whole(&cluster)?;
     ALPHA.expect_inbox(&cluster, &["first", "second"]).await.map(drop)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-5eecefc"]
-async fn a_lost_site_with_the_released_program_stays_closed_until_it_is_upgraded()
--> anyhow::Result<()> {
-    let released = crate::store::upgrade::released(crate::store::upgrade::FIRST_RELEASE)?;
-    let mut cluster = cluster(Scratch::shape("two-site").daemons(&released)).await?;
-    cluster.kill_all(&BETA.names())?;
-    ALPHA.deliver(&cluster, &["only alpha"]).await?;
-    ALPHA.nodes.iter().try_for_each(|node| cluster.pause(node))?;
-    cluster.use_daemons(&bins()?)?;
-    cluster.restart(&BETA.names()).await?;
-    BETA.activate(&cluster, "--lost alpha")?;
-    ALPHA.nodes.iter().try_for_each(|node| cluster.resume(node))?;
-    // Alpha has a majority of the old control group, and would have its gates open again by now.
-    tokio::time::sleep(Duration::from_secs(12)).await;
-    for node in ALPHA.nodes {
-        let admin = cluster.node(node)?.admin.to_string();
-        let gate = cluster.try_dagctl(["gate", "explain", node, "--nodes", &admin])?;
-        ensure!(gate.status.code() == Some(3), "{gate:?}");
-    }
-    BETA.deliver(&cluster, &["second"]).await?;
-    cluster.kill_all(&ALPHA.names())?;
-    bring_alpha_back(&mut cluster).await?;
-    BETA.expect_inbox(&cluster, &["first", "second", "only alpha"]).await.map(drop)
 }

@@ -8,10 +8,10 @@ use anyhow::ensure;
 use cluster::ask::has_warning;
 use cluster::damage::in_log;
 use cluster::mail::deliver_one;
-use cluster::trial::{Promise, Trial, client, now};
+use cluster::trial::{Trial, client, now};
 use cluster::{ask, mail, node, setup};
 use serde_json::Value;
-use testkit::scratch::{Scratch, ScratchCluster, bins};
+use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::operations::monitoring::pager;
 use crate::store::accounts::{app_password, forward, hash, password, set};
@@ -270,40 +270,4 @@ async fn the_witness_is_no_copy() -> anyhow::Result<()> {
     ask::wait_healthy(&cluster, CALM)?;
     cluster.kill("n1")?;
     deliver(&cluster, "new", 100).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-5eecefc"]
-async fn a_released_database_gets_the_witness_by_one_command() -> anyhow::Result<()> {
-    let promise = Promise {
-        reproduce: "make chaos ONLY=gets_the_witness",
-        faults: &["killed"],
-        acknowledged_min: 50,
-    };
-    let scratch = Scratch::shape(SHAPE)
-        .daemons(&crate::store::upgrade::released(crate::store::upgrade::FIRST_RELEASE)?);
-    let (mut trial, work) = Trial::begin(scratch, &["DB1"], promise).await?.load().await?;
-    let cluster = &mut trial.cluster;
-    cluster.use_daemons(&bins()?)?;
-    for node in cluster.names() {
-        cluster.stop(&node)?;
-        cluster.restart(&[node]).await?;
-        ask::wait_healthy(cluster, CALM)?;
-    }
-    let set = "db set --all --survive node";
-    ensure!(ask::refused(cluster, set)?.contains("dag version --raise"));
-    cluster.dagctl(["dag", "version", "--raise"])?;
-    ask::plan(cluster, set)?;
-    ask::watch_never(cluster, "an upgrade changes voters", Duration::from_secs(3), |it| {
-        it["witness_logs"][0].is_object()
-    })?;
-    for _ in 0..2 {
-        ensure!(ask::json(cluster, set)?[1]["voters"][2] == "w");
-    }
-    let (from, active) = (now(), [ask::active(cluster, "DB1")?]);
-    cluster.kill_all(&active)?;
-    work.progress(100, CALM).await?;
-    cluster.restart(&active).await?;
-    trial.fault("killed", &active, from, Some(now()))?;
-    trial.end(work).await
 }

@@ -18,7 +18,7 @@ use cluster::{ANN, ask, wait};
 use testkit::scratch::{self, Scratch};
 
 use super::sent::insist;
-use super::upgrade::{LAST_RELEASE, released};
+use super::upgrade::released;
 
 const PROGRAMS: [&str; 5] =
     ["holdfastd", "holdfast-front", "holdfast-console", "holdfast-backup", "dagctl"];
@@ -93,9 +93,11 @@ impl Service {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-7755771"]
+#[ignore = "needs release-95e3d34e"]
 async fn accounts_the_backup_and_the_console_work_at_every_step() -> anyhow::Result<()> {
-    let (old, new, installed) = (released(LAST_RELEASE)?, scratch::bins()?, tempfile::tempdir()?);
+    let old = released()?;
+    let new = scratch::bins()?;
+    let installed = tempfile::tempdir()?;
     PROGRAMS.iter().try_for_each(|it| install(it, &old, installed.path()))?;
     let mut cluster = Scratch::shape("two-servers").tls().daemons(&old).up().await?;
     cluster.use_programs(installed.path());

@@ -46,11 +46,6 @@ impl Kind {
     pub fn is_shared(self) -> bool {
         matches!(self, Self::Domain | Self::OperatorScript)
     }
-
-    /// Whether the last release has it.
-    pub fn is_released(self) -> bool {
-        !matches!(self, Self::Script | Self::ActiveScript | Self::OperatorScript)
-    }
 }
 
 /// How rows come about.

@@ -64,9 +64,7 @@ impl Run {
     ) -> anyhow::Result<Vec<Case>> {
         let database = work::database_id(&ask::status(&self.cluster)?, database)?;
         let mut cases = Vec::new();
-        let is_wanted = |kind: Kind| {
-            self.only.is_none_or(|only| only == kind) && (name != "upgrade" || kind.is_released())
-        };
+        let is_wanted = |kind: Kind| self.only.is_none_or(|only| only == kind);
         for of in kinds::all().into_iter().filter(|it| is_wanted(it.kind)) {
             for story in stories {
                 let address = format!("{name}.{:?}.{}@example.org", of.kind, story.name);
