@@ -1,4 +1,4 @@
-//! What happened on a node and is told to the control leader, for the audit. A node's own log has it in any case.
+//! Sends a node's events to the control leader, which records them in the audit log. The node also logs them itself.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use prost::Message as _;
 
 use super::{Caller, Leader};
 
-/// After a first failure. Whoever tells of a failover may be the next to be lost.
+/// The pause after a first failure. It is short, because the node that reports a failover may be lost next.
 const NOTE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause after many failures.
 const NOTE_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -33,16 +33,16 @@ const GATHER: Duration = Duration::from_millis(200);
 /// The longest pause after failures.
 const AGAIN_MAX: Duration = Duration::from_secs(5);
 
-/// Something that happened.
+/// A kind of event.
 pub(crate) trait Note: Clone + PartialEq + Send + Sync + 'static {
     /// Where notes of this kind wait.
     fn notes(node: &Node) -> &Notes<Self>;
 
-    /// Tells the control leader, whoever it is.
+    /// Sends the event to the node that leads the control group.
     fn send(&self, own: &Leader) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// Tells of everything of a kind, until the node is stopped.
+/// Sends all events of one kind, until the node is stopped.
 pub(crate) async fn tell<T: Note>(leader: Leader) {
     let node = &leader.node;
     let notes = T::notes(node);
@@ -74,8 +74,8 @@ pub(crate) async fn tell<T: Note>(leader: Leader) {
     }
 }
 
-/// What came of telling it. What the control group refuses for good is told: a repetition would only be refused
-/// again, and keep the notes behind it waiting.
+/// Fails if the note should be sent again. One that the control group has permanently rejected counts as sent, because
+/// it would otherwise block the notes behind it.
 fn told(result: Result<(), Problem>) -> Result<(), String> {
     match result {
         Err(problem) if problem.is_retryable() => Err(problem.message),
@@ -87,7 +87,7 @@ fn told(result: Result<(), Problem>) -> Result<(), String> {
     }
 }
 
-/// The same of an answer over the network.
+/// As [`told`], for a response from another node.
 fn answered<T>(result: Result<T, tonic::Status>) -> Result<(), String> {
     match result {
         Ok(_) => Ok(()),
@@ -168,7 +168,7 @@ fn order_of(note: &SnapshotEvent) -> NoteSnapshot {
     }
 }
 
-/// Tells the control leader of what lies in the outbox, until the node is stopped.
+/// Sends the audit outbox to the control leader, until the node is stopped.
 pub(crate) async fn tell_events(leader: Leader) {
     let node = &leader.node;
     let mut pause = GATHER;

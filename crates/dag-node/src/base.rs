@@ -170,28 +170,28 @@ impl BaseNode {
         Millis(self.host.boottime_ns() / NANOS)
     }
 
-    /// The same, to be read without the node.
+    /// Reads [`Self::boottime`] without the node.
     pub(crate) fn clock(&self) -> Clock {
         let host = self.host.clone();
         Arc::new(move || Millis(host.boottime_ns() / NANOS))
     }
 
-    /// A number that nobody has drawn before.
+    /// A random number that is large enough to be unique.
     pub fn random(&self) -> u128 {
         self.host.random()
     }
 
-    /// An id that nobody has used before.
+    /// A new unique ID.
     pub fn new_id(&self) -> String {
         uuid::Uuid::from_u128(self.random()).to_string()
     }
 
-    /// Runs a task beside others.
+    /// Starts a task.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.host.spawn(Box::pin(task));
     }
 
-    /// Does work on a thread that may wait for the disk; nothing comes of it where the process ends.
+    /// Runs work on a thread that may wait for the disk. The result is `None` if the process is ending.
     pub fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -199,7 +199,7 @@ impl BaseNode {
         self.blocking_on(Threads::Mail, work)
     }
 
-    /// The same on threads that leave the processor to mail.
+    /// As [`Self::blocking`], on threads with a lower priority than mail.
     pub fn background<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -237,7 +237,7 @@ impl BaseNode {
         pause * self.control().map_or(1, |state| (state.databases.len() / 16).clamp(1, 8) as u32)
     }
 
-    /// Waits; `false` where the node is being stopped.
+    /// Sleeps. Returns `false` early if the node is being stopped.
     pub async fn pause(&self, pause: Duration) -> bool {
         tokio::select! {
             () = tokio::time::sleep(pause) => true,

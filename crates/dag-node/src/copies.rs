@@ -87,8 +87,8 @@ impl CopyNode {
         }
     }
 
-    /// Fails this node's copy of a database, because its files are not as they were written. Another
-    /// copy takes over, and a new one is built in its place.
+    /// Fails this node's copy of a database, because its files are corrupt. Another copy takes over, and a new one is
+    /// seeded in its place.
     pub fn fail_copy(self: &Arc<Self>, database: DatabaseId, why: &str) {
         let group = self.member().ok().and_then(|member| member.registry.get(database));
         let Some(group) = group else { return };

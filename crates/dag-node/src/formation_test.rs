@@ -46,7 +46,7 @@ fn form_request() -> api::FormDagRequest {
         definition_digest: wanted().digest().to_vec().into(),
         members: (1..=3).map(member).collect(),
         first_activation_id: vec![7; 16].into(),
-        dag_version: 2,
+        dag_version: DagVersion::SERVING.0,
     }
 }
 

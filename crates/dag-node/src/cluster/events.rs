@@ -12,14 +12,15 @@ use super::{ClusterNode, UNPOISONED};
 use crate::journal::{CopyOf, Event, Journal, Role};
 
 impl ClusterNode {
-    /// Remembers which incarnation a copy belongs to, before its group starts and tells events.
+    /// Records a copy's generation. Call this before its group starts to send events.
     pub fn note_generation(&self, database: DatabaseId, generation: Generation) {
         self.generations.lock().expect(UNPOISONED).insert(database, generation);
     }
 
-    /// Where groups tell what happens to them: the journal, and the driver's bell.
+    /// The receiver of the events of all groups.
     pub(super) fn event_sink(&self) -> EventSink {
-        let (journal, wake) = (self.journal.clone(), self.wake.clone());
+        let journal = self.journal.clone();
+        let wake = self.wake.clone();
         let generations = self.generations.clone();
         let watchers = self.watchers.clone();
         let failovers = self.failovers.clone();
@@ -53,17 +54,16 @@ impl ClusterNode {
             }
             let known = generations.lock().expect(UNPOISONED).get(&database).copied();
             let copy = CopyOf::new(database, known.unwrap_or_default(), replica);
-            tell(&*journal, copy, &event);
-            if matters(database, &event) {
+            write_to_journal(&*journal, copy, &event);
+            if wakes_driver(database, &event) {
                 wake.notify_one();
             }
         })
     }
 }
 
-/// Whether the driver has to look: anything but the daily work, and every change of the control
-/// group's state.
-fn matters(database: DatabaseId, event: &replication::Event) -> bool {
+/// Routine replication does not wake the driver, unless it changes the control group's state.
+fn wakes_driver(database: DatabaseId, event: &replication::Event) -> bool {
     use replication::Event as E;
     match event {
         E::Applied { .. } => database == DatabaseId::CONTROL,
@@ -81,7 +81,7 @@ fn matters(database: DatabaseId, event: &replication::Event) -> bool {
     }
 }
 
-fn tell(journal: &dyn Journal, copy: CopyOf, event: &replication::Event) {
+fn write_to_journal(journal: &dyn Journal, copy: CopyOf, event: &replication::Event) {
     use replication::Event as E;
     match event {
         E::Role { role, term } => {
@@ -98,7 +98,8 @@ fn tell(journal: &dyn Journal, copy: CopyOf, event: &replication::Event) {
             journal.write(&Event::Voted { copy, term: *term, voted_for: replica.0 });
         }
         E::Mounted(mounted) => {
-            let (term, index) = (mounted.at.term, mounted.at.index);
+            let term = mounted.at.term;
+            let index = mounted.at.index;
             journal.write(&Event::Mounted { copy, term, index });
         }
         E::Dismounted { why } => journal.write(&Event::Dismounted { copy, why }),
@@ -114,7 +115,7 @@ fn tell(journal: &dyn Journal, copy: CopyOf, event: &replication::Event) {
     }
 }
 
-/// The journal's line on where a copy lies.
+/// Writes to the journal where a copy is stored, and why it was created if it is new.
 pub fn journal_opening(node: &ClusterNode, copy: CopyOf, path: &Path, born: Option<&'static str>) {
     let store = node.store_id().to_string();
     if let Some(why) = born {

@@ -17,7 +17,6 @@ use crate::store::machine::View;
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 impl ClusterNode {
-    /// This node.
     pub fn identity(&self) -> api::NodeIdentity {
         let site = self.stage().formation().and_then(|formation| {
             let nodes = formation.definition().nodes;
@@ -33,7 +32,7 @@ impl ClusterNode {
         }
     }
 
-    /// How far it is with belonging to a DAG.
+    /// Whether the node belongs to a DAG, or is prepared to.
     pub fn state(&self) -> api::NodeState {
         match self.stage() {
             Stage::Unprovisioned => api::NodeState::Unprovisioned,
@@ -42,7 +41,7 @@ impl ClusterNode {
         }
     }
 
-    /// Who this node is and how it stands, for whoever may not know it yet.
+    /// This node's identity and state. A node that belongs to no DAG reports them too.
     pub fn describe_node(&self) -> api::GetNodeResponse {
         let stage = self.stage();
         let formation = stage.formation();
@@ -83,7 +82,7 @@ impl ClusterNode {
         ]
     }
 
-    /// A listener is open to others without TLS.
+    /// Whether a listener is open to other machines without TLS.
     pub fn is_insecure(&self) -> bool {
         let listen = &self.settings.listen;
         let open = |address: SocketAddr| !address.ip().is_loopback();
@@ -93,7 +92,7 @@ impl ClusterNode {
         (!tls && all.any(open)) || web.is_some_and(open)
     }
 
-    /// How the node stands, in words, and the command that helps.
+    /// The node's state for an operator, with the command that helps.
     pub(crate) fn message(&self, stage: &Stage) -> String {
         if let Some(fault) = self.store.root.fault() {
             return format!("This node cannot use its data directory: {fault}.");
@@ -141,7 +140,7 @@ impl ClusterNode {
         own.is_some_and(active_manager::control::NodeRecord::is_leaving)
     }
 
-    /// How old what this node says of the DAG is.
+    /// The age of this node's knowledge of the DAG.
     pub fn age(&self) -> api::StateAge {
         let Ok(member) = self.member() else { return api::StateAge::default() };
         let control = member.registry.get(DatabaseId::CONTROL).map(|group| group.status());
@@ -180,7 +179,7 @@ impl ClusterNode {
         }
     }
 
-    /// By this node's own copy of the database; 0 where it has none.
+    /// Counts in this node's copy of the database, and returns 0 without one.
     fn mailboxes_in(&self, database: DatabaseId) -> u64 {
         let group = self.member().ok().and_then(|member| member.registry.get(database));
         let Some(group) = group.filter(|_| database >= DatabaseId::FIRST_MAILBOX_DATABASE) else {

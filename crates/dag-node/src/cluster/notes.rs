@@ -1,45 +1,41 @@
-//! What happened on this node and belongs into the control log, told to the control leader: then it stands in
-//! `dagctl events`.
+//! Queues the events of this node until the control leader has recorded them for `dagctl events`.
 //!
-//! Things happen whether or not anybody can be told. What could not be told waits here, in order, for as long as
-//! this process lives.
+//! The queue is kept in memory, so a restart loses the events that are still waiting.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
 use tokio::sync::Notify;
 
-/// More than wait are not told; the oldest go first.
-const MOST: usize = 1_000;
+/// The length of the queue. Beyond it, the oldest events are dropped.
+const NOTES_MAX: usize = 1_000;
 
-/// What waits to be told.
+/// The events of one kind that are waiting, oldest first.
 #[derive(Debug)]
 pub struct Notes<T> {
     waiting: Mutex<VecDeque<T>>,
-    /// There is a new one.
-    came: Notify,
+    added: Notify,
 }
 
 impl<T> Default for Notes<T> {
     fn default() -> Self {
-        Self { waiting: Mutex::default(), came: Notify::new() }
+        Self { waiting: Mutex::default(), added: Notify::new() }
     }
 }
 
 impl<T: Clone + PartialEq> Notes<T> {
-    /// One more.
     pub fn add(&self, note: T) {
         let mut waiting = self.waiting.lock().expect(UNPOISONED);
-        if waiting.len() == MOST {
+        if waiting.len() == NOTES_MAX {
             waiting.pop_front();
         }
         waiting.push_back(note);
-        self.came.notify_one();
+        self.added.notify_one();
     }
 
     /// Waits until a note is added.
     pub async fn added(&self) {
-        self.came.notified().await;
+        self.added.notified().await;
     }
 
     /// The oldest note.
@@ -47,7 +43,7 @@ impl<T: Clone + PartialEq> Notes<T> {
         self.waiting.lock().expect(UNPOISONED).front().cloned()
     }
 
-    /// It was told.
+    /// Removes a note that the control leader has received.
     pub fn done(&self, note: &T) {
         let mut waiting = self.waiting.lock().expect(UNPOISONED);
         if waiting.front() == Some(note) {

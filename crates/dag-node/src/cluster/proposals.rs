@@ -39,7 +39,7 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// Right before the answer leaves: whether this node still serves what was read.
+    /// Fails unless this node still serves what was read. Call this immediately before responding.
     pub fn still(&self) -> Result<(), Problem> {
         let Some((group, confirmed)) = &self.confirmed else { return Ok(()) };
         let still = group.still_read(confirmed);
@@ -48,7 +48,7 @@ impl Reading {
 }
 
 impl ClusterNode {
-    /// Lets a request in.
+    /// Admits a request, unless the node is overloaded.
     pub fn admit(&self, database: DatabaseId, kind: Kind, bytes: u64) -> Result<Permit, Problem> {
         calls::about(database);
         let stops = kind != Kind::Read && self.store.pressure(database) == Pressure::Stop;
@@ -59,7 +59,7 @@ impl ClusterNode {
                 Err(refusal) => refusal,
             },
         };
-        // Whoever serves the database may have room.
+        // The node that serves the database may have capacity.
         let serves = || self.group(database).is_ok_and(|group| group.serving().is_ok());
         match kind != Kind::Read && !serves() {
             true => Err(status::not_active(database, self.hint(database))),
@@ -78,7 +78,7 @@ impl ClusterNode {
         self.propose_through(None, database, request, command.into(), deadline).await
     }
 
-    /// The same, but with a passage the deadline is not shortened to one attempt.
+    /// As [`Self::propose`], but with a passage the deadline is not shortened to one attempt.
     pub async fn propose_through(
         &self,
         passage: Option<Passage>,
@@ -112,8 +112,8 @@ impl ClusterNode {
         Ok(reading)
     }
 
-    /// The same, with `work` done on the view while the voters are being asked. Its result is discarded unless they
-    /// confirm the read, so it must have no other effect that depends on the view being current.
+    /// As [`Self::read`], but runs `work` on the view while the voters are being asked. Its result is discarded unless
+    /// they confirm the read, so it must have no other effect that depends on the view being current.
     pub async fn read_with<F: Future>(
         &self,
         database: DatabaseId,
@@ -125,14 +125,15 @@ impl ClusterNode {
         let read =
             calls::spend(Part::Confirm, group.begin_read(deadline)).await.map_err(refused)?;
         self.check_jumped(database, &group)?;
-        let (view, token) = (group.view(), self.token(&group, read.at().index));
+        let view = group.view();
+        let token = self.token(&group, read.at().index);
         let result = work(view.clone(), token).await;
         let confirmed =
             calls::spend(Part::Confirm, group.finish_read(read)).await.map_err(refused)?;
         Ok((Reading { view, token, confirmed: Some((group, confirmed)) }, result))
     }
 
-    /// Where an answer belongs.
+    /// The token for a position in a group's log.
     pub fn token(&self, group: &Group, log_index: u64) -> Token {
         let spec = group.spec();
         let lineage = self.lineage();
@@ -165,7 +166,7 @@ impl ClusterNode {
             index: at.index,
             chain: log.chain_at(at.index).map(|chain| chain.to_string()).unwrap_or_default(),
             durable: log.bounds().durable.map_or(0, |at| at.index),
-            // It was applied before it was answered.
+            // It was applied before the response.
             applied: at.index,
             request,
             deadline: leased.unwrap_or_else(unleased),

@@ -9,7 +9,7 @@ use super::ClusterNode;
 use crate::request::status::{self, Hint};
 
 impl ClusterNode {
-    /// The copy of a database on this node, or where to go instead. A witness's log is no copy.
+    /// This node's group of a database, or an error that names the node to ask instead. A witness's log does not count.
     pub fn group(&self, database: DatabaseId) -> Result<Group, Problem> {
         if self.stopping.is_cancelled() {
             return Err(status::shutting_down());
@@ -32,7 +32,7 @@ impl ClusterNode {
         }
     }
 
-    /// The same, but the error for a database that does not exist is final.
+    /// As [`Self::group`], but the error for a database that does not exist is final.
     pub async fn find_group(
         &self,
         database: DatabaseId,
@@ -44,8 +44,7 @@ impl ClusterNode {
         }
     }
 
-    /// Where a database is active, as far as this node knows: by its own copy's leader, else by
-    /// what the others said.
+    /// Where a database is active, according to the leader of this node's copy, or else to the other nodes' reports.
     pub fn hint(&self, database: DatabaseId) -> Option<Hint> {
         let member = self.member.get()?;
         let led = member.registry.get(database).and_then(|group| group.leader());
@@ -75,8 +74,8 @@ impl ClusterNode {
         self.hint(database).map(|hint| hint.node)
     }
 
-    /// A node's listener for those who ask for a database: operators for the control group, front
-    /// ends for all others.
+    /// The URL at which a node serves a database: the admin listener for the control group, and otherwise the
+    /// listener for front ends.
     pub fn endpoint(&self, node: NodeId, database: DatabaseId) -> Option<String> {
         // A duplicate must not send its clients to the original's DAG.
         let is_original = self.store.addresses.original().is_none();

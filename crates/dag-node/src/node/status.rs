@@ -1,4 +1,4 @@
-//! What this node says of itself and of the DAG, from its own state, with its age.
+//! The status of the DAG, built from this node's own knowledge without asking any other node.
 
 use active_manager::control::{ActivationPolicy, ControlState};
 use active_manager::health::advice::{Adviser, site_failover_in};
@@ -20,12 +20,13 @@ use crate::copies::reports::seeds;
 use crate::node::Node;
 
 impl Node {
-    /// The copies that are asked for, with facts of this node.
+    /// The requested copies, with the facts that this node reports to the others.
     pub fn copies(
         &self,
         request: &api::ListCopiesRequest,
     ) -> Result<api::ListCopiesResponse, Problem> {
-        let (asking, sent) = (NodeId(request.asking_node), Millis(request.sent_ms));
+        let asking = NodeId(request.asking_node);
+        let sent = Millis(request.sent_ms);
         let marks = self.member().map(|member| self.marks_for(member, asking, sent));
         let marks = marks.unwrap_or_default();
         if request.only_marks {
@@ -82,7 +83,8 @@ impl Node {
             backups: self.backups.all().iter().map(|it| it.encode_to_vec().into()).collect(),
         };
         let acknowledged = self.store.entries_to_tell(asking);
-        let (age, gate) = (Some(self.age()), self.own_gate());
+        let age = Some(self.age());
+        let gate = self.own_gate();
         Ok(api::ListCopiesResponse {
             copies,
             age,
@@ -96,7 +98,7 @@ impl Node {
         })
     }
 
-    /// Every copy that this node can tell of, and what those wait for that are built.
+    /// Every copy that this node knows of, with what each seed is waiting for.
     pub fn explained_copies(&self) -> Vec<api::DatabaseCopy> {
         let copies = known_copies(self);
         match self.control().filter(|_| copies.iter().any(|it| seeds::built(it).is_some())) {
@@ -131,7 +133,8 @@ impl Node {
     /// The status of the DAG, as far as this node knows it.
     pub fn status(&self) -> api::GetStatusResponse {
         // Checked first, so that the summary of a member has its age and lineage.
-        let (member, mut response) = (self.member(), self.status_summary());
+        let member = self.member();
+        let mut response = self.status_summary();
         let Ok(member) = member else {
             response.warnings = self.own_warnings();
             return response;
@@ -181,7 +184,8 @@ impl Node {
             let reports = reports.get_or_insert_with(|| self.cluster_reports(STALE));
             database.recoveries =
                 sources::ranked(state, reports, record).into_iter().map(shown).collect();
-            let (id, copies) = (record.id(), record.replicas.iter());
+            let id = record.id();
+            let copies = record.replicas.iter();
             let failed = copies.filter(|copy| cannot_serve(state, reports, id, copy));
             database.failed_copy_nodes = failed.map(|copy| copy.node).collect();
             database.superseded = state.is_fenced(id)
@@ -190,18 +194,18 @@ impl Node {
         }
     }
 
-    /// How this node's copies stand, and everything that is wrong, by what it knows without asking anybody.
+    /// The state of this node's copies, and all warnings.
     pub fn survey(&self) -> Survey {
         let Ok(member) = self.member() else {
             return Survey { copies: Vec::new(), warnings: self.own_warnings() };
         };
-        let (mut copies, gates) = (known_copies(self), self.gates(member));
+        let mut copies = known_copies(self);
+        let gates = self.gates(member);
         let warnings = self.warnings(member, &copies, &gates);
         copies.retain(|copy| copy.node_id == self.id().0);
         Survey { copies, warnings }
     }
 
-    /// Everything that is wrong.
     fn warnings(
         &self,
         member: &Member,
@@ -282,7 +286,7 @@ impl Node {
         }
     }
 
-    /// What keeps active copies away from a node by a person's wish.
+    /// The operator's setting that keeps active copies away from a node, if any.
     fn maintenance(&self, id: NodeId) -> &'static str {
         let Some(policy) = self.control().map(|state| state.node_policy(id)) else {
             return "";
@@ -296,7 +300,8 @@ impl Node {
 
     /// What is wrong with this node itself.
     fn own_warnings(&self) -> Vec<api::Warning> {
-        let (mut warnings, own) = (Vec::new(), self.id().0);
+        let mut warnings = Vec::new();
+        let own = self.id().0;
         let name = self.identity().name;
         let warning = |code: &str, severity, text: &str, node, database| {
             warning(code, severity, &format!("{name}: {text}"), node, database)
@@ -338,7 +343,7 @@ impl Node {
         let mut reports = self.reports_of(member, STALE, copies, gates);
         reports.control.leader = self.current_active(DatabaseId::CONTROL);
         let mut found = health::findings(state, &reports);
-        found.retain(|found| !is_told_better(found, gates, told));
+        found.retain(|found| !is_redundant(found, gates, told));
         found.iter_mut().for_each(|found| add_obstacle(found, copies));
         let mut adviser = Adviser::new(state, &reports, &found);
         if self.not_counted().is_some() {
@@ -356,12 +361,13 @@ pub struct Survey {
     pub warnings: Vec<api::Warning>,
 }
 
-/// A copy that has failed, with its own words.
+/// The warning for a failed copy, with the reason that its node reports.
 fn failure(copy: &api::DatabaseCopy, name: impl Fn(NodeId) -> String) -> Option<api::Warning> {
     if !copy.status().is_failed() {
         return None;
     }
-    let (node, database) = (copy.node_id, copy.database_id);
+    let node = copy.node_id;
+    let database = copy.database_id;
     let text = format!("{} on {}: {}", copy.database_name, name(NodeId(node)), copy.message);
     Some(warning(Code::CopyFailed.name(), api::Severity::Error, &text, node, database))
 }
@@ -379,13 +385,9 @@ fn add_obstacle(found: &mut health::Finding, copies: &[api::DatabaseCopy]) {
     }
 }
 
-/// Failed copies and closed gates are told in their own words, and what a node has not said of its
-/// lineage is nothing to judge it by.
-fn is_told_better(
-    found: &health::Finding,
-    gates: &[api::GateStatus],
-    told: &[api::Warning],
-) -> bool {
+/// Failed copies and closed gates have more precise warnings of their own. A node that has not reported its lineage
+/// cannot be judged by it.
+fn is_redundant(found: &health::Finding, gates: &[api::GateStatus], told: &[api::Warning]) -> bool {
     let node = found.node.map_or(0, |node| node.0);
     match found.code {
         Code::CopyFailed | Code::GateClosed => true,
@@ -407,8 +409,8 @@ fn shown(adviser: &Adviser<'_>, found: &health::Finding) -> api::Warning {
     };
     let advice = adviser.advice(found);
     let text = format!("{}; {}", found.message, advice.text);
-    let (node, database) =
-        (found.node.map_or(0, |node| node.0), found.database.map_or(0, |id| id.0));
+    let node = found.node.map_or(0, |node| node.0);
+    let database = found.database.map_or(0, |id| id.0);
     api::Warning {
         advice: advice.text,
         command: advice.command.unwrap_or_default(),
@@ -424,7 +426,8 @@ pub(super) fn warning(
     node_id: u64,
     database_id: u64,
 ) -> api::Warning {
-    let (code, message) = (code.to_owned(), message.to_owned());
+    let code = code.to_owned();
+    let message = message.to_owned();
     let severity = severity.into();
     api::Warning { code, severity, message, node_id, database_id, ..api::Warning::default() }
 }

@@ -359,7 +359,7 @@ pub fn form(
         definition_digest: definition.digest().to_vec().into(),
         members: members.to_vec(),
         first_activation_id: dag_id.to_vec().into(),
-        dag_version: 2,
+        dag_version: dag_types::ReadableVersions::OURS.newest.0,
     }
 }
 

@@ -165,6 +165,7 @@ pub async fn report(
     mailboxes: u64,
 ) -> anyhow::Result<api::BackupStatus> {
     let progress = api::BackupProgress {
+        newest_dag_version: dag_types::ReadableVersions::OURS.newest.0,
         location: format!("s3://{id}"),
         complete_until_ms: u64::MAX,
         mailboxes,
