@@ -175,6 +175,8 @@ async fn is_erased(mut sample: Sample) -> anyhow::Result<()> {
     sample.start(None).await?;
     sample.expect_content().await?;
     sample.expect_equal_copies()?;
+    // Expiry has not advanced since the sample was recorded, and an erasure waits for it.
+    ask::json(&sample.cluster, "dag time --accept")?;
     mail::purge(&sample.cluster, EVE)?;
     ask::json(&sample.cluster, "db erase --apply --timeout 120")?;
     let files = files_with_secret(&sample)?;

@@ -148,18 +148,24 @@ impl Sample {
     /// Fails unless the mailboxes are as before the power cut, plus what a pending merge adds.
     pub async fn expect_content(&self) -> anyhow::Result<()> {
         self.expect_serving_version()?;
-        let mut changing: &[&str] = &[];
-        if self.home.join(UNMERGED).exists() {
-            changing = &["modseq", "uid_next", "exists", "unseen"];
-            wait::for_success(PATIENCE, || {
-                let sites = ask::json(&self.cluster, "site status")?;
-                ensure!(!has_pending_merge(&sites), "{sites:#}");
-                Ok(())
-            })?;
-        }
+        self.wait_for_merge()?;
+        let has_merged = self.home.join(UNMERGED).exists();
+        let changing: &[&str] =
+            if has_merged { &["modseq", "uid_next", "exists", "unseen"] } else { &[] };
         let found = self.without_merged(shown(&self.client, &self.addresses()).await?)?;
         expect_same(&without(found, changing), &without(self.expected.clone(), changing))?;
         self.expect_listings(&self.cluster)
+    }
+
+    /// Waits until the old copies of every running node are merged.
+    fn wait_for_merge(&self) -> anyhow::Result<()> {
+        wait::for_success(PATIENCE, || {
+            let sites = ask::json(&self.cluster, "site status")?;
+            for node in unmerged_nodes(&sites) {
+                ensure!(!self.cluster.is_running(node)?, "{node} is not merged: {sites:#}");
+            }
+            Ok(())
+        })
     }
 
     /// Removes the messages that the pending merge had to add. Each must be there exactly once.
@@ -205,6 +211,7 @@ impl Sample {
             Ok(())
         })?;
         ask::wait_healthy(&self.cluster, PATIENCE)?;
+        self.wait_for_merge()?;
         let copies = self.cluster.nodes().iter().filter(|node| !node.witness).count();
         ["directory", "DB1", "DB2"]
             .iter()
@@ -219,8 +226,10 @@ impl Drop for Sample {
     }
 }
 
-fn has_pending_merge(sites: &Value) -> bool {
-    ask::items(sites).any(|site| ask::items(&site["merged"]["pending"]).next().is_some())
+/// The nodes whose merge is pending in the output of `dagctl site status`.
+fn unmerged_nodes(sites: &Value) -> impl Iterator<Item = &str> {
+    let nodes = ask::items(sites).flat_map(|site| ask::items(&site["merged"]["pending"]));
+    nodes.filter_map(Value::as_str)
 }
 
 /// The folders of all mailboxes in a result of [`shown`].

@@ -19,8 +19,8 @@ use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use super::{
-    BACKUP, BEN, EVE, LATE, LISTED, PATIENCE, SHOWN, UNMERGED, addresses, has_pending_merge,
-    numbered, releases, replace, shown, tar,
+    BACKUP, BEN, EVE, LATE, LISTED, PATIENCE, SHOWN, UNMERGED, addresses, numbered, releases,
+    replace, shown, tar, unmerged_nodes,
 };
 use crate::store::{filters, scanner, snapshots};
 
@@ -124,7 +124,7 @@ async fn make_the_sample_with_a_pending_merge() -> anyhow::Result<()> {
     recording.unmerged = unmerged;
     wait::until(PATIENCE, || {
         let sites = ask::json(&cluster, "site status")?;
-        wait::expect(has_pending_merge(&sites), || format!("{sites:#}"))
+        wait::expect(unmerged_nodes(&sites).count() == 2, || format!("{sites:#}"))
     })?;
     recording.write(cluster, "-merge")
 }
