@@ -515,6 +515,30 @@ async fn a_plan_without_effect_keeps_its_released_exit_code() -> anyhow::Result<
     Ok(())
 }
 
+/// `dagctl` makes none of these checks itself.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_names_the_check_that_the_handler_fails() -> anyhow::Result<()> {
+    let trial = Trial::up(State::Healthy).await?;
+    let active = ask::active(&trial.stage.cluster, "DB1")?;
+    for (line, check) in [
+        ("db create DB1".to_owned(), "name-free"),
+        ("db remove DB1".to_owned(), "mailboxes"),
+        ("snapshot delete PROTECTED".to_owned(), "snapshot-protected"),
+        ("copy add DB3@b1".to_owned(), "copy-absent"),
+        ("copy remove DB3@b2".to_owned(), "copy-exists"),
+        ("copy resume DB3@b2".to_owned(), "copy-exists"),
+        (format!("copy remove DB1@{active}"), "not-active"),
+        (format!("copy suspend DB1@{active}"), "not-active"),
+    ] {
+        let output = trial.plan(&line)?;
+        ensure!(output.status.code() == Some(4), "{line}: {}", told(&output));
+        let plan: Value = serde_json::from_slice(&output.stdout)?;
+        let failed = ask::items(&plan["checks"]).find(|it| it["passed"] == false);
+        ensure!(failed.is_some_and(|it| it["name"] == check), "{line}: {plan:#}");
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn agree_when_healthy() -> anyhow::Result<()> {
     agree(State::Healthy).await

@@ -140,6 +140,21 @@ async fn reads_continue_past_a_lost_message_and_name_it() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_export_from_a_stopped_node_skips_only_the_damaged_message() -> anyhow::Result<()> {
+    let (mut cluster, sent) = with_three_messages().await?;
+    ask::expect_equal(&cluster, "DB1", 3)?;
+    cluster.stop("n1")?;
+    damage(&cluster, &["n1".into()], &[2])?;
+    let root = cluster.node("n1")?.folder.display();
+    let into = cluster.folder().join("inbox");
+    let export = format!("mail export {ANN} {} --from-data-dir {root}", into.display());
+    ask::exits_with(&cluster, &export, 1, &format!("{ANN}, folder INBOX, UID 2"))?;
+    ensure!(fs::read(into.join("00000003.eml"))? == sent.messages[2].content);
+    ensure!(fs::read_dir(&into)?.count() == 2);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_backup_puts_a_lost_message_back_and_continues_without_one_it_never_had()
 -> anyhow::Result<()> {
     let (cluster, mut sent) = with_three_messages().await?;
