@@ -17,6 +17,8 @@ use crate::store::samples::{self, EVE, PATIENCE, Sample, expect_same, numbered, 
 use crate::store::scanner::{scan, word};
 use crate::store::{compression, searched};
 
+const DEFAULT_RETENTION_MS: u64 = 14 * 24 * 3_600_000;
+
 fn is_raised_at_start(name: &str) -> bool {
     samples::version_of(name) < DagVersion::SERVING.0
 }
@@ -122,13 +124,28 @@ async fn is_maintained(mut sample: Sample) -> anyhow::Result<()> {
     sample.expect_equal_copies()?;
     let addresses = sample.addresses();
     let is_compressed = sample.version >= 3;
+    let had_no_retention = sample.version < 3;
     let Sample { cluster, client, .. } = &mut sample;
     old_mail_is_indexed(client).await?;
-    let before = shown(client, &addresses).await?;
+    let mut before = shown(client, &addresses).await?;
     let raised = ask::json(cluster, "dag version --raise --skip newer-clients")?;
     ensure!(raised["dag_version"] == ReadableVersions::OURS.newest.0, "{raised}");
     node::crash_all(cluster).await?;
-    expect_same(&shown(client, &addresses).await?, &before).context("after the raise")?;
+    for address in &addresses {
+        wait::for_success(PATIENCE, || {
+            let mailbox = ask::json(cluster, &format!("mailbox show {address}"))?;
+            ensure!(mailbox["retention_ms"] == DEFAULT_RETENTION_MS, "{mailbox:#}");
+            Ok(())
+        })?;
+    }
+    // A mailbox that had no retention period counts the new one as a change.
+    let raised = shown(client, &addresses).await?;
+    if had_no_retention {
+        for address in &addresses {
+            before[address]["modseq"] = raised[address]["modseq"].clone();
+        }
+    }
+    expect_same(&raised, &before).context("after the raise")?;
     let compressed = compression::compress(cluster, "")?;
     ensure!(is_compressed || compressed > 0, "no message was compressed");
     expect_same(&shown(client, &addresses).await?, &before).context("after the compression")?;
