@@ -160,7 +160,8 @@ async fn that_a_database_is_missing_is_said_by_the_control_groups_leader_alone()
 
 #[tokio::test]
 async fn a_damaged_copy_fails_and_the_others_go_on() {
-    let (mut nodes, database) = Nodes::with_database("three-node", &[]).await;
+    // The test finds the message in the log by its bytes.
+    let (mut nodes, database) = Nodes::with_database("three-node", &["compression=false"]).await;
     let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
     for i in 0..10 {
         nodes.deliver(&mailbox, &format!("d{i}"), &body(i)).await;
