@@ -535,8 +535,8 @@ pub const CODES: [(Code, &str, &str); 69] = [
     (
         Code::DagVersionTooOld,
         "DAG_VERSION_TOO_OLD",
-        "upgrade or stop the nodes that `dagctl dag version` shows with a release before 0.4, and \
-         run `dagctl dag version --raise`",
+        "run `dagctl dag version --raise`; if it reports a node with an older release, upgrade or \
+         stop that node",
     ),
 ];
 

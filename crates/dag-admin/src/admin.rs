@@ -203,10 +203,9 @@ impl Admin {
         let unanswered =
             self.nodes().iter().filter(|it| !has_answered(it)).map(unanswered).collect();
         self.memory().members = members;
-        Ok(Survey {
-            responses: answers.into_iter().map(|(_, answer)| answer).collect(),
-            unanswered,
-        })
+        let mut responses: Vec<_> = answers.into_iter().map(|(_, answer)| answer).collect();
+        crate::upgrade::add_version_warning(&mut responses);
+        Ok(Survey { responses, unanswered })
     }
 
     /// Asks all nodes concurrently, and returns the responses that arrive within `limit`.

@@ -74,6 +74,7 @@ pub mod target;
 pub mod text;
 pub mod time;
 pub mod trace;
+mod upgrade;
 pub mod verdict;
 pub mod view;
 pub mod way;

@@ -15,7 +15,7 @@ use dag_api::Problem;
 use dag_api::admin::v1 as api;
 use dag_node::cluster::reports::STALE;
 use dag_node::mailboxes::directory::mailboxes_in;
-use dag_node::request::named::named;
+use dag_node::request::named::{check_mailbox_database, named};
 use dag_node::request::status;
 use dag_node::store::machine::View;
 use dag_types::{CopyStatus, DatabaseId};
@@ -72,6 +72,7 @@ impl Leader {
         let lead = self.confirm(deadline).await?;
         let record = named(&lead.state, &request.database_name)?;
         let database = record.id();
+        check_mailbox_database(database)?;
         let anywhere = self.anywhere();
         if lead.state.is_fenced(database) || self.node.reports.active(database).is_none() {
             self.leave_to_a_data_node(&lead.state).await?;

@@ -26,12 +26,12 @@ impl Leader {
         let now_ms = self.node.wall().0;
         let can_end = state.deferral(now_ms).is_some_and(|it| !it.is_restore());
         let wanted = request.for_ms.filter(|ms| *ms != 0 || can_end);
-        if let Some(for_ms) = wanted {
-            if !request.plan_only {
-                let until_ms = if for_ms == 0 { 0 } else { now_ms + for_ms };
-                self.change(Order::DeferAddresses(DeferAddresses { until_ms }), &caller).await?;
-                state = self.confirm(deadline).await?.state;
-            }
+        if let Some(for_ms) = wanted
+            && !request.plan_only
+        {
+            let until_ms = if for_ms == 0 { 0 } else { now_ms + for_ms };
+            self.change(Order::DeferAddresses(DeferAddresses { until_ms }), &caller).await?;
+            state = self.confirm(deadline).await?.state;
         }
         let deferral = state.deferral(now_ms);
         Ok(api::DeferAddressesResponse {

@@ -112,6 +112,8 @@ struct State {
     tentative_raise: Mutex<TentativeRaise>,
     /// Held during a raise, so that one that fails does not withdraw another.
     raising: tokio::sync::Mutex<()>,
+    /// Held during the raise of an older DAG, which the order of any other raise can start.
+    raising_to_serve: tokio::sync::Mutex<()>,
     /// Held while this node re-forms the control group.
     forming: tokio::sync::Mutex<()>,
 }

@@ -32,7 +32,7 @@ impl Leader {
         if self.node.dag_version() >= DagVersion::SERVING {
             return Ok(());
         }
-        let _one_at_a_time = self.state.raising.lock().await;
+        let _one_at_a_time = self.state.raising_to_serve.lock().await;
         let lead = self.confirm(deadline).await?;
         if lead.state.dag.version() >= DagVersion::SERVING {
             return Ok(());

@@ -228,7 +228,7 @@ fn put_dag<V: StateView>(
             deferral: None,
             next_timeouts: None,
             timeouts_index: 0,
-            retention_due_before_ms: 0,
+            due_retention: None,
         },
     );
     change.put(

@@ -111,10 +111,19 @@ pub struct DagRecord {
     /// The index of the last entry that began, cancelled or completed such a change, or 0.
     #[prost(uint64, tag = "22")]
     pub timeouts_index: u64,
-    /// When the DAG was raised to [`DagVersion::RETENTION_FOR_ALL`], in milliseconds since 1970; 0 if it began there.
-    /// Mailboxes from before then get the default retention period unless an operator has chosen another.
-    #[prost(uint64, tag = "23")]
-    pub retention_due_before_ms: u64,
+    /// Set by the raise to [`DagVersion::RETENTION_FOR_ALL`], unless the DAG had no retention period then.
+    #[prost(message, optional, tag = "23")]
+    pub due_retention: Option<DueRetention>,
+}
+
+/// The retention period for the mailboxes that have never had one.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct DueRetention {
+    /// It is due to mailboxes that were created before this time, in milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub created_before_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub period_ms: u64,
 }
 
 impl DagRecord {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dag_api::{Problem, Reason};
-use dag_types::DagVersion;
+use dag_types::{DagVersion, ReadableVersions};
 
 use super::ClusterNode;
 use crate::request::status;
@@ -16,6 +16,14 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const RAISE_COMMAND: &str = "dagctl dag version --raise";
 
 impl ClusterNode {
+    /// The versions that this node reports. An older DAG is offered nothing beyond [`DagVersion::SERVING`], because a
+    /// leader raises the version only if all nodes report the same newest one.
+    pub(crate) fn offered_versions(&self) -> ReadableVersions {
+        let is_too_old = self.control().is_some_and(|it| it.dag.version() < DagVersion::SERVING);
+        let newest = if is_too_old { DagVersion::SERVING } else { ReadableVersions::OURS.newest };
+        ReadableVersions { newest, ..ReadableVersions::OURS }
+    }
+
     /// Fails unless the DAG is known to have a version at which this release serves. Another node may serve anyway.
     pub fn check_serving_version(&self) -> Result<(), Problem> {
         let version = self.control().ok_or_else(status::starting)?.dag.version();

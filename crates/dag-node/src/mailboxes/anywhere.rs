@@ -18,6 +18,7 @@ use crate::mailboxes::MailboxNode;
 use crate::mailboxes::dry_run::DryRun;
 use crate::request::admission::Kind;
 use crate::request::lanes::{LARGE_BYTES, TRANSFER_TIME};
+use crate::request::named::check_mailbox_database;
 use crate::request::{deadline, status};
 
 /// Between two questions to nodes that do not know who is active.
@@ -66,6 +67,7 @@ impl Anywhere {
         operation: Operation,
         deadline: Instant,
     ) -> Result<(Outcome, u64), Problem> {
+        check_mailbox_database(database)?;
         // All attempts are one request.
         let request_id = self.node.new_id();
         let command = self.node.mailbox_command(database, &request_id, operation).await;

@@ -26,17 +26,15 @@ pub async fn run(node: Arc<MailboxNode>) {
     let mut finished: BTreeSet<DatabaseId> = BTreeSet::new();
     while node.pause(CHECK_INTERVAL).await {
         let Some(control) = node.control() else { continue };
-        let created_before = Millis(control.dag.retention_due_before_ms);
-        let retention_ms = control.settings.retention_ms;
-        if created_before == Millis(0) || retention_ms == 0 {
-            continue;
-        }
+        let Some(due) = control.dag.due_retention else { continue };
         let databases = control.databases.iter().filter(|it| it.is_mailbox_database());
         for database in databases.map(|it| it.id()) {
             if !node.group(database).is_ok_and(|group| group.serving().is_ok()) {
                 finished.remove(&database);
             } else if !finished.contains(&database) {
-                match give_retention(&node, database, created_before, retention_ms).await {
+                match give_retention(&node, database, Millis(due.created_before_ms), due.period_ms)
+                    .await
+                {
                     Ok(true) => drop(finished.insert(database)),
                     Ok(false) => {}
                     Err(problem) => tracing::warn!(
@@ -57,7 +55,7 @@ async fn give_retention(
     created_before: Millis,
     retention_ms: u64,
 ) -> Result<bool, Problem> {
-    let anywhere = Anywhere::new(&node);
+    let anywhere = Anywhere::new(node);
     let mut is_complete = true;
     let mut after = None;
     loop {

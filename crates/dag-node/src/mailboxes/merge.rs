@@ -164,7 +164,7 @@ async fn merge_all(node: &Arc<MailboxNode>, state: &ControlState, progress: &mut
     }
     copies.iter().all(|copy| progress.done.contains(copy))
         && !has_forgotten_copy(node, state)
-        && report_rest(&Anywhere::new(&node), state, progress)
+        && report_rest(&Anywhere::new(node), state, progress)
             .await
             .inspect_err(|problem| {
                 tracing::warn!(
@@ -259,7 +259,7 @@ async fn merge_copy(
         progress.damaged.insert(copy.clone());
     }
     let rows = node.store.engine().open_read_only(&folder).map_err(ReadFault::from)?;
-    let anywhere = &Anywhere::new(&node);
+    let anywhere = &Anywhere::new(node);
     if copy.database == DatabaseId::DIRECTORY {
         let old = OldDirectory { view: View(&*rows), state, anywhere };
         let has_unlisted = old.merge(progress).await?;

@@ -58,7 +58,7 @@ pub(super) async fn compare(
         remove: unused.intersection(doubtful).take(CHANGED).map(bytes).collect(),
     };
     if order != IndexShares::default() {
-        let anywhere = Anywhere::new(&node);
+        let anywhere = Anywhere::new(node);
         anywhere.directory(Order::IndexShares(order), Instant::now() + STEP).await?;
     }
     Ok(unused)

@@ -8,7 +8,7 @@ use active_manager::sources::{self, Loss};
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
 use dag_format::links;
-use dag_types::{DatabaseId, Millis, NodeId, ReadableVersions};
+use dag_types::{DatabaseId, Millis, NodeId};
 use prost::Message as _;
 use replication::peer::PeerRegistry as _;
 
@@ -63,8 +63,8 @@ impl Node {
                     taken_ms: taken.0,
                 })
                 .collect(),
-            oldest_dag_version: ReadableVersions::OURS.oldest.0,
-            newest_dag_version: ReadableVersions::OURS.newest.0,
+            oldest_dag_version: self.offered_versions().oldest.0,
+            newest_dag_version: self.offered_versions().newest.0,
             running_ms: self.running().0,
             round_trips_us: self
                 .reports

@@ -55,6 +55,15 @@ pub fn named<'a>(state: &'a ControlState, name: &str) -> Result<&'a DatabaseReco
     Err(Problem::new(Reason::DatabaseNotFound, text).next("dagctl db list"))
 }
 
+/// Rejects the directory and the control group. Every copy of either would fail at a command for mailboxes.
+pub fn check_mailbox_database(database: DatabaseId) -> Result<(), Problem> {
+    if database >= DatabaseId::FIRST_MAILBOX_DATABASE {
+        return Ok(());
+    }
+    let text = "this applies only to a mailbox database, and not to the directory";
+    Err(Problem::new(Reason::DatabaseNotFound, text).next("dagctl db list"))
+}
+
 /// A text such as `database 16 from node 1`, with names in place of numbers. What has no name any more keeps
 /// its number.
 pub fn with_names(state: &ControlState, text: &str) -> String {

@@ -184,7 +184,8 @@ fn a_missing_row_is_found_unless_nothing_depends_on_it() {
     let needed = needed.into_iter().chain([ITEM, DEAD_FOLDER, SPECIAL_USE, THREAD_KEY, THREAD]);
     assert_eq!(found, needed.collect());
     // Of the change feed these are the rows of vanished messages, and of the threads those of first emails.
-    let optional = BTreeSet::from([ADDRESS, CHANGE, GONE_FOLDER, THREAD, REQUEST, DELIVERY]);
+    let optional =
+        BTreeSet::from([ADDRESS, CHANGE, GONE_FOLDER, THREAD, PROPERTY, REQUEST, DELIVERY]);
     assert!(unnoticed.is_subset(&optional), "{unnoticed:x?}");
 }
 

@@ -55,9 +55,9 @@ fn keywords_are_added_removed_and_replaced_with_the_flags() {
     let mut world = anna_and_ben();
     world.fill_inbox(1);
     world.run(with_keywords(store(ANNA, &[(1, 1)], Add, 0), &["Work", "$Junk"]));
-    assert_eq!(keywords_of(&world, 1), ["work", "$junk"]);
+    assert_eq!(keywords_of(&world, 1), ["Work", "$Junk"]);
     world.run(with_keywords(store(ANNA, &[(1, 1)], Remove, 0), &["WORK", "never-used"]));
-    assert_eq!(keywords_of(&world, 1), ["$junk"]);
+    assert_eq!(keywords_of(&world, 1), ["$Junk"]);
     world.run(with_keywords(store(ANNA, &[(1, 1)], Replace, SEEN), &["home"]));
     assert_eq!((keywords_of(&world, 1), flags_of(&world, 1)), (vec!["home".into()], SEEN));
 }
@@ -225,7 +225,7 @@ fn an_appended_message_has_the_flags_and_the_date_that_were_given() {
     let at = world.append(given);
     let message = world.message(ANNA, INBOX, at.uid).expect("there");
     assert_eq!(message.system_flags, SEEN | DELETED);
-    assert_eq!(message.keywords, ["work"]);
+    assert_eq!(message.keywords, ["Work"]);
     assert_eq!(world.email(ANNA, at.email_id).internal_date.0, 77);
     let folder = world.folder(ANNA, INBOX);
     assert_eq!((folder.unseen, folder.deleted), (0, 1));

@@ -40,7 +40,9 @@ fn a_deleted_mailbox_answers_nothing_and_keeps_its_messages() {
     assert_eq!(world.reason(append(ANNA, INBOX, "x")), Reason::MailboxDeleted);
     assert_eq!(world.reason(create_folder(ANNA, 0, "x")), Reason::MailboxDeleted);
     assert_eq!(world.reason(expunge(ANNA, &[(1, 1)])), Reason::MailboxDeleted);
-    assert_eq!(world.reason(delete_mailbox(ANNA)), Reason::MailboxDeleted);
+    world.now_ms = 10_000;
+    let again = world.run(delete_mailbox(ANNA));
+    assert!(matches!(again, mailbox::Outcome::MailboxDeleted(it) if it.deleted_ms == 9_000));
     assert_eq!(world.mailbox(ANNA).deleted.map(|at| at.0), Some(9_000));
     assert_eq!(world.uids(ANNA, INBOX), [1]);
     assert_eq!(query::get_database(&world.view).expect("readable").mailboxes, 1);

@@ -30,8 +30,13 @@ fn play(steps: Vec<Step>) {
     for (operation, actor, request, moved) in steps {
         clock = (clock + moved).max(1);
         let actor = actor.iter().map(|name| name.to_string()).collect();
-        let command = Command::new(format!("r{request}"), Millis(clock as u64), operation)
+        let deletes = matches!(operation, mailbox::Operation::DeleteMailbox(_));
+        let mut command = Command::new(format!("r{request}"), Millis(clock as u64), operation)
             .on_behalf_of(actor);
+        if deletes {
+            // The model keeps a deleted mailbox forever, as the first rules did. `removal` tests its expiry.
+            command = command.by_rules_of(0);
+        }
         let expected = model.run(&command);
         let outcome = world.apply(&command).0.outcome.expect("an outcome");
         assert_same(&outcome, &expected);

@@ -68,7 +68,7 @@ fn messages_are_those_of(world: &World, name: &str, folder: u32, expected: &Fold
     for message in messages {
         let model = &expected.messages[&message.uid];
         assert_eq!((message.system_flags, message.modseq), (model.flags, model.modseq));
-        assert_eq!(message.keywords.iter().cloned().collect::<BTreeSet<_>>(), model.keywords);
+        assert_eq!(crate::model::lower(&message.keywords), model.keywords);
         assert_eq!((message.email_id, message.size), (model.email_id, model.body.len() as u64));
         let email = world.email(name, message.email_id);
         assert_eq!(email.delivery_id, model.delivery_id);

@@ -205,11 +205,13 @@ pub fn nearly_exhausted() -> World {
     let mut world = anna_and_ben();
     world.run(create_folder(ANNA, 0, "Imported"));
     let update = mailbox::command::UpdateFolder::new(id(ANNA), 2);
-    world.run(mailbox::command::UpdateFolder {
+    let update = mailbox::command::UpdateFolder {
         uid_validity: Some(7),
         uid_next: Some(u32::MAX - 95),
         ..update
-    });
+    };
+    // Later versions leave a reserve of UIDs.
+    world.apply(&Command::new("import", Millis(world.now_ms), update.into()).by_rules_of(11));
     assert_eq!(validities(&world)[1], 7);
     world
 }

@@ -292,7 +292,7 @@ impl Model {
     }
 
     fn new_folder(&mut self, mailbox: &str, parent: u32, name: &str) -> FolderCreated {
-        self.last_uid_validity += 1;
+        self.last_uid_validity = (self.last_uid_validity + 1).max((self.now_ms / 1_000) as u32);
         let mailbox = self.mailboxes.get_mut(mailbox).expect("there");
         mailbox.modseq += 1;
         mailbox.last_folder += 1;

@@ -245,7 +245,9 @@ impl Model {
         let chosen = source.messages.iter().filter(|(uid, _)| chosen(&command.uids, **uid));
         let chosen: Vec<(u32, MessageModel)> = chosen.map(|(uid, it)| (*uid, it.clone())).collect();
         let bytes = chosen.iter().map(|(_, message)| message.body.len() as u64).sum::<u64>();
-        if from != to || !leaves {
+        let discards = command.folder != command.to_folder
+            && target.special_use == mailbox::special_use::TRASH;
+        if from != to || !(leaves || discards) {
             self.live(to)?.room(chosen.len() as u64, bytes)?;
         }
         let mut answer = Transferred {

@@ -175,7 +175,10 @@ fn a_mailbox_receives_for_the_addresses_that_it_has_now() {
 #[test]
 fn an_old_deletion_has_no_end() {
     let mut world = anna_and_ben();
-    let Outcome::MailboxDeleted(deleted) = world.run(delete_mailbox(ANNA)) else { panic!() };
+    let delete =
+        mailbox::Command::new("old", dag_types::Millis(world.now_ms), delete_mailbox(ANNA).into());
+    let (response, _) = world.apply(&delete.by_rules_of(0));
+    let Some(Outcome::MailboxDeleted(deleted)) = response.outcome else { panic!() };
     assert_eq!(deleted.kept_until_ms, 0);
     world.now_ms += 1_000 * DAY;
     world.sweep_all();

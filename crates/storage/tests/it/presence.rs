@@ -36,6 +36,11 @@ impl Rig {
         })
     }
 
+    /// Earlier releases kept bodies in RocksDB's blob files.
+    fn with_blobs() -> Self {
+        Self::new(|_| Box::new(SharedResources::new(StateBudget::default()).unwrap()))
+    }
+
     fn with_map() -> Self {
         Self::new(|volume| Box::new(MapEngine::new(volume.disk().clone())))
     }
@@ -114,11 +119,17 @@ impl Drop for Rig {
 
 #[test]
 fn each_file_that_a_copy_needs_is_missed() {
-    let rocks = [".sst", ".blob", "MANIFEST", "CURRENT"].map(|part| ("state", part));
+    let rocks = [".sst", "MANIFEST", "CURRENT"].map(|part| ("state", part));
     let common = [("log", ".seg"), ("", "META"), ("", "LOCK"), ("../../..", "node.meta")];
     let map = [("state", ".full"), ("state", ".part")];
     let (with_rocks, with_map) = (Rig::with_rocks(), Rig::with_map());
-    for (rig, cases) in [(&with_rocks, &rocks[..]), (&with_rocks, &common), (&with_map, &map)] {
+    let with_blobs = Rig::with_blobs();
+    for (rig, cases) in [
+        (&with_rocks, &rocks[..]),
+        (&with_blobs, &[("state", ".blob")]),
+        (&with_rocks, &common),
+        (&with_map, &map),
+    ] {
         for (directory, part) in cases {
             let (file, away) = (&rig.files(directory, part)[0], rig.scratch.path().join("away"));
             fs::rename(file, &away).unwrap();

@@ -515,6 +515,14 @@ async fn a_plan_without_effect_keeps_its_released_exit_code() -> anyhow::Result<
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_directory_cannot_be_removed() -> anyhow::Result<()> {
+    let trial = Trial::up(State::Healthy).await?;
+    let cluster = &trial.stage.cluster;
+    ask::exits_with(cluster, "db remove directory", 1, "only to a mailbox database")?;
+    ask::wait_healthy(cluster, std::time::Duration::from_secs(60)).map(drop)
+}
+
 /// `dagctl` makes none of these checks itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plan_names_the_check_that_the_handler_fails() -> anyhow::Result<()> {

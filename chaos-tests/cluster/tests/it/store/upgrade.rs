@@ -232,7 +232,7 @@ async fn a_node_that_is_upgraded_at_version_3_names_the_raise_and_nothing_is_los
     ask::eventually("the node's log names the command", CALM, || {
         Ok(std::fs::read_to_string(&log)?.contains(RAISE))
     })?;
-    let status = ask::status_at(&sample.cluster, &early)?;
+    let status = ask::status(&sample.cluster)?;
     ensure!(status["warnings"].to_string().contains(RAISE), "{status:#}");
     ensure!(ask::items(&status["databases"]).all(|it| it["active"] != *early), "{status:#}");
 

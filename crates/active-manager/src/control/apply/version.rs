@@ -5,8 +5,9 @@ use dag_types::{DagVersion, LogId, StateView};
 
 use super::Verdict;
 use super::operation::wrong_term;
+use crate::control::activation::{SETTINGS, Settings};
 use crate::control::command::RaiseVersion;
-use crate::control::record::{DAG, DagRecord};
+use crate::control::record::{DAG, DagRecord, DueRetention};
 use crate::control::response::{NoDag, Rejection};
 
 pub(super) fn raise<V: StateView>(
@@ -27,7 +28,10 @@ pub(super) fn raise<V: StateView>(
     if dag.version() < DagVersion::RETENTION_FOR_ALL
         && DagVersion::of(order.version) >= DagVersion::RETENTION_FOR_ALL
     {
-        dag.retention_due_before_ms = at_ms;
+        let settings = read::<V, Settings>(change.before(), SETTINGS, "the settings")?;
+        let period_ms = settings.map_or(0, |it| it.retention_ms);
+        dag.due_retention =
+            (period_ms > 0).then_some(DueRetention { created_before_ms: at_ms, period_ms });
     }
     change.put(DAG, &DagRecord { version: order.version, ..dag });
     Ok(Verdict::changed())
@@ -35,8 +39,8 @@ pub(super) fn raise<V: StateView>(
 
 #[cfg(test)]
 mod tests {
-    use crate::control::Order;
     use crate::control::command::RaiseVersion;
+    use crate::control::{Order, Settings};
     use crate::scene::{Scene, TERM};
 
     #[test]
@@ -49,5 +53,18 @@ mod tests {
         scene.run(raise(1, TERM));
         scene.run(raise(2, TERM));
         assert_eq!(scene.control.dag.version().0, 2);
+    }
+
+    #[test]
+    fn older_mailboxes_are_due_the_period_that_the_dag_has_at_the_raise() {
+        for (at_raise, due) in [(0, None), (1_000, Some(1_000))] {
+            let mut scene = Scene::of_version(4, "A1 A2 A3", &["DB1"]);
+            let period =
+                |retention_ms| Order::SetSettings(Settings { retention_ms, ..Settings::DEFAULT });
+            scene.done(period(at_raise));
+            scene.done(Order::RaiseVersion(RaiseVersion { version: 5, term: TERM }));
+            scene.done(period(2_000));
+            assert_eq!(scene.control.dag.due_retention.map(|it| it.period_ms), due);
+        }
     }
 }

@@ -8,9 +8,7 @@ use active_manager::report::{
     SalvageSummary, SeedProgress, SeedReport,
 };
 use dag_api::admin::v1 as api;
-use dag_types::{
-    CopyStatus, DatabaseId, Generation, Lineage, LogId, Millis, NodeId, ReadableVersions, ReplicaId,
-};
+use dag_types::{CopyStatus, DatabaseId, Generation, Lineage, LogId, Millis, NodeId, ReplicaId};
 
 use crate::cluster::Member;
 use crate::cluster::gate::show::awaits_grant;
@@ -114,7 +112,7 @@ impl CopyNode {
             insecure: self.is_insecure(),
             disk_low: self.admission.disk_is_low(),
             future_times: self.time.future_times(),
-            reads: ReadableVersions::OURS,
+            reads: self.offered_versions(),
             running: self.running(),
             settings_operator: self.settings_operator(),
             timeouts_index: self.timeouts_index(),

@@ -82,7 +82,7 @@ impl Searches {
                     continue;
                 }
             };
-            let anywhere = &Anywhere::new(&node);
+            let anywhere = &Anywhere::new(node);
             let pause = match (Database { node, state, anywhere, group }).settle().await {
                 Ok(()) => pause.min(LONGEST_PAUSE),
                 Err(MergeError::Passing(problem)) => {

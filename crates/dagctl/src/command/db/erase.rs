@@ -89,8 +89,8 @@ async fn prepare_all(
     admin: &Admin,
 ) -> Result<Vec<Result<PrepareErasureResponse>>> {
     let guard = OutageGuard::new(admin);
-    let one = async |name: &String| guard.run(name, prepare(name, args, admin)).await;
-    let mut results = stream::iter(names).map(|name| one(name)).buffered(PREPARED_AT_ONCE);
+    let calls = stream::iter(names).map(|name| guard.run(name, prepare(name, args, admin)));
+    let mut results = calls.buffered(PREPARED_AT_ONCE);
     let mut prepared = Vec::new();
     loop {
         progress.show(&format!("Preparing: {} of {} databases", prepared.len(), names.len()));

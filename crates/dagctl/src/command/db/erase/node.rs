@@ -126,5 +126,5 @@ impl<'a> ErasingNode<'a> {
 }
 
 fn outcome(state: State, status: &Status) -> Outcome {
-    Outcome::without_response(state, &in_words(status))
+    Outcome::without_response(state, in_words(status))
 }
