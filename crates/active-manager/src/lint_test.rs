@@ -262,15 +262,3 @@ fn only_a_dag_that_is_created_with_version_3_begins_with_a_retention_period() {
     let retention = |version| Scene::of_version(version, SOUND, &[]).control.settings.retention_ms;
     assert_eq!([retention(1), retention(2), retention(3)], [0, 0, 14 * 24 * 3_600_000]);
 }
-
-#[test]
-fn a_missing_retention_period_is_no_finding_while_it_cannot_be_set() {
-    let scene = Scene::of_version(2, SOUND, &["DB1"]);
-    assert_eq!(scene.control.settings.retention_ms, 0);
-    assert!(!codes(&scene).contains(&Code::NoRetention));
-}
-
-#[test]
-fn a_missing_backup_is_no_finding_while_none_can_be_taken() {
-    assert!(!codes(&Scene::of_version(2, SOUND, &["DB1"])).contains(&Code::NoBackup));
-}

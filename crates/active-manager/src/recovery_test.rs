@@ -79,11 +79,11 @@ fn a_lost_node_counts_again_once_its_gate_was_opened() {
 }
 
 #[test]
-fn a_recovery_raises_an_old_version_only_if_less_than_half_of_the_site_is_left() {
+fn a_recovery_raises_an_old_version_so_that_it_can_record_the_lost_nodes() {
     let recovered = |shape| recover(lose(Scene::of_version(2, shape, &["DB1"]), &[1, 2]), 3);
     assert_eq!(recovered("A1 A2 A3").control.dag.version(), DagVersion::LOST_NODES);
     let scene = recovered("A1 A2 A3 A4");
-    assert_eq!((scene.control.dag.version().0, scene.control.counted_nodes("A").len()), (2, 4));
+    assert_eq!((scene.control.dag.version().0, scene.control.counted_nodes("A").len()), (3, 2));
 }
 
 #[test]

@@ -241,8 +241,6 @@ fn the_check_is_due_daily_and_hourly_after_a_failure() {
     assert_eq!(due_check(&scene.control, scene.now + RETRY_MS), Some("B"));
     begin(&mut scene);
     assert_eq!(due_check(&scene.control, scene.now + 2 * DAY), None);
-    let older = Scene::of_version(2, "A1 A2 B3 B4", &[]);
-    assert_eq!(due_check(&older.control, older.now + 2 * DAY), None);
 }
 
 /// Takes the steps of an operation in which one step may fail, and which may be cancelled during one.

@@ -53,7 +53,7 @@ fn formation() -> Formation {
         definition_digest,
         members: (1..=5).map(member).collect(),
         first_activation_id: dag_id,
-        dag_version: 2,
+        dag_version: dag_types::ReadableVersions::OURS.newest.0,
     };
     let prepared = Stage::Unprovisioned.prepare(&own, &prepare).unwrap();
     prepared.form(&own, &form).unwrap().formation().unwrap().clone()
@@ -64,7 +64,7 @@ fn control() -> ControlState {
     let founder = |node| Founder { node, store: store(node).0.to_vec().into() };
     let mut orders = vec![Order::CreateDag(CreateDag {
         restoring: false,
-        version: 2,
+        version: formation().version(),
         dag: vec![7; 16].into(),
         definition: Some(formation().definition()),
         founders: (1..=5).map(founder).collect(),
