@@ -143,8 +143,10 @@ async fn reads_continue_past_a_lost_message_and_name_it() -> anyhow::Result<()> 
 async fn an_export_from_a_stopped_node_skips_only_the_damaged_message() -> anyhow::Result<()> {
     let (mut cluster, sent) = with_three_messages().await?;
     ask::expect_equal(&cluster, "DB1", 3)?;
+    let bodies = locate_bodies(&cluster, "n1", "DB1")?;
+    let (file, at) = bodies.get(&2).context("the second message is in no body file")?;
     cluster.stop("n1")?;
-    damage(&cluster, &["n1".into()], &[2])?;
+    flip_bit(file, *at)?;
     let root = cluster.node("n1")?.folder.display();
     let into = cluster.folder().join("inbox");
     let export = format!("mail export {ANN} {} --from-data-dir {root}", into.display());
