@@ -229,7 +229,7 @@ fn broken_chunks_are_refused_with_what_is_wrong() {
     let mut small = deliver("d", &[ANNA], "small");
     small.content.staged = true;
     small.content.body = Bytes::new();
-    assert_eq!(world.refused(small).subject, "staged");
+    assert_eq!(world.reason(small), Reason::BodyNotStaged);
 }
 
 #[test]
