@@ -56,6 +56,7 @@ fn orders() -> Vec<Order> {
     let create = CreateDatabase {
         holding: false,
         canary: false,
+        spool: false,
         survive: 0,
         request_id: "c1".into(),
         name: "DB1".into(),

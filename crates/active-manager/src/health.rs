@@ -97,6 +97,7 @@ pub enum Code {
     PostfixStopped,
     PostfixQueueOld,
     PostfixDiffers,
+    PostfixUnprotected,
     UpkeepFailing,
     GatewayStopped,
     MergeUnresolved,
@@ -182,6 +183,7 @@ impl Code {
                 | Self::TimeoutsChanging
                 | Self::PostfixQueueOld
                 | Self::PostfixDiffers
+                | Self::PostfixUnprotected
                 | Self::UpkeepFailing
                 | Self::MergeUnresolved
         )
@@ -189,7 +191,7 @@ impl Code {
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 69] = [
+pub const CODES: [(Code, &str, &str); 70] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -516,6 +518,11 @@ pub const CODES: [(Code, &str, &str); 69] = [
         Code::PostfixDiffers,
         "POSTFIX_DIFFERS",
         "compare the output of `postconf -n` on the servers, and give all the same value",
+    ),
+    (
+        Code::PostfixUnprotected,
+        "POSTFIX_UNPROTECTED",
+        "correct that cause on NODE, and see docs/mail-queue.md",
     ),
     (
         Code::UpkeepFailing,

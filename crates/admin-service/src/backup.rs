@@ -92,7 +92,8 @@ impl BackupServer {
 
     fn describe(node: &Node, with_audit: bool) -> Result<api::DescribeDagResponse, Problem> {
         let state = node.control_state()?;
-        let databases = state.databases.iter().filter(|record| record.id() != DatabaseId::CONTROL);
+        let databases =
+            state.databases.iter().filter(|it| it.id() != DatabaseId::CONTROL && !it.spool);
         let everything = api::ListEventsRequest { last: u32::MAX, ..Default::default() };
         Ok(api::DescribeDagResponse {
             dag_id: state.dag.dag.clone(),

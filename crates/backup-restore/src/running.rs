@@ -62,6 +62,7 @@ impl RunningDag {
         let is_fit = |it: &Database| {
             it.active_node != 0
                 && !it.holding
+                && !it.spool
                 && DatabaseId(it.database_id) >= DatabaseId::FIRST_MAILBOX_DATABASE
         };
         let targets: BTreeSet<_> = targets.map(|it| (it.name.as_str(), is_fit(it))).collect();

@@ -102,6 +102,12 @@ impl Evidence {
             evidence.problems.push(Remark::DIRECTORY_STALE);
             evidence.causes.push(STALE_DIRECTORY.into());
         }
+        if status.queues.is_empty() && status.databases.iter().any(|it| it.spool) {
+            evidence.problems.push(Remark::QUEUES_UNKNOWN);
+            evidence
+                .causes
+                .push("No upkeep service has reached the spool in the last minute.".into());
+        }
         if let Some(traced) = evidence.traced() {
             let databases = evidence.databases(&search, traced);
             let lines_max = evidence.query.lines_max;

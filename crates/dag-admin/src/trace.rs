@@ -187,6 +187,11 @@ pub fn name(kind: TraceEventKind) -> &'static str {
         TraceEventKind::Redirect => "REDIRECT",
         TraceEventKind::Send => "SEND",
         TraceEventKind::Script => "SCRIPT",
+        TraceEventKind::Queued => "QUEUED",
+        TraceEventKind::Deferred => "DEFERRED",
+        TraceEventKind::Held => "HELD",
+        TraceEventKind::TakenOver => "TAKEN_OVER",
+        TraceEventKind::Dequeued => "DEQUEUED",
     }
 }
 

@@ -7,6 +7,7 @@ pub mod databases;
 pub mod events;
 pub mod gates;
 pub mod indexes;
+pub mod queues;
 pub mod rehearsals;
 pub mod site_loss;
 pub mod sites;

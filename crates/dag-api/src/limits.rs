@@ -42,6 +42,15 @@ pub const BACKUP_BATCH_MAX: usize = 10_000;
 pub const RESTORE_REQUEST_BYTES_MAX: usize = 72 << 20;
 /// Mailboxes in one `HoldMailboxes` call.
 pub const HELD_PER_CALL_MAX: usize = 1_000;
+/// The envelope of a shadow, encoded.
+pub const ENVELOPE_BYTES_MAX: usize = 2 << 20;
+/// A queue is not taken over after a shorter silence. Its gateway has stopped the mail server by then.
+pub const TAKEOVER_MS_MIN: u64 = 30_000;
+
+/// Whether this can be a mail server's ID of a queue entry, and so a part of a file name or a command.
+pub fn is_queue_entry(id: &str) -> bool {
+    (1..=64).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
+}
 
 /// Whether a text may serve as a request id: visible ASCII.
 pub fn is_request_id(id: &str) -> bool {

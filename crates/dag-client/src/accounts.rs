@@ -36,7 +36,7 @@ macro_rules! calls {
                     })
                 };
                 let prepare: fn(&api::$request, &mut Question) = $prepare;
-                self.ask_accounts(&|question| prepare(&request, question), &call).await.map(restore)
+                self.ask_without_mailbox(&|question| prepare(&request, question), &call).await.map(restore)
             }
         )*}
     };
@@ -87,7 +87,8 @@ fn batch(question: &mut Question, is_dry_run: bool) {
 }
 
 impl Client {
-    async fn ask_accounts(
+    /// Asks the directory's active node, unless `prepare` names another.
+    pub(crate) async fn ask_without_mailbox(
         &self,
         prepare: &(dyn Fn(&mut Question) + Sync),
         call: &(dyn Fn(Attempt) -> ErasedAnswer + Sync),

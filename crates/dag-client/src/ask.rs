@@ -50,7 +50,7 @@ pub(crate) struct Shared {
 #[derive(Clone)]
 pub(crate) struct Attempt {
     pub(crate) service: MailboxServiceClient<PersonChannel>,
-    channel: PersonChannel,
+    pub(crate) channel: PersonChannel,
     /// `None` for an upload that is limited by its progress.
     until: Option<Instant>,
     /// Why the call is made, for the audit.

@@ -28,6 +28,7 @@
 //! | `accounts.rs` | accounts, domains and forwards |
 //! | `watch.rs` | what changes, over failovers |
 //! | `notifications.rs` | which of many mailboxes changed, on one stream per database |
+//! | `shadows.rs` | the shadows of queued mail, and the leases of the outbox |
 //! | `spool.rs` | a large message on its way in, kept out of memory |
 //! | `deliver.rs` | one message to many recipients, grouped by database |
 //! | `session.rs`, `stream.rs` | many deliveries in flight on one stream per database |
@@ -59,6 +60,7 @@ mod queue;
 mod requests;
 mod scope;
 mod session;
+mod shadows;
 mod spool;
 mod stream;
 pub mod tls;

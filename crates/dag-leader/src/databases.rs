@@ -41,6 +41,7 @@ impl Leader {
         let order = CreateDatabase {
             holding: request.holding,
             canary: false,
+            spool: false,
             survive: request.survive,
             request_id: request.request_id.clone(),
             name: request.name,

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 use crate::{
     Leader, Look, UnderWay, access, backups, balance, hook_events, operation, raise_version, reach,
-    rebuild, reform, rehearsal, seed, site_failover, site_return, timeouts, upgrade, witness,
+    rebuild, reform, rehearsal, seed, site_failover, site_return, spool, timeouts, upgrade,
+    witness,
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -79,6 +80,7 @@ impl Duties {
         raise_version::look(&look);
         timeouts::look(&look, &mut self.adoption);
         witness::look(&look);
+        spool::look(&look);
         access::look(&look);
         backups::look(&look);
         reach::look(&look, &mut self.tenure, &mut self.applicants);

@@ -47,6 +47,7 @@ mod site;
 mod site_failover;
 mod site_return;
 mod source;
+mod spool;
 mod switchover;
 pub mod takeover;
 mod timeouts;

@@ -182,13 +182,13 @@ groups:
           runbook: docs/runbooks/merge-finished.md
 
       - alert: HoldfastPostfixFailing
-        expr: max by (code) (holdfast_health{code=~"GATEWAY_STOPPED|POSTFIX_STOPPED|POSTFIX_QUEUE_OLD"}) > 0
+        expr: max by (code) (holdfast_health{code=~"GATEWAY_STOPPED|POSTFIX_STOPPED|POSTFIX_QUEUE_OLD|POSTFIX_UNPROTECTED"}) > 0
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "A server's gateway or Postfix has stopped, or its queue is not delivered ({{ $labels.code }})"
-          description: "Run `dagctl status` to see the server. Mail in its queue is on one disk."
+          summary: "A server's gateway or Postfix has stopped, or its queue is not delivered or not protected ({{ $labels.code }})"
+          description: "Run `dagctl status` to see the server."
           runbook: docs/upkeep.md
 
       # These conditions do not stop mail and may be intentional, so the alert waits for a day.

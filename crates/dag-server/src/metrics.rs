@@ -60,6 +60,7 @@ impl Collector for Look {
         of_calls(node, &mut page)?;
         of_databases(node, &survey, &mut page)?;
         of_filters(node, &survey, &mut page)?;
+        of_queues(node, &mut page)?;
         of_health(&survey, &mut page)
     }
 }
@@ -267,6 +268,24 @@ fn of_filters(node: &Node, survey: &Survey, page: &mut Page<'_>) -> fmt::Result 
     )?;
     let ages = rows.iter().map(|(labels, it)| (*labels, it.age_ms as f64 / 1_000.0));
     page.gauges("holdfast_outbox_oldest_seconds", "Age of the oldest of them, in seconds", ages)
+}
+
+/// A replaced server can have two queues for a moment, so each name gets the sum.
+fn of_queues(node: &Node, page: &mut Page<'_>) -> fmt::Result {
+    let queues = node.mail_queues();
+    let now_ms = node.wall().0;
+    let mut servers: BTreeMap<&str, [f64; 3]> = BTreeMap::new();
+    for queue in &queues {
+        let [messages, bytes, age] = servers.entry(&queue.server).or_default();
+        *messages += queue.messages as f64;
+        *bytes += queue.bytes as f64;
+        let oldest_ms = queue.counts.map(|it| it.oldest_ms).filter(|it| *it > 0).unwrap_or(now_ms);
+        *age = age.max(now_ms.saturating_sub(oldest_ms) as f64 / 1_000.0);
+    }
+    let rows = |at: usize| servers.iter().map(move |(server, it)| ([("server", *server)], it[at]));
+    page.gauges("holdfast_queue_messages", "Messages in the queue of a server's Postfix", rows(0))?;
+    page.gauges("holdfast_queue_bytes", "Length of those messages", rows(1))?;
+    page.gauges("holdfast_queue_oldest_seconds", "Age of the oldest of them, in seconds", rows(2))
 }
 
 fn of_databases(node: &Node, survey: &Survey, page: &mut Page<'_>) -> fmt::Result {

@@ -188,7 +188,8 @@ fn bind(name: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
     bound.map_err(|source| Error::Listen { name, address, source })
 }
 
-const FOR_FRONT_ENDS: [&str; 7] = [
+const FOR_FRONT_ENDS: [&str; 8] = [
+    dag_api::mailbox::v1::spool_service_server::SERVICE_NAME,
     dag_api::mailbox::v1::outbox_service_server::SERVICE_NAME,
     machine_service_server::SERVICE_NAME,
     account_service_server::SERVICE_NAME,
@@ -241,6 +242,7 @@ async fn serve(
     let mail = Routes::new(mailboxes.clone().service())
         .add_service(IdentityServer::service(node.clone()))
         .add_service(mailboxes.clone().outbox_service())
+        .add_service(mailboxes.clone().spool_service())
         .add_service(mailboxes.account_service())
         .add_service(FrontEndServer::service(node.clone()))
         .add_service(MachineServer::service(node.clone()))

@@ -19,6 +19,8 @@ impl DagVersion {
 
     /// The raise to this version gives a retention period to the mailboxes that have never had one.
     pub const RETENTION_FOR_ALL: Self = Self(5);
+    /// The spool keeps the shadows of queued mail, and the outbox renews its leases.
+    pub const SPOOL: Self = Self(5);
 
     /// The version that a stored number stands for; 0 is the first.
     pub fn of(stored: u32) -> Self {

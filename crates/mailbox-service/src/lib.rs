@@ -58,6 +58,7 @@ mod session;
 mod settings;
 mod sharing;
 mod slow_commits;
+mod spool;
 mod stage;
 pub mod stored;
 mod sync;

@@ -8,14 +8,15 @@ use dag_api::mailbox::v1::outbox_service_server::{OutboxService, OutboxServiceSe
 use dag_api::{BadMessage, Problem};
 use dag_node::request::deadline;
 use dag_node::request::text::email_id;
-use mailbox::command::{SettleOutgoing, id_bytes};
+use dag_types::DagVersion;
+use mailbox::command::{ClaimOutgoing, SettleOutgoing, id_bytes};
 use mailbox::limits::FILTER_TEXT_BYTES;
 use mailbox::query::Outgoing;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
 use super::errors::ErrorCompletion;
-use super::{MailboxServer, Place, restoring};
+use super::{MailboxServer, Place, respond, restoring};
 
 /// The longest time for which a claim waits.
 const WAIT: Duration = Duration::from_secs(10);
@@ -33,20 +34,32 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<api::SettleOutgoingResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
-        let ticket = request.ticket.split_last_chunk::<8>();
-        let (id, modseq) =
-            ticket.ok_or(BadMessage { field: "ticket", wanted: "from ClaimOutgoing" })?;
+        let (id, modseq) = parse_ticket(&request.ticket)?;
         // The trace puts the recipient before it.
         let failure = &request.failure
             [..request.failure.floor_char_boundary(FILTER_TEXT_BYTES.max as usize / 2)];
         let settle = SettleOutgoing {
             mailbox_id: id_bytes(place.mailbox),
-            id: Bytes::copy_from_slice(id),
-            modseq: u64::from_be_bytes(*modseq),
+            id,
+            modseq,
             failure: failure.into(),
         };
         let carried = self.carry_out(place.database, "", settle.into(), 0, deadline).await?;
         Ok(api::SettleOutgoingResponse { token: Some(carried.token.into()) })
+    }
+
+    async fn renew(
+        &self,
+        request: api::RenewOutgoingRequest,
+        deadline: Instant,
+    ) -> Result<api::RenewOutgoingResponse, Problem> {
+        self.node.check_dag_version(DagVersion::SPOOL, "renewing a lease")?;
+        let place = self.database_of(request.mailbox.as_ref())?;
+        let ids = request.tickets.iter().map(|ticket| parse_ticket(ticket).map(|(id, _)| id));
+        let ids = ids.collect::<Result<_, _>>()?;
+        let renewal = ClaimOutgoing { mailbox_id: id_bytes(place.mailbox), ids, renews: true };
+        let carried = self.carry_out(place.database, "", renewal.into(), 0, deadline).await?;
+        Ok(api::RenewOutgoingResponse { token: Some(carried.token.into()) })
     }
 }
 
@@ -85,6 +98,21 @@ impl OutboxService for MailboxServer {
         }
         Ok(Response::new(api::ClaimOutgoingResponse::default()))
     }
+
+    async fn renew_outgoing(
+        &self,
+        request: Request<api::RenewOutgoingRequest>,
+    ) -> Result<Response<api::RenewOutgoingResponse>, Status> {
+        let deadline = self.deadline(&request);
+        respond(self.renew(request.into_inner(), deadline).await)
+    }
+}
+
+/// The ID of a row, and its mod-sequence.
+fn parse_ticket(ticket: &[u8]) -> Result<(Bytes, u64), BadMessage> {
+    let parts = ticket.split_last_chunk::<8>();
+    let (id, modseq) = parts.ok_or(BadMessage { field: "ticket", wanted: "from ClaimOutgoing" })?;
+    Ok((Bytes::copy_from_slice(id), u64::from_be_bytes(*modseq)))
 }
 
 fn api_outgoing(Outgoing { mailbox, id, record }: Outgoing) -> api::Outgoing {

@@ -55,24 +55,55 @@ pub(super) async fn contents(
     compute(pool, mailbox, usize::MAX, work).await
 }
 
+/// As [`content`], for the spool. Nobody reads the parts of a shadow, so only its header is parsed.
+pub(super) async fn shadow(
+    pool: &Pool,
+    body: Upload,
+    compresses: bool,
+) -> Result<Content, Problem> {
+    let bytes = body.content.len();
+    let work = move || {
+        let field = mail_mime::fields::first(&body.content, "Message-ID").unwrap_or_default();
+        let parsed =
+            Parsed { message_id: mail_mime::parse(field.0).message_id, ..Parsed::default() };
+        describe(body, parsed, compresses)
+    };
+    compute(pool, MailboxId::NIL, bytes, work).await
+}
+
 fn prepare(body: Upload, compresses: bool) -> Content {
-    let mut content = read(body);
+    let parsed = read(&body.content);
+    describe(body, parsed, compresses)
+}
+
+fn describe(
+    Upload { content: body, crc32, blake3 }: Upload,
+    parsed: Parsed,
+    compresses: bool,
+) -> Content {
+    let mut content = Content {
+        size: body.len() as u64,
+        blake3: Bytes::copy_from_slice(&blake3.unwrap_or_else(|| blake3::hash(&body).into())),
+        crc32: crc32.unwrap_or_else(|| crc32fast::hash(&body)),
+        parsed,
+        staged: false,
+        compressed: false,
+        body,
+    };
     if compresses {
         compress_content(&mut content);
     }
     content
 }
 
-fn read(Upload { content: body, crc32, blake3 }: Upload) -> Content {
-    let crc32 = crc32.unwrap_or_else(|| crc32fast::hash(&body));
-    let blake3 = Bytes::copy_from_slice(&blake3.unwrap_or_else(|| blake3::hash(&body).into()));
-    let parsed = mail_mime::parse(&body);
+fn read(body: &[u8]) -> Parsed {
+    let parsed = mail_mime::parse(body);
     let appendix = Appendix {
         revision: mail_mime::REVISION,
-        bare: Some(mail_mime::bare_line_feeds(&body) as u64),
+        bare: Some(mail_mime::bare_line_feeds(body) as u64),
     };
     let structure = [parsed.body.encode_to_vec(), appendix.encode_to_vec()].concat();
-    let parsed = Parsed {
+    Parsed {
         message_id: parsed.message_id,
         envelope: parsed.envelope.encode_to_vec().into(),
         body_structure: structure.into(),
@@ -80,15 +111,6 @@ fn read(Upload { content: body, crc32, blake3 }: Upload) -> Content {
         thread_keys: parsed.thread_keys.concat().into(),
         header_tokens: parsed.header_tokens.concat().into(),
         thread_key: Bytes::new(),
-    };
-    Content {
-        size: body.len() as u64,
-        blake3,
-        crc32,
-        parsed,
-        staged: false,
-        compressed: false,
-        body,
     }
 }
 

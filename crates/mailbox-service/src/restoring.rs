@@ -75,8 +75,12 @@ pub(super) fn check_not_restoring(node: &Node) -> Result<(), Problem> {
     deferral(node)?.filter(|it| it.is_restore()).map_or(Ok(()), |it| Err(deferred(it, true)))
 }
 
-/// Refuses a holding database, or the canary of a rehearsal, as the place for an ordinary mailbox.
+/// Refuses the spool, a holding database, or the canary of a rehearsal, as the place for an ordinary mailbox.
 pub fn check_not_holding(node: &Node, database: DatabaseId) -> Result<(), Problem> {
+    if node.database(database).is_some_and(|record| record.spool) {
+        let text = "this is the spool, which holds only queued mail; choose another database";
+        return Err(Problem::new(Reason::CheckFailed, text).check("not-spool").database(database));
+    }
     if node.database(database).is_some_and(|record| record.canary) {
         let text =
             "this is the canary of a rehearsal, and will be removed; choose another database";

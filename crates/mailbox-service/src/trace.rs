@@ -201,6 +201,7 @@ fn event(traced: &Traced, place: &TracePlace) -> api::TraceEvent {
         to_folder_id: folder(place.to_folder),
         to_uids: Some(uid_set(&place.to_uids)),
         notes: place.notes.iter().map(api_note).collect(),
+        detail: place.detail.clone(),
         ..api::TraceEvent::default()
     }
 }
@@ -224,5 +225,10 @@ fn kind(kind: TraceKind, place: &TracePlace) -> api::TraceEventKind {
         TraceKind::Restore => api::TraceEventKind::Restore,
         TraceKind::Send => api::TraceEventKind::Send,
         TraceKind::Script => api::TraceEventKind::Script,
+        TraceKind::Queued => api::TraceEventKind::Queued,
+        TraceKind::Deferred => api::TraceEventKind::Deferred,
+        TraceKind::Held => api::TraceEventKind::Held,
+        TraceKind::TakenOver => api::TraceEventKind::TakenOver,
+        TraceKind::Dequeued => api::TraceEventKind::Dequeued,
     }
 }

@@ -10,7 +10,7 @@
 
 use bytes::{Bytes, BytesMut};
 use dag_api::limits::{CHUNK_BYTES_MAX, MESSAGE_BYTES_MAX, SINGLE_FRAME_BYTES_MAX};
-use dag_api::mailbox::v1::{AppendHeader, BodyChunk, DeliverHeader};
+use dag_api::mailbox::v1::{AppendHeader, BodyChunk, DeliverHeader, Shadow};
 use dag_api::{Problem, Reason};
 
 /// What stands before a message in a session.
@@ -37,6 +37,21 @@ impl Header for DeliverHeader {
     }
     fn attempt_ms(&self) -> u32 {
         self.attempt_ms
+    }
+}
+
+impl Header for Shadow {
+    fn id(&self) -> &str {
+        ""
+    }
+    fn size(&self) -> u64 {
+        self.size
+    }
+    fn blake3(&self) -> &[u8] {
+        &self.blake3
+    }
+    fn attempt_ms(&self) -> u32 {
+        0
     }
 }
 

@@ -32,6 +32,7 @@ mod relocation;
 mod removal;
 mod replay;
 mod scripts;
+mod spool;
 mod staging;
 mod stamps;
 mod subscription;
@@ -310,6 +311,8 @@ fn carry_out_on_mailbox<V: MailboxView>(
         Operation::ChangeScript(change) => scripts::change(transaction, change).map(Outcome::Done),
         Operation::ClaimOutgoing(claim) => outbox::claim(transaction, claim).map(Outcome::Claimed),
         Operation::SettleOutgoing(row) => outbox::settle(transaction, row).map(Outcome::Settled),
+        Operation::StoreShadow(shadow) => spool::store(transaction, shadow).map(Outcome::Spooled),
+        Operation::UpdateQueue(update) => spool::update(transaction, update).map(Outcome::Spooled),
         Operation::SealMailbox(seal) => relocation::seal(transaction, seal).map(Outcome::Done),
         Operation::LeaveMailbox(leave) => relocation::leave(transaction, leave).map(Outcome::Done),
         Operation::AdoptRows(rows) => relocation::adopt_rows(transaction, rows).map(Outcome::Done),

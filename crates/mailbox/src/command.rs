@@ -18,6 +18,7 @@ mod relocation;
 mod removal;
 mod scope;
 mod settings;
+mod spool;
 mod time;
 mod version;
 
@@ -51,11 +52,12 @@ pub use outline::{bodies, is_brief};
 pub use relocation::{AdoptMailbox, AdoptRows, AdoptedRow, LeaveMailbox, SealMailbox};
 pub use removal::{ChangeAddresses, CloseDatabase, PurgeMailbox, UndeleteMailbox};
 pub use settings::{SettingsChange, UpdateMailbox};
+pub use spool::{QueueReport, ShadowChange, StoreShadow, UpdateQueue};
 pub use time::CorrectTime;
 pub(crate) use version::{Effect, is_since_properties};
 
 /// The newest version of the commands that this crate can read.
-pub const COMMAND_VERSION: u32 = 12;
+pub const COMMAND_VERSION: u32 = 13;
 /// The version that every DAG that serves can read.
 const SERVING_COMMAND_VERSION: u32 = 12;
 /// From this version on a new folder's UIDVALIDITY is the second of its creation, or more.
@@ -70,10 +72,6 @@ pub const NUMBERS_TAKEN_OVER: u32 = 7;
 pub(crate) const OLD_COPIES_MERGE: u32 = 8;
 /// From this version on a delivery writes fewer rows.
 pub const FEWER_ROWS: u32 = 9;
-/// From this version on a delivery may have a folder, flags, and an id that is bound to its content.
-pub const DELIVERIES_ARE_FILED: u32 = 10;
-/// From this version on a database whose time is in the future can be corrected.
-pub const TIME_IS_CORRECTED: u32 = 11;
 /// From this version on counters jump above those of other branches, a conditional STORE takes jumps into account,
 /// and the merge takes over permanent expunges.
 pub const BRANCHES_CONVERGE: u32 = 11;
@@ -81,24 +79,18 @@ pub const BRANCHES_CONVERGE: u32 = 11;
 pub const KEYWORDS_ARE_KEPT: u32 = 11;
 /// From this version on a multiple append can refer to staged bodies of any size, so it need not fit into one entry.
 pub const SMALL_BODIES_ARE_STAGED: u32 = 11;
-/// From this version on a command can carry bodies in their compressed form.
-pub const BODIES_ARE_COMPRESSED: u32 = 11;
 /// From this version on each database has a probe mailbox; see [`dag_types::probe`].
 pub const PROBES: u32 = 11;
-/// From this version on a delivery can exceed the quota, so that a warning reaches a full mailbox.
-pub const QUOTA_WARNINGS: u32 = 11;
-/// From this version on a staged chunk can be a gap, or replace the row that the database has.
-pub const BODIES_ARE_REPLACED: u32 = 12;
 /// From this version on changes of [properties](crate::properties) are stamped and merged. A merge also keeps rights
 /// narrow, writes trace entries and changes deleted mailboxes, and a deleted mailbox can be on hold.
 pub const PROPERTIES_MERGE: u32 = 12;
 /// From this version on a folder that takes numbers over keeps the promises of their UIDVALIDITY, or gets a new one.
 pub const NUMBERS_ARE_GUARDED: u32 = 12;
-/// From this version on mailboxes have Sieve scripts and an outbox.
-pub const FILTERS: u32 = 12;
 /// From this version on an expunge counts for a lost message only if it has singled that out, and a merge keeps the
 /// lost copies of a message that was changed since, and the lost move of one that was discarded since.
 pub(crate) const LOST_MESSAGES_ARE_SPARED: u32 = 12;
+/// From this version on a redirected message that no folder has becomes a recoverable item when it is sent.
+pub(crate) const REDIRECTS_ARE_KEPT: u32 = 13;
 
 /// The version of the commands that are proposed in a DAG of this version.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -129,14 +121,15 @@ pub struct Command {
     /// The era of the stamps that it writes; see [`dag_types::Stamp`].
     #[prost(uint64, tag = "6")]
     pub era: u64,
-    /// What it brings into Junk or out of it is queued for the spam filter; see [`FILTERS`].
+    /// What it brings into Junk or out of it is queued for the spam filter.
     #[prost(bool, tag = "7")]
     pub teaches: bool,
     /// What to do. None: written by a newer version, which is a fault.
     #[prost(
         oneof = "Operation",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, \
-                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 45, 46, 47, 48, 49, 50, 51, 52, 53"
+                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 45, 46, 47, 48, 49, 50, 51, 52, 53, \
+                54, 55"
     )]
     pub operation: Option<Operation>,
 }
@@ -264,6 +257,12 @@ pub enum Operation {
     /// Removes a row of the outbox.
     #[prost(message, tag = "53")]
     SettleOutgoing(SettleOutgoing),
+    /// Stores the shadow of a queued message.
+    #[prost(message, tag = "54")]
+    StoreShadow(StoreShadow),
+    /// Records what has happened in a mail server's queue.
+    #[prost(message, tag = "55")]
+    UpdateQueue(UpdateQueue),
 }
 
 impl Operation {
@@ -272,6 +271,7 @@ impl Operation {
         let (one, many) = match self {
             Self::Deliver(deliver) => (Some(&deliver.content), &[][..]),
             Self::Append(append) => (Some(&append.content), &[][..]),
+            Self::StoreShadow(shadow) => (Some(&shadow.content), &[][..]),
             Self::AppendMany(append) => (None, &append.messages[..]),
             Self::MergeEmail(old) => (old.content.as_ref(), &[][..]),
             _ => (None, &[][..]),
@@ -302,6 +302,8 @@ impl Operation {
                 | Self::RestoreItems(_)
                 | Self::ChangeScript(_)
                 | Self::SettleOutgoing(_)
+                | Self::StoreShadow(_)
+                | Self::UpdateQueue(_)
         )
     }
 }
@@ -430,7 +432,7 @@ pub struct Deliver {
     /// Bits of [`crate::flags`].
     #[prost(uint32, tag = "6")]
     pub system_flags: u32,
-    /// It is stored even in a full mailbox; see [`QUOTA_WARNINGS`].
+    /// It is stored even in a full mailbox.
     #[prost(bool, tag = "7")]
     pub ignores_quota: bool,
     /// The message with the headers that the recipients' scripts have edited.
@@ -452,7 +454,7 @@ pub struct Recipient {
     /// Whose INBOX.
     #[prost(bytes = "bytes", tag = "2")]
     pub mailbox_id: Bytes,
-    /// What its scripts have decided; see [`FILTERS`]. Without it, the message goes into the delivery's folder.
+    /// What its scripts have decided. Without it, the message goes into the delivery's folder.
     #[prost(message, optional, tag = "3")]
     pub plan: Option<FilterPlan>,
 }
@@ -784,5 +786,7 @@ operation_from!(
     ChangeScript,
     ClaimOutgoing,
     SettleOutgoing,
-    MergeEmail
+    MergeEmail,
+    StoreShadow,
+    UpdateQueue
 );

@@ -28,6 +28,8 @@ pub const OF_MAILBOXES: [u8; Table::OF_MAILBOXES.len()] = Table::OF_MAILBOXES;
 pub type BodyDigest = [u8; 32];
 /// The first 16 bytes of BLAKE3 of a client's id: keys stay short, whatever the client chose.
 pub type IdHash = [u8; 16];
+/// The random ID of a queue or a shadow.
+pub type SpoolId = [u8; 16];
 
 /// Hashes an id that a client chose.
 pub fn hash_id(id: &str) -> IdHash {
@@ -177,6 +179,21 @@ pub(crate) fn script_by_hash(mailbox: MailboxId, hash: &IdHash) -> Bytes {
 /// A row of the outbox.
 pub fn outgoing(mailbox: MailboxId, id: &IdHash) -> Bytes {
     key(Table::Outbox, [&mailbox.0, id])
+}
+
+/// The queue of a mail server.
+pub fn queue(queue: &SpoolId) -> Bytes {
+    key(Table::Queue, [queue])
+}
+
+/// The start of the keys of a queue's shadows, or of its ceded entries.
+pub(crate) fn shadows(queue: &SpoolId, is_ceded: bool) -> Bytes {
+    key(Table::Shadow, [queue, &[is_ceded.into()]])
+}
+
+/// A shadow, or the entry that a queue has ceded with it.
+pub fn shadow(queue: &SpoolId, is_ceded: bool, shadow: &SpoolId) -> Bytes {
+    key(Table::Shadow, [queue, &[is_ceded.into()], shadow])
 }
 
 /// A mark that a script has set.

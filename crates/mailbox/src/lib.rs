@@ -73,6 +73,7 @@ pub mod response;
 pub mod rights;
 pub mod salvage;
 pub mod special_use;
+pub mod spool;
 mod transaction;
 pub mod uid_set;
 pub mod view;

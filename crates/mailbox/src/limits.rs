@@ -105,9 +105,11 @@ pub const FILTER_TEXT_BYTES: Limit = Limit::new("filter_text_bytes", 512);
 pub const OUTGOING: Limit = Limit::new("outgoing", 1_000);
 /// Bytes of a reply or a notification.
 pub const OUTGOING_BYTES: Limit = Limit::new("outgoing_bytes", 128 << 10);
+/// The queues that a spool has ever known.
+pub const QUEUES: Limit = Limit::new("queues", 1_000);
 
 /// All bounds, for documentation and tests.
-pub const ALL: [Limit; 34] = [
+pub const ALL: [Limit; 35] = [
     MESSAGE_BYTES,
     BODY_CHUNK_BYTES,
     PARSED_BYTES,
@@ -142,6 +144,7 @@ pub const ALL: [Limit; 34] = [
     FILTER_TEXT_BYTES,
     OUTGOING,
     OUTGOING_BYTES,
+    QUEUES,
 ];
 
 /// How long a deleted mailbox can be brought back at least: 30 days. Where its expunged messages are kept

@@ -2,6 +2,7 @@
 //! bytes. No maps and no floats. A tag is never used twice.
 
 mod filters;
+mod spool;
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,6 +15,9 @@ use crate::keys::{self, BodyDigest};
 use crate::limits;
 
 pub use filters::{FilterAction, FilterNote, MarkRecord, OutboxRecord, OutgoingKind, ScriptRecord};
+pub use spool::{
+    QueueCounts, QueueRecord, ShadowEnvelope, ShadowRecipient, ShadowRecord, UnprotectedPeriod,
+};
 
 /// The database's counters, and the sum of its digest.
 #[derive(Clone, PartialEq, Message)]
@@ -772,6 +776,9 @@ pub struct TracePlace {
     /// What scripts have done.
     #[prost(message, repeated, tag = "11")]
     pub notes: Vec<FilterNote>,
+    /// In the spool: the server, and the cause of a deferral.
+    #[prost(string, tag = "12")]
+    pub detail: String,
 }
 
 /// What became of messages.
@@ -794,4 +801,14 @@ pub enum TraceKind {
     Send = 6,
     /// A script was changed.
     Script = 7,
+    /// A mail server has queued a message.
+    Queued = 8,
+    /// It has deferred the message.
+    Deferred = 9,
+    /// The message was put on hold.
+    Held = 10,
+    /// Another server has taken the message over.
+    TakenOver = 11,
+    /// The message has left the queue.
+    Dequeued = 12,
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::command::UidRange;
-use crate::records::{DeliveryRecord, FilterNote, MailboxSettings, OutboxRecord};
+use crate::records::{DeliveryRecord, FilterNote, MailboxSettings, OutboxRecord, TraceRecord};
 use crate::view::Fault;
 
 pub use merge::{
@@ -37,7 +37,7 @@ pub struct Response {
     #[prost(
         oneof = "Outcome",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, \
-                32, 33, 34, 35, 36, 37"
+                32, 33, 34, 35, 36, 37, 38"
     )]
     pub outcome: Option<Outcome>,
 }
@@ -129,6 +129,20 @@ pub enum Outcome {
     /// To `SettleOutgoing`.
     #[prost(message, tag = "37")]
     Settled(Settled),
+    /// To `StoreShadow` and `UpdateQueue`.
+    #[prost(message, tag = "38")]
+    Spooled(Spooled),
+}
+
+/// What a command of the spool has done.
+#[derive(Clone, PartialEq, Message)]
+pub struct Spooled {
+    /// The queue may still have entries that another server has taken over.
+    #[prost(bool, tag = "1")]
+    pub is_fenced: bool,
+    /// The rows for the trace.
+    #[prost(message, repeated, tag = "2")]
+    pub events: Vec<TraceRecord>,
 }
 
 /// Rows of the outbox that are leased now.

@@ -434,6 +434,7 @@ fn create_database<V: StateView>(
         database_record(id, &order.name, command.at_ms, placed, &state.nodes, &mut counters);
     database.holding = order.holding;
     database.canary = order.canary;
+    database.spool = order.spool;
     if state.dag.version() >= DagVersion::WITNESS_VOTES {
         witness::equip(&mut database, order.survive(), &state.nodes, &mut counters);
         if let Some(check) = refusal(&layout::checks(&state, &database), &order.name) {
@@ -458,7 +459,8 @@ fn check_new_database(
         let problem = name_problem("a database's name", &order.name);
         return Err(Rejection::InvalidName(InvalidName { problem }));
     }
-    if let Some(other) = state.database_named(&order.name) {
+    if let Some(other) = state.database_named(&order.name).or(state.spool().filter(|_| order.spool))
+    {
         let taken = NameTaken { name: order.name.clone(), database: other.database };
         return Err(Rejection::NameTaken(taken));
     }

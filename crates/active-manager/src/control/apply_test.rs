@@ -71,6 +71,7 @@ fn database(request: &str, name: &str) -> Order {
     Order::CreateDatabase(CreateDatabase {
         holding: false,
         canary: false,
+        spool: false,
         request_id,
         name,
         nodes: vec![],
@@ -242,6 +243,7 @@ fn a_placement_that_cannot_be_is_refused_with_reasons() {
     let order = CreateDatabase {
         holding: false,
         canary: false,
+        spool: false,
         survive: 0,
         request_id: "r".into(),
         name: "DB1".into(),

@@ -982,6 +982,9 @@ pub struct CreateDatabase {
     /// See [`DatabaseRecord::canary`]. From DAG version 3.
     #[prost(bool, tag = "7")]
     pub canary: bool,
+    /// See [`DatabaseRecord::spool`]. From DAG version 5.
+    #[prost(bool, tag = "8")]
+    pub spool: bool,
 }
 
 /// See [`Order::SetSurvive`].

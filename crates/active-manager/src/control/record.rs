@@ -460,6 +460,9 @@ pub struct DatabaseRecord {
     /// A rehearsal created it, and removes it again. It holds only its probe mailbox.
     #[prost(bool, tag = "32")]
     pub canary: bool,
+    /// It holds the shadows of queued mail, and no mailbox. A DAG has at most one. From DAG version 5.
+    #[prost(bool, tag = "33")]
+    pub spool: bool,
 }
 
 impl DatabaseRecord {
@@ -480,7 +483,12 @@ impl DatabaseRecord {
 
     /// Whether mailboxes may be created in it, or moved there.
     pub fn accepts_mailboxes(&self) -> bool {
-        self.is_mailbox_database() && !self.holding && !self.canary
+        self.is_mailbox_database() && !self.holding && !self.canary && !self.spool
+    }
+
+    /// Whether all mail needs it, so that it must outlast what any database does.
+    pub fn serves_all(&self) -> bool {
+        self.id() == DatabaseId::DIRECTORY || self.spool
     }
 
     /// The copy on a node.

@@ -330,6 +330,11 @@ impl ControlState {
         left.count() == 1 && directory.is_some_and(|it| it.witness.is_some())
     }
 
+    /// The database that holds the shadows of queued mail.
+    pub fn spool(&self) -> Option<&DatabaseRecord> {
+        self.databases.iter().find(|database| database.spool)
+    }
+
     /// What placement needs to know: nodes, and the load that the databases put on them.
     pub fn placement(&self) -> Dag {
         let (mut preferred, mut copies) = (BTreeMap::new(), BTreeMap::new());

@@ -83,7 +83,7 @@ pub(crate) fn default_survive(nodes: &[NodeRecord], database: &DatabaseRecord) -
     if is_single && third_witness(nodes).is_some() { Survive::Site } else { Survive::Node }
 }
 
-/// The databases that an order names, and the directory, as they are afterwards.
+/// The databases that an order names, the directory and the spool, as they are afterwards.
 pub fn with_survive<'a>(
     state: &'a ControlState,
     order: &'a SetSurvive,
@@ -94,9 +94,9 @@ pub fn with_survive<'a>(
     let chosen =
         move |it: &DatabaseRecord| if is_named(it) { order.survive() } else { it.survive() };
     state.databases.iter().filter_map(move |it| {
-        let survive = match it.id() {
-            DatabaseId::DIRECTORY => state.databases.iter().map(chosen).max()?,
-            _ => is_named(it).then(|| order.survive())?,
+        let survive = match it.serves_all() {
+            true => state.databases.iter().filter(|it| !it.spool).map(chosen).max()?,
+            false => is_named(it).then(|| order.survive())?,
         };
         Some(DatabaseRecord { survive: survive.into(), ..it.clone() })
     })

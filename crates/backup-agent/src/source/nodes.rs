@@ -233,7 +233,7 @@ impl Source for Nodes {
             let databases = status.databases.iter().filter_map(|database| {
                 let id = DatabaseId(database.database_id);
                 let kind = if database.holding { Kind::Holding } else { Kind::Ordinary };
-                (id >= DatabaseId::FIRST_MAILBOX_DATABASE)
+                (id >= DatabaseId::FIRST_MAILBOX_DATABASE && !database.spool)
                     .then(|| (id, (database.name.clone(), kind)))
             });
             let complete = status.backups.iter().filter_map(|backup| {

@@ -104,7 +104,12 @@ impl Loss {
     }
 
     fn state(&self) -> &'static str {
-        self.merge.words()
+        match self.unprotected_queue {
+            true => {
+                "A mail server kept accepted mail on one disk until its delivery. It is lost if that disk failed."
+            }
+            false => self.merge.words(),
+        }
     }
 }
 

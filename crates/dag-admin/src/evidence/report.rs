@@ -162,6 +162,9 @@ pub(super) struct Loss {
     pub from: Option<Time>,
     pub until: Time,
     pub merge: Merge,
+    /// A server accepted mail that was on one disk until its delivery.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unprotected_queue: bool,
 }
 
 /// A statement about the report itself, with a stable code.
@@ -227,6 +230,11 @@ impl Remark {
                Mail that was deferred during an interruption is counted when it arrived. Mail that \
                was stopped earlier, for example by a spam filter or for an unknown recipient, and \
                mail that you sent are unknown here.",
+    };
+    pub(super) const QUEUES_UNKNOWN: Self = Self {
+        code: "queues-unknown",
+        text: "No mail server has reported its queue, so periods in which mail in transit was \
+               unprotected are not listed.",
     };
     pub(super) const EARLIER_LOSSES: Self = Self {
         code: "earlier-losses",

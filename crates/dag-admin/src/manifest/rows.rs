@@ -147,6 +147,8 @@ impl Parts {
             | Table::Delivery
             | Table::Due
             | Table::Outbox
+            | Table::Queue
+            | Table::Shadow
             | Table::Mark
             | Table::Trace => return None,
         }

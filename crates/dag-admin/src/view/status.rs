@@ -89,6 +89,8 @@ pub struct Shown {
     pub backups: Vec<BackupLine>,
     /// The first to expire comes first.
     pub certificates: Vec<CertificateLine>,
+    /// The mail in transit on each server.
+    pub queues: Vec<super::queues::QueueLine>,
     pub warnings: Vec<WarningLine>,
     pub message: String,
     /// The groups without an active copy, and since when.
@@ -179,6 +181,7 @@ pub fn shown(survey: &Survey) -> Shown {
             .collect(),
         backups: status.backups.iter().map(backups::line).collect(),
         certificates: status.certificates.iter().map(certificates::line).collect(),
+        queues: super::queues::lines(status),
         warnings: warning_lines(status, &names),
         message: status.message.clone(),
         interruptions: status.interruptions.iter().map(interruption).collect(),

@@ -58,6 +58,7 @@ struct Known {
     rest: Option<String>,
     causes: Vec<(Finding, Vec<String>)>,
     more_causes: usize,
+    queues: Vec<dag_admin::view::queues::QueueLine>,
     backups: Vec<Backup>,
 }
 
@@ -128,6 +129,7 @@ impl Known {
             rest,
             causes: causes.iter().take(CAUSES).map(|it| cause(dag, it)).collect(),
             more_causes: causes.len().saturating_sub(CAUSES),
+            queues: dag_admin::view::queues::lines(dag.status),
             backups: backups::of(dag),
         })
     }

@@ -165,6 +165,7 @@ impl ClusterNode {
             survive: record.survive,
             holding: record.holding,
             canary: record.canary,
+            spool: record.spool,
             database_id: record.database,
             name: record.name.clone(),
             generation: record.generation,

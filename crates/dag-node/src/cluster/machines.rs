@@ -71,6 +71,9 @@ impl ClusterNode {
         for text in names.chain(&mut report.problems).chain([&mut report.name]) {
             *text = one_line(text);
         }
+        for queue in report.postfix.iter_mut().flat_map(|it| &mut it.queues) {
+            queue.server = one_line(&queue.server);
+        }
         let is_operator = caller.role == Some(Role::Operator) && caller.delegate.is_none();
         let mut own = Entry {
             heard: Instant::now(),

@@ -38,6 +38,16 @@ impl ClusterNode {
         let problem = Problem::new(Reason::NotActiveCopy, text).check("dag-version");
         Err(problem.next(RAISE_COMMAND).retry_after(status::SOON))
     }
+
+    /// Fails for good if the DAG's version is below the one that a feature needs.
+    pub fn check_dag_version(&self, needed: DagVersion, feature: &str) -> Result<(), Problem> {
+        let version = self.control().ok_or_else(status::starting)?.dag.version();
+        if version >= needed {
+            return Ok(());
+        }
+        let text = format!("{feature} needs DAG version {needed}, and the DAG has {version}");
+        Err(Problem::new(Reason::CheckFailed, text).check("dag-version").next(RAISE_COMMAND))
+    }
 }
 
 /// Rejects the report of a gateway or backup agent that is older than every DAG that serves.

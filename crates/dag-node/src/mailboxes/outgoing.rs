@@ -25,7 +25,7 @@ use crate::store::machine::{ReadFault, View};
 
 /// How long one proposal may take.
 const STEP: Duration = Duration::from_secs(5);
-/// Rows of one claim. A gateway has to send them within the first lease.
+/// Rows of one claim.
 const CLAIMED: usize = 8;
 /// Rows that one survey gives up.
 const GIVEN_UP: usize = 200;
@@ -116,7 +116,7 @@ impl MailboxNode {
             }
         } else {
             let ids = rows.iter().map(|it| Bytes::copy_from_slice(&it.id)).collect();
-            let claim = ClaimOutgoing { mailbox_id: id_bytes(mailbox), ids };
+            let claim = ClaimOutgoing { mailbox_id: id_bytes(mailbox), ids, renews: false };
             let Outcome::Claimed(claimed) = self.change_outbox(&group, claim.into()).await? else {
                 return Ok(Vec::new());
             };

@@ -164,6 +164,7 @@ impl Node {
         response.nodes = nodes.collect();
         response.gates = self.gates(member);
         response.certificates = self.certificate_expiries();
+        response.queues = self.mail_queues();
         response.witness_logs = self.explained_witness_logs(member, &response);
         response.warnings = self.warnings(member, &response.copies, &response.gates);
         response

@@ -39,6 +39,7 @@ fn relieves(operation: &Operation) -> bool {
         | Operation::Sweep(_)
         | Operation::ClaimOutgoing(_)
         | Operation::SettleOutgoing(_)
+        | Operation::UpdateQueue(_)
         // A shorter retention, or the end of a hold.
         | Operation::UpdateMailbox(_)
         // The source's steps in a mailbox move, and the removal of a database.

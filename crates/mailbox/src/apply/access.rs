@@ -52,6 +52,8 @@ pub(super) fn check_actor(actor: &[String], operation: &Operation) -> Result<(),
         | Operation::MergeProperties(_)
         | Operation::ClaimOutgoing(_)
         | Operation::SettleOutgoing(_)
+        | Operation::StoreShadow(_)
+        | Operation::UpdateQueue(_)
         | Operation::MergeEmail(_) => Err(Rejection::new(Reason::FieldInvalid).about("actor")),
         Operation::CreateFolder(_)
         | Operation::Append(_)

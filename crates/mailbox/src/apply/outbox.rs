@@ -11,8 +11,10 @@ use dag_types::MailboxId;
 use super::flags::messages_in;
 use super::folder::INBOX;
 use super::message::{self, Target};
-use super::{email, live_mailbox, next_modseq, parse_mailbox_id};
-use crate::command::{ClaimOutgoing, CopyMessages, MoveMessages, Operation, SettleOutgoing};
+use super::{email, items, live_mailbox, next_modseq, parse_mailbox_id};
+use crate::command::{
+    ClaimOutgoing, CopyMessages, MoveMessages, Operation, REDIRECTS_ARE_KEPT, SettleOutgoing,
+};
 use crate::keys::{self, IdHash};
 use crate::records::{
     EmailRecord, FolderProfile, MailboxRecord, MessageRecord, OutboxRecord, OutgoingKind, Placement,
@@ -64,14 +66,18 @@ pub(super) fn claim<V: MailboxView>(
     let mut ids = Vec::new();
     for row_id in &command.ids {
         let key = row_key(id, row_id)?;
-        let Some(mut row) = transaction.get::<OutboxRecord>(&key)?.filter(|it| it.is_due(now_ms))
-        else {
+        let row = transaction.get::<OutboxRecord>(&key)?;
+        let Some(mut row) = row.filter(|it| command.renews || it.is_due(now_ms)) else {
             continue;
         };
         let (first_ms, longest_ms) = limits::LEASE_MS;
-        row.leased_until_ms =
-            now_ms.saturating_add((first_ms << row.attempts.min(16)).min(longest_ms));
-        row.attempts = row.attempts.saturating_add(1);
+        if command.renews {
+            row.leased_until_ms = row.leased_until_ms.max(now_ms.saturating_add(first_ms));
+        } else {
+            row.leased_until_ms =
+                now_ms.saturating_add((first_ms << row.attempts.min(16)).min(longest_ms));
+            row.attempts = row.attempts.saturating_add(1);
+        }
         transaction.update(&key, &row);
         ids.push(row_id.clone());
     }
@@ -114,7 +120,19 @@ pub(super) fn settle<V: MailboxView>(
             stored =
                 Some(StoredAt { folder: INBOX, uid_validity, uid, email_id: row.email, modseq });
         }
-        email::settle(transaction, id, row.email, &email)?;
+        // A bounce goes to this mailbox and may lack the body, so nobody else has the message any more.
+        let is_last_copy = email.placements.is_empty() && email.items == 0 && email.outgoing == 0;
+        if transaction.version >= REDIRECTS_ARE_KEPT
+            && is_last_copy
+            && items::keeps(&inbox.mailbox.settings(), false)?
+        {
+            transaction.update(&keys::email(id, row.email), &email);
+            let message =
+                MessageRecord { email: row.email, size: email.size, ..Default::default() };
+            items::keep(transaction, id, &mut inbox.mailbox, INBOX, 0, &message)?;
+        } else {
+            email::settle(transaction, id, row.email, &email)?;
+        }
     }
     inbox.save(transaction);
     Ok(Settled { row: Some(OutboxRecord { content: Bytes::new(), ..row }), stored })

@@ -291,6 +291,8 @@ fn expect_end<V: MailboxView>(
         | Table::Property
         | Table::Script
         | Table::Outbox
+        | Table::Queue
+        | Table::Shadow
         | Table::Body
         | Table::Due
         | Table::Trace => (0, None),

@@ -20,7 +20,7 @@ use crate::backup::{State, state_of};
 use crate::command::{ChangeAddresses, PROPERTIES_MERGE, PurgeMailbox, UndeleteMailbox};
 use crate::keys::{self, Due, table};
 use crate::limits;
-use crate::records::{EmailRecord, MailboxRecord, Marker};
+use crate::records::{EmailRecord, MailboxRecord, Marker, QueueRecord};
 use crate::response::{AddressesChanged, Done, MailboxPurged, Reason, Rejection};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
@@ -203,6 +203,18 @@ pub(super) fn close_database<V: MailboxView>(
             return Err(rejection.with_value(transaction.database.mailboxes).into());
         }
         from = keys::after(&key);
+    }
+    let queues = Bytes::from_static(&[table::QUEUE]);
+    let queues = transaction.scan::<QueueRecord>(
+        &queues,
+        &keys::end_of(&queues),
+        limits::QUEUES.max as usize,
+    )?;
+    if let shadows @ 1.. = queues.iter().map(|(_, queue)| queue.messages).sum() {
+        return Err(Rejection::new(Reason::DatabaseInUse)
+            .about("shadows")
+            .with_value(shadows)
+            .into());
     }
     transaction.database.is_closed = true;
     Ok(Done {})

@@ -23,6 +23,8 @@ use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
 
 pub(super) const HOUR_MS: u64 = 60 * 60 * 1_000;
+/// The number of a spool event within its command is stored above these bits of the part.
+const EVENT_SHIFT: u32 = 16;
 
 /// Notes what a command did, if it did something.
 pub(super) fn note<V: MailboxView>(
@@ -31,6 +33,13 @@ pub(super) fn note<V: MailboxView>(
     operation: &Operation,
     response: &Response,
 ) -> Result<(), Stop<V::Error>> {
+    if let Some(Outcome::Spooled(spooled)) = &response.outcome {
+        for (number, event) in (0..).zip(&spooled.events) {
+            let at = (log_index, number << EVENT_SHIFT | log_part);
+            write(transaction, transaction.now_ms(), at, event)?;
+        }
+        return Ok(());
+    }
     let Some(mut record) = response.outcome.as_ref().and_then(|done| record(operation, done))
     else {
         return Ok(());
@@ -47,13 +56,22 @@ pub(super) fn note<V: MailboxView>(
         Operation::MergeEmail(old) => old.received_ms.min(transaction.now_ms()),
         _ => transaction.now_ms(),
     };
+    write(transaction, now_ms, (log_index, log_part), &record)
+}
+
+fn write<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    now_ms: u64,
+    (log_index, log_part): (u64, u32),
+    record: &TraceRecord,
+) -> Result<(), Stop<V::Error>> {
     let hour = now_ms / HOUR_MS;
     let due_ms = ((hour + 1) * HOUR_MS).saturating_add(limits::TRACE_KEPT_MS);
     let due = keys::due(due_ms, &Due::Trace(hour));
     if transaction.get::<Marker>(&due)?.is_none() {
         transaction.insert(due, &Marker {});
     }
-    transaction.insert(keys::trace(now_ms, log_index, log_part), &record);
+    transaction.insert(keys::trace(now_ms, log_index, log_part), record);
     Ok(())
 }
 

@@ -99,6 +99,8 @@ pub(super) fn read(mailbox: MailboxId, key: &[u8], value: &[u8]) -> Result<Recor
         | Table::Property
         | Table::Script
         | Table::Mark
+        | Table::Queue
+        | Table::Shadow
         | Table::Body
         | Table::Delivery
         | Table::Due

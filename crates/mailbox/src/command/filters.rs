@@ -111,6 +111,9 @@ pub struct ClaimOutgoing {
     /// Sixteen bytes each.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub ids: Vec<Bytes>,
+    /// Extends the leases that the rows have instead. From command version 13.
+    #[prost(bool, tag = "3")]
+    pub renews: bool,
 }
 
 /// Removes a row of the outbox.

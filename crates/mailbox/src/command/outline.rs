@@ -17,6 +17,8 @@ struct Outline {
     deliver: Option<DeliverOutline>,
     #[prost(message, optional, tag = "14")]
     append: Option<Marker>,
+    #[prost(message, optional, tag = "54")]
+    shadow: Option<ShadowOutline>,
 }
 
 #[derive(Message)]
@@ -25,6 +27,18 @@ struct DeliverOutline {
     recipients: Vec<Marker>,
     #[prost(message, required, tag = "15")]
     content: ContentOutline,
+}
+
+#[derive(Message)]
+struct ShadowOutline {
+    #[prost(message, required, tag = "4")]
+    envelope: EnvelopeOutline,
+}
+
+#[derive(Message)]
+struct EnvelopeOutline {
+    #[prost(message, repeated, tag = "4")]
+    recipients: Vec<Marker>,
 }
 
 #[derive(Message)]
@@ -39,8 +53,10 @@ struct ContentOutline {
 
 /// Whether a command stores one or two messages, and so touches few rows.
 pub fn is_brief(encoded: &Bytes) -> bool {
-    Outline::decode(encoded.clone()).is_ok_and(|Outline { deliver, append }| {
-        append.is_some() || deliver.is_some_and(|deliver| deliver.recipients.len() <= 2)
+    Outline::decode(encoded.clone()).is_ok_and(|Outline { deliver, append, shadow }| {
+        append.is_some()
+            || shadow.is_some_and(|shadow| shadow.envelope.recipients.len() <= 2)
+            || deliver.is_some_and(|deliver| deliver.recipients.len() <= 2)
     })
 }
 

@@ -30,6 +30,8 @@ impl Operation {
             Self::Deliver(_)
             | Self::ClaimOutgoing(_)
             | Self::SettleOutgoing(_)
+            | Self::StoreShadow(_)
+            | Self::UpdateQueue(_)
             | Self::Sweep(_)
             | Self::StageChunk(_)
             | Self::UndeleteMailbox(_)

@@ -66,6 +66,8 @@ impl Operation {
             | Self::JumpMailbox(_)
             | Self::ClaimOutgoing(_)
             | Self::SettleOutgoing(_)
+            | Self::StoreShadow(_)
+            | Self::UpdateQueue(_)
             | Self::CompressBodies(_) => Effect::None,
         }
     }

@@ -3,8 +3,8 @@
 use crate::records::{
     BodyRecord, ChangeRecord, DatabaseRecord, DeliveryRecord, EmailRecord, FolderName,
     FolderProfile, FolderRecord, GoneFolder, ItemRecord, KeywordTable, LostNumbers, MailboxRecord,
-    MarkRecord, Marker, MergedRecord, MessageRecord, OutboxRecord, PropertyRecord, RequestRecord,
-    RightsTable, ScriptRecord, SubscribedName, ThreadKey, TraceRecord,
+    MarkRecord, Marker, MergedRecord, MessageRecord, OutboxRecord, PropertyRecord, QueueRecord,
+    RequestRecord, RightsTable, ScriptRecord, ShadowRecord, SubscribedName, ThreadKey, TraceRecord,
 };
 
 /// The bytes of all tables, in order.
@@ -227,6 +227,24 @@ dag_types::kinds! {
             merge: Merge::Own("A redirect is queued, unless its delivery is known. Other rows are dropped."),
             restore: Restore::Own("Nothing is sent again. A redirected message without a folder goes into the INBOX."),
             export: Export::Omitted("It is sent from here, or else goes into the INBOX."),
+            audit: Audit::Internal,
+        }
+        // queue
+        Queue as QUEUE = 0x28, "Queues of mail servers, in the spool" {
+            key: Key::Shared, record: QueueRecord, since: 5,
+            expiry: Expiry::Never,
+            merge: Merge::Dropped("Each server reports its queue again."),
+            restore: Restore::Dropped("The spool is in no backup."),
+            export: Export::Omitted("They belong to no mailbox."),
+            audit: Audit::Internal,
+        }
+        // queue, 1 if the entry is ceded and else 0, shadow
+        Shadow as SHADOW = 0x29, "Shadows of queued mail, in the spool" {
+            key: Key::Shared, record: ShadowRecord, since: 5,
+            expiry: Expiry::After("When the message has left the queue"),
+            merge: Merge::Dropped("A server that returns stores the shadows of its queue again."),
+            restore: Restore::Dropped("The spool is in no backup."),
+            export: Export::Omitted("They belong to no mailbox."),
             audit: Audit::Internal,
         }
         // digest, chunk (top bit: compressed). The value is not a record.

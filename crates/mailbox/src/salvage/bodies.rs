@@ -9,7 +9,7 @@ use dag_types::{Millis, Write, gap, probe};
 
 use super::{GRACE_MS, Losses, SalvageStore, each_row, each_row_between, mailbox_in, put, read};
 use crate::keys::{self, BodyDigest, Due, table};
-use crate::records::{BodyRecord, EmailRecord, Marker, body_chunks};
+use crate::records::{BodyRecord, EmailRecord, Marker, QueueRecord, ShadowRecord, body_chunks};
 use crate::transaction::decode;
 use crate::view::Fault;
 
@@ -49,6 +49,7 @@ pub(super) fn count_references<S: SalvageStore>(store: &S, now: Millis) -> Resul
         (body.references, body.due_ms) = (body.references + 1, None);
         store.write(vec![put(keys::body_record(&digest), &body)])
     })?;
+    count_shadows(store, now)?;
     each_row(store, &[table::BODY_RECORD], |key, value| {
         let mut body: BodyRecord = decode(&key, &value)?;
         if body.references > 0 {
@@ -64,6 +65,35 @@ pub(super) fn count_references<S: SalvageStore>(store: &S, now: Millis) -> Resul
             Some(body) if body.due_ms == Some(due_ms) => Ok(()),
             _ => store.write(vec![Write::Delete { key }]),
         }
+    })
+}
+
+/// Counts the references and the queues of the spool again. A shadow whose body has no whole record is removed, and
+/// its server stores it again if it still has the message.
+fn count_shadows<S: SalvageStore>(store: &S, now: Millis) -> Result<(), S::Error> {
+    each_row(store, &[table::QUEUE], |key, value| {
+        let queue = QueueRecord { messages: 0, bytes: 0, ceded: 0, ..decode(&key, &value)? };
+        store.write(vec![put(key, &queue)])
+    })?;
+    each_row(store, &[table::SHADOW], |key, value| {
+        let shadow: ShadowRecord = decode(&key, &value)?;
+        let Some(id) = key[1..].first_chunk() else {
+            return store.write(vec![Write::Delete { key }]);
+        };
+        let unknown = QueueRecord { heard_ms: now.0, heard_since_ms: now.0, ..Default::default() };
+        let mut queue = read(store, &keys::queue(id))?.unwrap_or(unknown);
+        if key.starts_with(&keys::shadows(id, true)) {
+            queue.ceded += 1;
+            return store.write(vec![put(keys::queue(id), &queue)]);
+        }
+        let body_key = keys::body_record(&shadow.blake3[..].try_into().unwrap_or_default());
+        let Some(body) = read(store, &body_key)?.filter(BodyRecord::is_whole) else {
+            return store.write(vec![Write::Delete { key }]);
+        };
+        queue.messages += 1;
+        queue.bytes += shadow.size;
+        let body = BodyRecord { references: body.references + 1, due_ms: None, ..body };
+        store.write(vec![put(keys::queue(id), &queue), put(body_key, &body)])
     })
 }
 

@@ -42,7 +42,11 @@ pub fn outbox(world: &World) -> Vec<Outgoing> {
 }
 
 pub fn claim(row: &Outgoing) -> ClaimOutgoing {
-    ClaimOutgoing { mailbox_id: id_bytes(id(ANNA)), ids: vec![Bytes::copy_from_slice(&row.id)] }
+    ClaimOutgoing {
+        mailbox_id: id_bytes(id(ANNA)),
+        ids: vec![Bytes::copy_from_slice(&row.id)],
+        renews: false,
+    }
 }
 
 pub fn settle(row: &Outgoing, failure: &str) -> SettleOutgoing {
@@ -126,6 +130,39 @@ fn a_row_is_leased_for_ever_longer_and_an_unsent_redirect_goes_into_a_full_inbox
     world.now_ms += DAY_MS;
     world.sweep_all();
     assert_eq!((world.rows(table::OUTBOX), world.rows(table::BODY)), (0, 1));
+}
+
+#[test]
+fn a_renewal_keeps_a_row_from_other_gateways_and_is_no_attempt() {
+    let mut world = anna_and_ben();
+    world.deliver(filtered("slow", &[(Redirect, "x@y")]));
+    let row = outbox(&world).remove(0);
+    world.run(claim(&row));
+    for _ in 0..5 {
+        world.now_ms += 20_000;
+        assert_eq!(world.run(claim(&row)), Outcome::Claimed(Default::default()));
+        world.run(ClaimOutgoing { renews: true, ..claim(&row) });
+    }
+    let record = outbox(&world).remove(0).record;
+    assert_eq!((record.attempts, record.leased_until_ms), (1, world.now_ms + 30_000));
+}
+
+#[test]
+fn a_sent_redirect_is_recoverable_for_the_retention_period_unless_a_folder_has_it() {
+    let mut world = anna_and_ben();
+    world.set(SettingsChange { retention_ms: Some(14 * DAY_MS), ..SettingsChange::default() });
+    world.deliver(filtered("only sent", &[(Redirect, "x@y"), (Redirect, "z@y")]));
+    world.deliver(filtered("also kept", &[(Redirect, "x@y"), (Store, "")]));
+    for row in outbox(&world) {
+        world.run(settle(&row, ""));
+    }
+    for (later_ms, items, bodies) in [(13 * DAY_MS, 1, 2), (2 * DAY_MS, 0, 1)] {
+        world.now_ms += later_ms;
+        world.sweep_all();
+        world.sweep_all();
+        assert_eq!([table::ITEM, table::BODY].map(|it| world.rows(it)), [items, bodies]);
+    }
+    world.check_digest();
 }
 
 #[test]

@@ -35,6 +35,7 @@ mod retention;
 mod rights;
 mod salvage;
 mod script;
+mod spool;
 mod staging;
 mod threads;
 mod time;

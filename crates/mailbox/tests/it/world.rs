@@ -11,7 +11,7 @@ use mailbox::command::{
 use mailbox::map_view::MapView;
 use mailbox::query;
 use mailbox::response::{Outcome, Reason, Rejection, Response, StoredAt};
-use mailbox::{Command, Operation};
+use mailbox::{COMMAND_VERSION, Command, Operation};
 
 pub const ANNA: &str = "anna";
 pub const BEN: &str = "ben";
@@ -150,7 +150,7 @@ impl World {
     /// Applies under the request id given.
     pub fn run_as(&mut self, request_id: &str, operation: impl Into<Operation>) -> Response {
         let command = Command::new(request_id, Millis(self.now_ms), operation.into());
-        self.apply(&command).0
+        self.apply(&command.by_rules_of(COMMAND_VERSION)).0
     }
 
     /// Applies, and tells what was written as well.
@@ -197,7 +197,10 @@ impl World {
         let actor = actor.iter().map(|name| name.to_string()).collect();
         let request_id = format!("fresh-{}", self.fresh_id);
         let command = Command::new(request_id, Millis(self.now_ms), operation.into());
-        self.apply(&command.on_behalf_of(actor)).0.outcome.expect("an outcome")
+        self.apply(&command.by_rules_of(COMMAND_VERSION).on_behalf_of(actor))
+            .0
+            .outcome
+            .expect("an outcome")
     }
 
     /// Changes Anna's settings.

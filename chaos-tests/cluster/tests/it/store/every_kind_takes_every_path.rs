@@ -18,7 +18,9 @@ use cluster::backup_agent::Backup;
 use cluster::sites::{ALPHA, BETA, expect_whole, fill};
 use cluster::{ask, node, setup, wait, work};
 use dag_api::Method;
-use dag_client::v1::{ScriptChange, SearchMessageTraceRequest, SettleOutgoingRequest};
+use dag_client::v1::{
+    RenewOutgoingRequest, ScriptChange, SearchMessageTraceRequest, SettleOutgoingRequest,
+};
 use dag_types::kinds::Export;
 use dag_types::{DatabaseId, Mutant};
 use mailbox::keys::Table;
@@ -347,7 +349,9 @@ async fn check_completeness(run: &mut Run, cases: &[Case]) -> anyhow::Result<()>
         }
     }
     run.failures.extend(rows.differences());
-    for method in Method::ALL.iter().filter(|it| it.path.starts_with("/holdfast.mailbox.")) {
+    let is_of_mailboxes =
+        |path: &str| path.starts_with("/holdfast.mailbox.") && !path.contains(".SpoolService/");
+    for method in Method::ALL.iter().filter(|it| is_of_mailboxes(it.path)) {
         let is_reading = READING.split(' ').any(|start| method.name().starts_with(start));
         if !is_reading && !run.fixture.called.borrow().contains(method.name()) {
             run.failures.push(format!("the fixture does not call {}", method.path));
@@ -364,6 +368,8 @@ async fn queue_mail(run: &Run, case: &Case) -> anyhow::Result<()> {
     filters::deliver(&run.fixture.client, "away", &case.address).await?;
     let mut claimed = filters::claim(&run.cluster, "DB1").await?;
     let ticket = claimed.outgoing.pop().context("nothing to send")?.ticket;
+    let renewal = RenewOutgoingRequest { mailbox: claimed.mailbox, tickets: vec![ticket.clone()] };
+    run.fixture.via("RenewOutgoing").renew_outgoing(renewal).await?;
     let request = SettleOutgoingRequest { ticket, ..Default::default() };
     run.fixture.via("ClaimOutgoing");
     Ok(run.fixture.via("SettleOutgoing").settle_outgoing(&case.address, request).await.map(drop)?)

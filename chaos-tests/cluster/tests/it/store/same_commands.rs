@@ -122,6 +122,8 @@ fn fit(operation: Operation) -> Option<Operation> {
         | Operation::ChangeScript(_)
         | Operation::ClaimOutgoing(_)
         | Operation::SettleOutgoing(_)
+        | Operation::StoreShadow(_)
+        | Operation::UpdateQueue(_)
         | Operation::CloseDatabase(_) => None,
     }
 }

@@ -36,16 +36,14 @@ pub(super) fn equip(
     }
 }
 
-/// Without the directory nobody finds a mailbox, so it outlasts what any database does.
+/// Without the directory and the spool no mail arrives, so they outlast what any database does.
 pub(super) fn raise_directory<V: StateView>(
     change: &mut Change<'_, V>,
     state: &ControlState,
     survive: Survive,
 ) {
-    if let Some(directory) =
-        state.database(DatabaseId::DIRECTORY).filter(|it| it.survive() < survive)
-    {
-        put_database(change, &DatabaseRecord { survive: survive.into(), ..directory.clone() });
+    for database in state.databases.iter().filter(|it| it.serves_all() && it.survive() < survive) {
+        put_database(change, &DatabaseRecord { survive: survive.into(), ..database.clone() });
     }
 }
 

@@ -381,6 +381,11 @@ fn step(event: &TraceEvent, count: u64) -> String {
         }
         TraceEventKind::Send => "Left the outbox".to_owned(),
         TraceEventKind::Script => "Changed".to_owned(),
+        TraceEventKind::Queued => format!("Queued on {}", event.detail),
+        TraceEventKind::Deferred => format!("Deferred on {}", event.detail),
+        TraceEventKind::Held => format!("Put on hold on {}", event.detail),
+        TraceEventKind::TakenOver => format!("Taken over by {}", event.detail),
+        TraceEventKind::Dequeued => format!("Left the queue of {}", event.detail),
         TraceEventKind::Unspecified => "An event that this console does not know".to_owned(),
     };
     let notes = Vec::from_iter(event.notes.iter().map(dag_admin::trace::describe));

@@ -9,6 +9,7 @@ use active_manager::health::Code;
 use active_manager::health::consoles::GATEWAY_PREFIX;
 use active_manager::removal::queue_is_empty;
 use dag_api::admin::v1 as api;
+use dag_api::mailbox::v1::MailQueue;
 use dag_types::{Millis, NodeId};
 use units::show;
 
@@ -94,13 +95,35 @@ impl ClusterNode {
         entry.report.problems.is_empty().then_some(entry.report.postfix.is_some())
     }
 
-    /// Whether a server's Postfix lets it leave. A server that has none, or is dead, has no such check.
+    /// Whether any machine reports a Postfix that is connected to its gateway.
+    pub fn has_any_postfix(&self) -> bool {
+        self.current_machines().iter().any(|it| it.is_fresh() && it.report.postfix.is_some())
+    }
+
+    /// The mail in transit on each server, from the newest report that lists it.
+    pub fn mail_queues(&self) -> Vec<MailQueue> {
+        let fresh = self.current_machines().into_iter().filter(Entry::is_fresh);
+        let listed = fresh.filter_map(|it| Some((it.heard, it.report.postfix?.queues)));
+        let newest =
+            listed.filter(|(_, queues)| !queues.is_empty()).max_by_key(|(heard, _)| *heard);
+        newest.map(|(_, queues)| queues).unwrap_or_default()
+    }
+
+    /// Whether a server's Postfix lets it leave. A server that has none, or is dead, has no such check. No mail waits
+    /// for its gateway if another server will take over its queue.
     pub fn check_postfix_queue(&self, node: u64) -> Option<Check> {
-        let entry = self.current_machines().into_iter().find(|it| it.report.node_id == node)?;
+        let entries = self.current_machines();
+        let entry = entries.iter().find(|it| it.report.node_id == node)?;
+        let is_current = |it: &Entry| it.heard.elapsed() < QUEUE_REPORT_AGE_MAX;
+        let uses_spool = |it: &Entry| {
+            let postfix = it.report.postfix.as_ref().filter(|_| is_current(it));
+            postfix.is_some_and(|it| it.running && it.protected && !it.queues.is_empty())
+        };
+        let has_survivor = entries.iter().any(|it| it.report.node_id != node && uses_spool(it));
         let waiting = entry.report.postfix.as_ref()?.waiting_messages;
-        let is_current = entry.heard.elapsed() < QUEUE_REPORT_AGE_MAX;
-        (is_current || self.is_up(node))
-            .then(|| queue_is_empty(&entry.report.name, is_current.then_some(waiting)))
+        let waiting = if uses_spool(entry) && has_survivor { 0 } else { waiting };
+        (is_current(entry) || self.is_up(node))
+            .then(|| queue_is_empty(&entry.report.name, is_current(entry).then_some(waiting)))
     }
 
     fn is_up(&self, id: u64) -> bool {
@@ -141,13 +164,23 @@ fn of_machine(entry: &Entry) -> Vec<api::Warning> {
     let late = postfix.as_ref().filter(|it| it.late_messages > 0).map(|it| {
         let (count, age) = (it.late_messages, show::span(it.oldest_ms));
         let text = format!(
-            "Postfix on {name} has not delivered {count} of its messages, the oldest for {age}, and they are on one disk"
+            "Postfix on {name} has not delivered {count} of its messages, the oldest for {age}"
         );
         finding(Code::PostfixQueueOld, text)
     });
     let gateway = (entry.report.gateway_running == Some(false))
         .then(|| finding(Code::GatewayStopped, format!("the gateway is not running on {name}")));
-    problems.chain(gateway).chain(stopped).chain(late).collect()
+    let unprotected = postfix.as_ref().filter(|it| !it.protected).map(|it| {
+        let reason = match &*it.unprotected_reason {
+            "" => "the server runs an older release".into(),
+            reason => one_line(reason),
+        };
+        finding(
+            Code::PostfixUnprotected,
+            format!("mail in Postfix's queue on {name} may be on one disk: {reason}"),
+        )
+    });
+    problems.chain(gateway).chain(stopped).chain(late).chain(unprotected).collect()
 }
 
 /// Compares the settings of each Postfix with those of the first one.

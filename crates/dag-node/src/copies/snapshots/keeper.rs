@@ -46,7 +46,7 @@ async fn round(node: &Arc<CopyNode>, state: &ControlState) {
     }
     make_room(node, &shelves);
     note_newest(node, &shelves);
-    for record in state.databases.iter().filter(|record| record.is_mailbox_database()) {
+    for record in state.databases.iter().filter(|it| it.is_mailbox_database() && !it.spool) {
         if node.stopping.is_cancelled() {
             return;
         }

@@ -58,6 +58,8 @@ enum Source {
     Path,
     /// A delivery's script writes the rows, and no call shows them. `store::filters` follows them on their paths.
     Filter,
+    /// Only the spool has the rows, and it takes none of the paths. `tools/queue-test` follows them.
+    Spool,
 }
 
 fn of_table(table: Table) -> Source {
@@ -80,6 +82,7 @@ fn of_table(table: Table) -> Source {
         Table::Due => Source::RowsOf(Kind::Item),
         Table::Script => Source::RowsOf(Kind::Script),
         Table::Outbox | Table::Mark => Source::Filter,
+        Table::Queue | Table::Shadow => Source::Spool,
         Table::LostNumbers | Table::Merged => Source::Path,
     }
 }
@@ -146,7 +149,7 @@ pub fn all() -> Vec<DeclaredKind> {
                 is_in_directory,
             })),
             Source::RowsOf(kind) => producers.push(kind),
-            Source::Path | Source::Filter => {}
+            Source::Path | Source::Filter | Source::Spool => {}
         }
     }
     assert!(producers.iter().all(|kind| all.iter().any(|it| it.kind == *kind)));

@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::ensure;
 use dag_types::DatabaseId;
 use dag_types::kinds::Expiry;
+use mailbox::keys::table::{QUEUE, SHADOW};
 use mailbox::keys::{Due, Table, parse_due};
 use mailbox::properties::Property;
 use mailbox::records::{DeliveryRecord, MailboxRecord};
@@ -58,8 +59,10 @@ impl Rows {
         // The kind follows the table, the mailbox and the folder.
         let properties = self.mailboxes.iter().filter(|(key, _)| key[0] == Table::Property as u8);
         let directory = &tables(&self.directory) - &BOOKKEEPING.into();
+        let of_mailbox_databases =
+            Table::BYTES.into_iter().filter(|it| ![QUEUE, SHADOW].contains(it));
         let lists: [(_, _, &[u8]); 3] = [
-            ("table", tables(&self.mailboxes), &Table::BYTES),
+            ("table", tables(&self.mailboxes), &Vec::from_iter(of_mailbox_databases)),
             ("property", properties.map(|(key, _)| key[21]).collect(), &Property::BYTES),
             ("directory table", directory, &directory::table::Table::BYTES),
         ];
