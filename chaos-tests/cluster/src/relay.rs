@@ -1,9 +1,14 @@
-//! An SMTP server that keeps what a gateway's outbox sends. It refuses recipients at `refused.example`.
+//! An SMTP server that keeps what a gateway's outbox sends. It refuses recipients at `refused.example`,
+//! and responds to a message for `slow.example` only after a first lease of the outbox has ended.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// The lease lasts 30 seconds, and a node looks for ended ones every ten.
+const SLOW_RESPONSE: Duration = Duration::from_secs(45);
 
 /// It runs until the test's process ends.
 pub struct Relay {
@@ -47,8 +52,12 @@ impl Relay {
             transaction.extend([&line, "\n"]);
             let response = match (is_in_message, line.as_str()) {
                 (true, ".") => {
-                    let mut all = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
-                    all.push(std::mem::take(&mut transaction));
+                    let is_slow = transaction.contains("@slow.example>");
+                    let message = std::mem::take(&mut transaction);
+                    self.accepted.lock().unwrap_or_else(PoisonError::into_inner).push(message);
+                    if is_slow {
+                        std::thread::sleep(SLOW_RESPONSE);
+                    }
                     "250 queued\r\n"
                 }
                 (true, _) => continue,

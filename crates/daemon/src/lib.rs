@@ -10,6 +10,7 @@
 //! | [`log`], `journal` | the log; its priorities under systemd |
 //! | [`http`] | listeners, `/metrics`, and single requests |
 //! | [`inventory`] | what nodes and gateways report about their machines |
+//! | [`queue_files`] | what a gateway and the upkeep service keep beside Postfix's queue |
 #![deny(unsafe_code)]
 
 mod allocator;
@@ -22,6 +23,7 @@ pub mod log;
 pub mod members;
 mod notify;
 mod program;
+pub mod queue_files;
 mod signals;
 mod user;
 

@@ -8,7 +8,7 @@
 //! | [`sign_in`], [`stuffing`] | what several of them share: SASL, and messages that end with a dot |
 //! | [`outbox`] | redirects, replies and lessons for the spam filter |
 //! | [`api`], [`socket`] | the gRPC API for front ends; Unix sockets |
-//! | [`postfix`] | Postfix's password checks, lookups and quota policy |
+//! | [`postfix`] | Postfix's password checks, lookups, quota policy and shadows |
 //! | [`auth`], [`account`] | who logs in; their mailbox, for any protocol |
 //! | [`delivery`], [`outages`] | recipients, filing and retries, for any protocol; which databases are not waited for |
 //! | [`login_result`], [`recent_mailboxes`] | counting, logging and delaying a login; what a repeated one can skip |

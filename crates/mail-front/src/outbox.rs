@@ -1,8 +1,9 @@
 //! Passes the mailboxes' outboxes on: mail to a mail server, and lessons to the spam filters.
 //!
 //! The gateway keeps a call open to each node, which responds when something is queued. What is not settled, for
-//! example because this gateway dies, is offered again when its lease ends.
+//! example because this gateway dies, is offered again when its lease ends. A gateway renews the lease while it sends.
 
+mod lease;
 mod rspamd;
 mod smtp;
 
@@ -20,6 +21,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Code;
 
+use self::lease::Lease;
 use crate::gateway::{Gateway, reason};
 use crate::members;
 
@@ -110,12 +112,14 @@ impl Sender {
                 sleep_until(began + PAUSE).await;
                 continue;
             };
-            let (sender, mailbox) = (
-                self.clone(),
-                mailbox.mailbox_id.parse::<MailboxId>().ok().context("invalid mailbox")?,
-            );
+            let id = mailbox.mailbox_id.parse::<MailboxId>().ok().context("invalid mailbox")?;
+            let sender = self.clone();
             tokio::spawn(async move {
-                sender.send_all(mailbox, claimed.outgoing).await;
+                let lease = Lease::new(mailbox, &claimed.outgoing);
+                tokio::select! {
+                    () = sender.send_all(id, claimed.outgoing, &lease) => {}
+                    never = lease.renew(&sender.gateway.client) => match never {},
+                }
                 drop(turn);
             });
         }
@@ -129,9 +133,12 @@ impl Sender {
         }
     }
 
-    async fn send_all(&self, mailbox: MailboxId, all: Vec<api::Outgoing>) {
+    async fn send_all(&self, mailbox: MailboxId, all: Vec<api::Outgoing>, lease: &Lease) {
         let count = |result| self.gateway.metrics.outgoing.count(result);
         for outgoing in all {
+            if !lease.advance_to(&outgoing) {
+                return;
+            }
             let failure = match self.send(mailbox, &outgoing).await {
                 Ok(Verdict::Accepted) => String::new(),
                 Ok(Verdict::Refused(why)) => why,

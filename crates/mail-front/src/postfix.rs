@@ -4,8 +4,9 @@
 //! | --- | --- |
 //! | [`listener`] | who may connect |
 //! | [`wire`] | requests and responses of one connection, within limits of size and time |
-//! | [`sasl`], [`socketmap`], [`policy`] | the three protocols |
+//! | [`sasl`], [`socketmap`], [`policy`], [`milter`] | the protocols |
 //! | [`store`], [`domains`] | what they ask the nodes; what is remembered |
+//! | [`shadows`] | the copies of queued mail in the spool |
 //!
 //! Postfix turns a negative response into a permanent rejection, so only the directory's active copy can cause one,
 //! except in the domains of `postfix.alert_domains`.
@@ -15,26 +16,31 @@ mod domains;
 #[path = "postfix/fuzz_test.rs"]
 mod fuzz;
 mod listener;
+mod milter;
+#[cfg(test)]
+mod milter_test;
 mod policy;
 #[cfg(test)]
 mod protocol_test;
 mod sasl;
+mod shadows;
 mod socketmap;
 mod store;
 mod wire;
 
-pub use listener::listen;
+pub use listener::{close, listen};
 
-/// One of the three listeners.
+/// One of the listeners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Protocol {
     Sasl,
     Socketmap,
     Policy,
+    Milter,
 }
 
 impl Protocol {
-    const ALL: [Self; 3] = [Self::Sasl, Self::Socketmap, Self::Policy];
+    const ALL: [Self; 4] = [Self::Sasl, Self::Socketmap, Self::Policy, Self::Milter];
 
     /// The name of its socket, and of its key in `[postfix]`.
     fn name(self) -> &'static str {
@@ -42,6 +48,7 @@ impl Protocol {
             Self::Sasl => "auth",
             Self::Socketmap => "lookup",
             Self::Policy => "policy",
+            Self::Milter => "milter",
         }
     }
 
@@ -50,6 +57,8 @@ impl Protocol {
             Self::Sasl => settings.auth,
             Self::Socketmap => settings.lookup,
             Self::Policy => settings.policy,
+            // It needs the files in the queue directory.
+            Self::Milter => None,
         }
     }
 
@@ -59,6 +68,7 @@ impl Protocol {
             Self::Sasl => "postfix_auth",
             Self::Socketmap => "postfix_lookup",
             Self::Policy => "postfix_policy",
+            Self::Milter => "postfix_milter",
         }
     }
 
@@ -72,6 +82,7 @@ impl Protocol {
             Self::Sasl => sasl::serve(wire, store).await,
             Self::Socketmap => socketmap::serve(wire, store).await,
             Self::Policy => policy::serve(wire, store).await,
+            Self::Milter => Box::pin(milter::serve(wire, store)).await,
         }
     }
 }

@@ -67,6 +67,7 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
             "closing sessions that are still open at shutdown"
         );
     }
+    crate::postfix::close(&gateway);
     Ok(())
 }
 

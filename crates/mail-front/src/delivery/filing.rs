@@ -41,14 +41,22 @@ pub async fn deliver(
     message: Message,
 ) -> Vec<Result<String>> {
     let Envelope { sender, recipients, .. } = envelope;
-    let (varying_bytes, added_bytes) = (message.varying_bytes, message.added_bytes);
-    let content = match message.finish().await {
+    let mut varying_bytes = message.varying_bytes;
+    let added_bytes = message.added_bytes;
+    let mut content = match message.finish().await {
         Ok(content) => content,
         Err(error) => return vec![Err(error); recipients.len()],
     };
     let header = &content[added_bytes..content.len().min(mail_mime::limits::HEADER_BYTES)];
     let id = DeliveryId::new(envelope.queue_id.as_deref(), Some(&envelope.client), header);
     let spam = is_spam(gateway, header);
+    if let Some(field) = id.shadow_field(&content[added_bytes..]) {
+        varying_bytes = added_bytes + field.start;
+        // The milter cannot tell whether an empty line follows the header, so a shadow always has one.
+        if added_bytes + field.end == content.len() {
+            content = [&content[..], b"\r\n"].concat().into();
+        }
+    }
     let destinations = destinations(gateway, recipients, spam).await;
     let (shares, mut results) = shares(destinations);
     let envelope_from = sender[..sender.floor_char_boundary(SENDER_BYTES_MAX)].to_owned();

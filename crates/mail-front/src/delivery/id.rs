@@ -1,8 +1,12 @@
 //! What a message that is sent again is known by. The store adds the digest of its content.
 
+use std::ops::Range;
+
 use mail_mime::fields;
 
 const CHARACTERS_MAX: usize = 200;
+/// The milter ends the header with this field, whose value is the queue ID and a random number.
+pub const SHADOW_FIELD: &str = "X-Holdfast-Shadow";
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct DeliveryId {
@@ -35,6 +39,20 @@ impl DeliveryId {
         let mut above = fields::all(message).take_while(|field| !field.is("Received"));
         let was_delivered = above.any(|field| field.is("Return-Path"));
         Self { text: visible(id), is_of_transfer: is_by_client && !was_delivered }
+    }
+
+    /// Where the milter's field of this very transfer is. A server that takes the message over repeats the ID and the
+    /// bytes from there on, but writes other trace fields.
+    pub fn shadow_field(&self, message: &[u8]) -> Option<Range<usize>> {
+        let mut end = 0;
+        let ends = fields::all(message).map(|field| {
+            end += field.0.len();
+            (field, end)
+        });
+        let (field, end) = ends.filter(|(field, _)| field.is(SHADOW_FIELD)).last()?;
+        let is_own =
+            field.unfolded().split(|byte| *byte == b' ').next() == Some(self.text.as_bytes());
+        (self.is_of_transfer && is_own).then(|| end - field.0.len()..end)
     }
 }
 
@@ -84,6 +102,20 @@ mod tests {
             let id = DeliveryId::new(queue_id, Some("mx.example.org"), header.as_bytes());
             assert_eq!(id, DeliveryId { text: text.into(), is_of_transfer }, "{header}");
         }
+    }
+
+    #[test]
+    fn only_the_last_shadow_field_counts_and_only_with_the_queue_id() {
+        let own = "X-Holdfast-Shadow: 4Q 77\r\n";
+        let other = "X-Holdfast-Shadow: 4QQ 77\r\n";
+        let find = |message: String| {
+            DeliveryId::new(Some("4Q"), None, b"")
+                .shadow_field(message.as_bytes())
+                .map(|it| it.start)
+        };
+        assert_eq!(find(format!("{other}{own}To: a\r\n\r\n{other}")), Some(other.len()));
+        assert_eq!(find(format!("{own}{other}\r\n")), None);
+        assert_eq!(find(format!("To: a\r\n\r\n{own}")), None);
     }
 
     mod fuzz {

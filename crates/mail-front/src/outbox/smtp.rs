@@ -51,6 +51,12 @@ pub async fn send(
         if outgoing.kind() == OutgoingKind::Redirect {
             let origin = if origin.is_empty() { from } else { origin };
             connection.line(format_args!("{}: {origin}", mail_sieve::REDIRECTED_FROM));
+            // Every bounce quotes the header.
+            connection.line(format_args!(
+                "X-Holdfast-If-Returned: If this redirected message is returned as undeliverable,\r\n \
+                 the mail provider of {origin} can restore the original for a limited\r\n \
+                 time. `dagctl mail recoverable` lists it, unless a folder still has it."
+            ));
         }
         // The final delivery adds its own (RFC 5321 4.4).
         let skipped: usize =

@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use daemon::queue_files::QueueFiles;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::Protocol;
+use super::shadows::Shadows;
 use super::store::Backend;
 use super::wire::Wire;
 use crate::connection::Stream;
@@ -30,7 +32,6 @@ enum Listener {
 /// Starts the listeners that are configured. They run until the process exits. Returns the socket for LMTP.
 pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<Option<UnixListener>> {
     let settings = &gateway.settings.postfix;
-    let backend = Arc::new(Backend { gateway: gateway.clone(), domains: Default::default() });
     let mut directory = settings.directory.as_deref();
     // Postfix may be installed later, and IMAP must not wait for that.
     if let Some(missing) = directory.take_if(|it| matches!(it.try_exists(), Ok(false))) {
@@ -39,6 +40,10 @@ pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<Option<UnixListene
             "postfix.directory does not exist, so Postfix cannot connect; run `dagctl postfix apply`"
         );
     }
+    let shadows = Shadows::start(directory.map(|it| QueueFiles(it.into())), gateway.client.clone());
+    let shadows = shadows.context("postfix.directory")?;
+    let backend =
+        Arc::new(Backend { gateway: gateway.clone(), domains: Default::default(), shadows });
     for protocol in Protocol::ALL {
         let name = protocol.name();
         if let Some(listener) = bind_in(directory, name).await? {
@@ -51,6 +56,15 @@ pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<Option<UnixListene
         }
     }
     bind_in(directory, "lmtp").await
+}
+
+/// Records that the gateway has stopped cleanly.
+pub fn close(gateway: &Gateway) {
+    if let Some(directory) = &gateway.settings.postfix.directory
+        && let Err(error) = QueueFiles(directory.clone()).close()
+    {
+        tracing::debug!(%error, "cannot record the clean stop in postfix.directory");
+    }
 }
 
 async fn bind_in(directory: Option<&Path>, name: &str) -> anyhow::Result<Option<UnixListener>> {

@@ -30,7 +30,7 @@ pub async fn serve(wire: &mut Wire<impl Stream>, store: &impl Store) -> io::Resu
             Err(Unavailable) => ("unavailable", NO_OBJECTION),
         };
         store.count("quota", result);
-        wire.respond(&format!("action={action}\n\n")).await?;
+        wire.respond(format!("action={action}\n\n")).await?;
     }
     Ok(())
 }

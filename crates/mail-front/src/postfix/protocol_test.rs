@@ -8,7 +8,7 @@ use dag_types::MailboxId;
 use tokio::io::AsyncWriteExt as _;
 
 use super::Protocol;
-use super::store::{Entry, Mailbox, Store, Unavailable};
+use super::store::{Entry, Mailbox, NotStored, Queued, Store, Unavailable};
 use super::wire::{REQUEST_BYTES_MAX, Wire};
 
 pub const HELLO: &str = "VERSION\t1\t0\nCPID\t7\n";
@@ -47,6 +47,10 @@ impl Store for Fixed {
 
     async fn admit(&self, _: &Mailbox, bytes: u64) -> Result<bool, Unavailable> {
         Ok(bytes <= 1_000)
+    }
+
+    async fn shadow(&self, _: Queued) -> Result<(), NotStored> {
+        Err(NotStored::Unavailable)
     }
 
     fn count(&self, _: &'static str, _: &'static str) {}

@@ -46,7 +46,7 @@ pub async fn serve(wire: &mut Wire<impl Stream>, store: &impl Store) -> io::Resu
                 waiting = None;
                 let id = number(id)?;
                 let Some(attempt) = Attempt::new(id, mechanism, parameters) else {
-                    wire.respond(&format!("FAIL\t{id}\treason=unsupported mechanism\n")).await?;
+                    wire.respond(format!("FAIL\t{id}\treason=unsupported mechanism\n")).await?;
                     continue;
                 };
                 (attempt, parameter(parameters, "resp=").filter(|it| !it.is_empty()))

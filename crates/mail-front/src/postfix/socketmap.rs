@@ -30,7 +30,7 @@ const MAPS: [(&str, Map); 4] = [
 pub async fn serve(wire: &mut Wire<impl Stream>, store: &impl Store) -> io::Result<()> {
     while let Some(request) = wire.request(netstring).await? {
         let response = respond(&request, store).await;
-        wire.respond(&format!("{}:{response},", response.len())).await?;
+        wire.respond(format!("{}:{response},", response.len())).await?;
     }
     Ok(())
 }

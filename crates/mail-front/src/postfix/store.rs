@@ -5,14 +5,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dag_client::Reason;
 use dag_client::v1::{
-    GetQuotaRequest, QuotaResource, ResolveAddressRequest, ResolveAddressResponse,
+    GetQuotaRequest, QuotaResource, ResolveAddressRequest, ResolveAddressResponse, Shadow,
 };
 use dag_types::MailboxId;
+use mail_mime::fields;
 use tokio::time::{Instant, timeout};
 
 use super::domains::{Domains, canonical};
+use super::shadows::{Permission, Shadows};
 use crate::auth::{Attempt, Denied, Listing, Service};
 use crate::gateway::{Gateway, reason};
 use crate::login_result;
@@ -21,6 +24,8 @@ use crate::login_result;
 const LOOKUP_MAX: Duration = Duration::from_secs(20);
 /// Postfix accepts the message if the quota is unknown, so this is not worth holding its process for.
 const QUOTA_MAX: Duration = Duration::from_secs(3);
+/// An alert waits this long for its shadow.
+const ALERT_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// The answer is not known at present. The cause has been logged.
 #[derive(Debug)]
@@ -45,6 +50,22 @@ pub struct Mailbox {
     pub address: String,
 }
 
+/// A message that Postfix is about to accept.
+#[derive(Debug)]
+pub struct Queued {
+    pub shadow: Shadow,
+    pub content: Bytes,
+    /// Its sender has logged in.
+    pub is_from_user: bool,
+}
+
+/// Why the spool does not have a message. The cause of an outage has been logged.
+#[derive(Debug, Clone, Copy)]
+pub enum NotStored {
+    TooLarge,
+    Unavailable,
+}
+
 pub trait Store: Sync {
     /// Checks a message of RFC 4616. Returns the user's address, or none for a wrong name or password.
     fn log_in(
@@ -62,6 +83,9 @@ pub trait Store: Sync {
         bytes: u64,
     ) -> impl Future<Output = Result<bool, Unavailable>> + Send;
 
+    /// Succeeds if Postfix may accept the message.
+    fn shadow(&self, message: Queued) -> impl Future<Output = Result<(), NotStored>> + Send;
+
     fn count(&self, kind: &'static str, result: &'static str);
 }
 
@@ -69,6 +93,39 @@ pub trait Store: Sync {
 pub struct Backend {
     pub gateway: Arc<Gateway>,
     pub domains: Domains,
+    pub shadows: Arc<Shadows>,
+}
+
+impl Backend {
+    /// Alerts about an outage must leave during it, so the operator's word replaces that of the directory and the spool.
+    fn is_for_alerts(&self, key: &str) -> bool {
+        let domain = canonical(key.rsplit('@').next().unwrap_or(key));
+        self.gateway.settings.postfix.alert_domains.iter().any(|it| canonical(it) == domain)
+            && !self.domains.was_hosted(&domain)
+    }
+
+    /// An alert domain may be a large provider's, so the mail of users and their redirects are never alerts.
+    fn is_alert(&self, message: &Queued) -> bool {
+        let mut recipients = message.shadow.envelope.iter().flat_map(|it| &it.recipients);
+        !message.is_from_user
+            && recipients.all(|it| self.is_for_alerts(&it.address))
+            && fields::first(&message.content, mail_sieve::REDIRECTED_FROM).is_none()
+    }
+
+    async fn look_up_domain(
+        &self,
+        domain: &str,
+        lookup: impl Future<Output = Result<Entry, Unavailable>>,
+    ) -> Result<Entry, Unavailable> {
+        let is_hosted =
+            self.domains.is_hosted(domain, async { Ok(lookup.await?.is_hosted) }).await?;
+        match self.shadows.permission().await {
+            Permission::All => {}
+            Permission::HostedOnly if is_hosted => {}
+            Permission::HostedOnly | Permission::Nothing => return Err(Unavailable),
+        }
+        Ok(Entry { is_hosted, ..Entry::default() })
+    }
 }
 
 impl Store for Backend {
@@ -90,18 +147,23 @@ impl Store for Backend {
         };
         let found = match key.contains('@') {
             true => lookup.await,
-            false => {
-                let is_hosted =
-                    self.domains.is_hosted(key, async { Ok(lookup.await?.is_hosted) }).await;
-                is_hosted.map(|is_hosted| Entry { is_hosted, ..Entry::default() })
-            }
+            false => self.look_up_domain(key, lookup).await,
         };
-        // Alerts about an outage must leave during it, so the operator's word replaces the directory's.
-        let domain = canonical(key.rsplit('@').next().unwrap_or(key));
-        let is_outside =
-            self.gateway.settings.postfix.alert_domains.iter().any(|it| canonical(it) == domain)
-                && !self.domains.was_hosted(&domain);
-        found.or_else(|error| if is_outside { Ok(Entry::default()) } else { Err(error) })
+        found.or_else(
+            |error| if self.is_for_alerts(key) { Ok(Entry::default()) } else { Err(error) },
+        )
+    }
+
+    async fn shadow(&self, message: Queued) -> Result<(), NotStored> {
+        let is_alert = self.is_alert(&message);
+        let storing = self.shadows.store(message.shadow, &message.content);
+        if !is_alert {
+            return storing.await;
+        }
+        if !matches!(timeout(ALERT_DELAY_MAX, storing).await, Ok(Ok(()))) {
+            tracing::info!("accepted an alert without a shadow");
+        }
+        Ok(())
     }
 
     async fn admit(&self, mailbox: &Mailbox, bytes: u64) -> Result<bool, Unavailable> {

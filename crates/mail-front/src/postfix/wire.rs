@@ -54,15 +54,15 @@ impl<S: Stream> Wire<S> {
             if allowed.len() == REQUEST_BYTES_MAX {
                 return Err(invalid("the request is too long"));
             }
-            self.input.reserve(4_096);
+            self.input.reserve(self.input.len().max(4_096));
             if timeout_at(deadline, self.stream.read_buf(&mut self.input)).await?? == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
             }
         }
     }
 
-    pub async fn respond(&mut self, response: &str) -> io::Result<()> {
-        timeout(TRANSFER_MAX, self.stream.write_all(response.as_bytes())).await?
+    pub async fn respond(&mut self, response: impl AsRef<[u8]>) -> io::Result<()> {
+        timeout(TRANSFER_MAX, self.stream.write_all(response.as_ref())).await?
     }
 }
 

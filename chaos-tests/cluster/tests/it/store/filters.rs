@@ -67,6 +67,26 @@ pub fn expect_trace(cluster: &ScratchCluster, text: &str) -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_slow_server_gets_a_redirect_once_and_the_message_stays_recoverable() -> anyhow::Result<()>
+{
+    let cluster = setup::with_databases(Scratch::shape("single-node"), "DB1").await?;
+    cluster.dagctl(["mailbox", "create", ANN])?;
+    put(&cluster, ANN, "rules", r#"redirect "far@slow.example";"#)?;
+    let relay = Relay::start()?;
+    let front = Front::before(cluster, &format!("outbox.smtp = '{}'", relay.address))?;
+    ensure!(
+        submit(&mut Wire::lmtp(front.host)?, "m1", "s@example.net", "Subject: Only copy")? == "250"
+    );
+    wait::until(SENT_WITHIN, || {
+        let items = front.cluster.dagctl(["mail", "recoverable", ANN])?;
+        wait::expect(items.contains("Only copy"), || format!("not recoverable: {items}"))
+    })?;
+    let sent = relay.accepted("Only copy");
+    ensure!(sent.len() == 1 && sent[0].contains("dagctl mail recoverable"), "{sent:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn kills_a_move_and_an_activation_lose_no_redirect_and_double_nothing() -> anyhow::Result<()>
 {
     let cluster = Scratch::shape("two-site-witness").formed().await?;
