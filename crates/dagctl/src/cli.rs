@@ -348,7 +348,7 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
             cert::running::run(command, &cli.target, &admin()?, form).await
         }
         Command::Upkeep(args) => crate::command::upkeep::run(&args, &cli.target).await,
-        Command::Postfix(command) => crate::command::postfix::run(command, form),
+        Command::Postfix(command) => crate::command::postfix::run(command, form).await,
         Command::Demo(args) => demo::run(args, form).await,
         Command::Completion { shell } => completion::run(shell),
         Command::Man { folder } => manual::write(&folder),

@@ -362,6 +362,11 @@ async fn create(
     dag::create(&file, admin.way(), false, admin.patience(), Form::Quiet).await?;
     cluster::grant(layout.nodes.iter().chain(workstation), &admin).await?;
     cluster::furnish(layout, &admin).await?;
+    if args.postfix && !place.has_root() {
+        // Postfix defers mail until then. If no server has a Postfix that works, the command reports that instead.
+        let mounted = dag_admin::databases::await_mounted(&["spool"], &admin);
+        drop(tokio::time::timeout(Duration::from_secs(30), mounted).await);
+    }
     match user {
         Some(user) => user.add(&layout.domain, &admin).await,
         None => Ok(()),

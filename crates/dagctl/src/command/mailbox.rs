@@ -228,7 +228,11 @@ pub async fn check_is_database(admin: &Admin) -> Result {
 }
 
 pub fn expect_database(status: &GetStatusResponse) -> Result {
-    let mut ids = status.databases.iter().map(|database| DatabaseId(database.database_id));
+    let mut ids = status
+        .databases
+        .iter()
+        .filter(|it| !it.spool)
+        .map(|database| DatabaseId(database.database_id));
     if ids.any(|id| id >= DatabaseId::FIRST_MAILBOX_DATABASE) {
         return Ok(());
     }

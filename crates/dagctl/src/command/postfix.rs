@@ -1,4 +1,4 @@
-//! `dagctl postfix`: connects this machine's Postfix to its gateway. No node is contacted.
+//! `dagctl postfix`: connects this machine's Postfix to its gateway.
 
 mod setup;
 
@@ -14,11 +14,13 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use self::setup::{Plan, Setup, shell};
+use crate::enrol::place::Place;
 use crate::enrol::services::Service;
 use crate::enrol::settings::SettingsFile;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, warn};
+use crate::upkeep::{holdings, spool};
 
 const FRONT_TOML: &str = "/etc/holdfast/front.toml";
 /// Is appended to the names of the copies of `main.cf` and `master.cf`.
@@ -29,6 +31,8 @@ const TIME_LIMIT: &str = "120s";
 const START: Duration = Duration::from_secs(20);
 const SUBMISSION: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 587);
 const NOT_CONFIGURED: &str = "Cannot configure Postfix.";
+const NO_UPKEEP: &str = "Queued mail is on one disk until the service holdfast-upkeep runs and reaches the nodes. See docs/mail-queue.md.";
+const SPOOL_SILENT: &str = "The gateway has not reached the directory and the spool yet, so Postfix defers mail. See `dagctl status`.";
 
 /// What can be done.
 #[derive(Debug, clap::Subcommand)]
@@ -70,12 +74,14 @@ struct Applied {
     replaced: Vec<String>,
     /// False without systemd.
     restarted: bool,
+    /// Postfix accepts a message only after the spool has it.
+    uses_spool: bool,
     /// Settings that stay, and that may keep ours from having their effect.
     warnings: Vec<&'static str>,
 }
 
 /// Executes the command.
-pub fn run(command: Postfix, form: Form) -> Result {
+pub async fn run(command: Postfix, form: Form) -> Result {
     match command {
         Postfix::Show { from } => {
             let from = from.or_else(|| Some(PathBuf::from(FRONT_TOML)).filter(|it| it.exists()));
@@ -83,7 +89,11 @@ pub fn run(command: Postfix, form: Form) -> Result {
             form.print(&Shown { commands: lines(&setup) }, |it| it.commands.join("\n"))
         }
         Postfix::Apply { from, replace, alerts_to } => {
-            form.print(&apply(&from, replace, &alerts_to)?, Applied::describe)
+            let mut applied = apply(&from, replace, &alerts_to).await?;
+            if applied.uses_spool && !awaits_spool(&Setup::read(&from)?).await {
+                applied.warnings.push(SPOOL_SILENT);
+            }
+            form.print(&applied, Applied::describe)
         }
     }
 }
@@ -94,8 +104,8 @@ pub fn commands() -> String {
 }
 
 /// Does what `dagctl postfix apply` does, and reports on standard error.
-pub fn apply_packaged() -> Result {
-    warn(&apply(Path::new(FRONT_TOML), false, &[])?.describe());
+pub async fn apply_packaged() -> Result {
+    warn(&apply(Path::new(FRONT_TOML), false, &[]).await?.describe());
     Ok(())
 }
 
@@ -103,7 +113,7 @@ fn lines(setup: &Setup) -> Vec<String> {
     setup.plan("", "").commands.iter().chain(&setup::restarts()).map(|words| shell(words)).collect()
 }
 
-fn apply(front_toml: &Path, replace: bool, alerts_to: &[String]) -> Result<Applied> {
+async fn apply(front_toml: &Path, replace: bool, alerts_to: &[String]) -> Result<Applied> {
     let setup = Setup::read(front_toml)?;
     let directory = PathBuf::from(execute(&["postconf", "-h", "config_directory"])?.trim());
     check_gateway(front_toml)?;
@@ -128,34 +138,58 @@ fn apply(front_toml: &Path, replace: bool, alerts_to: &[String]) -> Result<Appli
         execute(&command)?;
     }
     let restarted = Path::new("/run/systemd/system").exists();
+    let uses_spool = restarted && protect().await?;
     if restarted {
         setup::restarts().iter().try_for_each(|command| execute(command).map(drop))?;
         verify(&setup)?;
     }
-    let warnings = setup::warnings(&execute(&["postconf", "-n"])?, &execute(&["postconf", "-M"])?);
-    Ok(Applied { replaced: changes.into_iter().map(|it| it.old).collect(), restarted, warnings })
+    let mut warnings =
+        setup::warnings(&execute(&["postconf", "-n"])?, &execute(&["postconf", "-M"])?);
+    warnings.extend((!uses_spool).then_some(NO_UPKEEP));
+    let replaced = changes.into_iter().map(|it| it.old).collect();
+    Ok(Applied { replaced, restarted, uses_spool, warnings })
+}
+
+/// Does before Postfix's restart what the upkeep service would do a moment later. Without that service, nothing would
+/// ever remove a shadow.
+async fn protect() -> Result<bool> {
+    let place = Place::system();
+    let has_upkeep = holdings::identity(&place)?.is_some()
+        && execute(&["systemctl", "is-active", "holdfast-upkeep"]).is_ok();
+    match spool::Postfix::find(&place).await?.filter(|_| has_upkeep) {
+        Some(postfix) => postfix.protect().await.map(|_| true),
+        None => Ok(false),
+    }
+}
+
+/// The gateway knows no outside domain until it has reached the spool.
+async fn awaits_spool(setup: &Setup) -> bool {
+    let end = Instant::now() + START;
+    while is_hosted(setup, "outside.invalid").ok().flatten().is_none() {
+        if Instant::now() >= end {
+            return false;
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+    true
+}
+
+/// None if the gateway cannot tell now.
+fn is_hosted(setup: &Setup, domain: &str) -> Result<Option<bool>> {
+    let table =
+        format!("socketmap:unix:{}:domain", setup.lmtp_socket().with_file_name("lookup").display());
+    // For one key, `postmap` fails in the same way whether it is missing or unknown.
+    let script = "printf '%s\\n' \"$0\" | postmap -q - \"$1\" 2>&1 || true";
+    let found = execute(&["sh", "-c", script, domain, &table])?;
+    Ok((!found.contains("postmap:")).then_some(!found.is_empty()))
 }
 
 /// Adds the domains of these addresses, and this machine's own, to `postfix.alert_domains` unless they are hosted.
 fn exempt(front_toml: &Path, setup: &Setup, addresses: &[String]) -> Result {
     let refused = Failure::new(Exit::Refused, "Cannot exempt the alerts. Nothing was changed.");
-    let table =
-        format!("socketmap:unix:{}:domain", setup.lmtp_socket().with_file_name("lookup").display());
-    // For one key, `postmap` fails in the same way whether it is missing or unknown.
     let is_hosted = |domain: &str| {
-        let found = execute(&[
-            "sh",
-            "-c",
-            "printf '%s\\n' \"$0\" | postmap -q - \"$1\" 2>&1 || true",
-            domain,
-            &table,
-        ])?;
         let why = "the gateway cannot tell now which domains are hosted; run `dagctl postfix apply` first, and `dagctl status`";
-        if found.contains("postmap:") {
-            Err(refused.clone().why(why))
-        } else {
-            Ok(!found.is_empty())
-        }
+        is_hosted(setup, domain)?.ok_or_else(|| refused.clone().why(why))
     };
     let mut settings = SettingsFile::read(front_toml)?.ok_or_else(|| refused.clone())?;
     let mut domains: BTreeSet<String> =

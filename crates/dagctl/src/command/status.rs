@@ -186,6 +186,7 @@ pub fn show(shown: &Shown) -> String {
         text.push_str(&format!("\n\n{}", copies::show_verified(&shown.copies)));
     }
     text.push_str(&witness_logs::show(&shown.witness_logs));
+    text.push_str(&show_queues(&shown.queues));
     text.push_str(&backups::show(&shown.backups));
     if !shown.certificates.is_empty() {
         text.push_str(&format!("\n\n{}", cert::running::show(&shown.certificates)));
@@ -195,6 +196,19 @@ pub fn show(shown: &Shown) -> String {
         text.push_str(&format!("\n\n{}", shown.message));
     }
     text
+}
+
+fn show_queues(queues: &[dag_admin::view::queues::QueueLine]) -> String {
+    if queues.is_empty() {
+        return String::new();
+    }
+    let rows = queues.iter().map(|queue| {
+        let [messages, deferred, held] =
+            [queue.messages, queue.deferred, queue.held].map(units::show::count);
+        let oldest = queue.oldest.clone().unwrap_or_else(|| "-".into());
+        [queue.server.clone(), messages, deferred, held, oldest, queue.state()]
+    });
+    format!("\n\n{}", table(["QUEUE", "MESSAGES", "DEFERRED", "HELD", "OLDEST", "STATE"], rows))
 }
 
 /// What the nodes run: one version, or each with its nodes while they are upgraded.

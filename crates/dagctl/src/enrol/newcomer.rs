@@ -84,7 +84,7 @@ pub fn check(place: &Place, token: &Token) -> Result<bool> {
 pub async fn join(
     place: &Place,
     token: &Token,
-    configure_postfix: fn() -> Result,
+    configure_postfix: impl AsyncFnOnce() -> Result,
 ) -> Result<Arrival> {
     check_system(place, token.kind, token.with_postfix)?;
     // A refusal leaves no trace on a machine that has never tried to join.
@@ -123,7 +123,7 @@ pub async fn join(
     installation.activate(attempt.is_installed).await?;
     attempt.is_installed = true;
     place::store(&file, &attempt)?;
-    let postfix = if token.with_postfix { configure_postfix() } else { Ok(()) };
+    let postfix = if token.with_postfix { configure_postfix().await } else { Ok(()) };
     drop(services);
 
     confirm(place, token, &attempt).await?;
@@ -134,7 +134,10 @@ pub async fn join(
 
 /// Completes an inviter's join of its own machine, which the ledger has as confirmed. Returns the result of
 /// configuring Postfix.
-pub async fn resume(place: &Place, configure_postfix: fn() -> Result) -> Result<Result> {
+pub async fn resume(
+    place: &Place,
+    configure_postfix: impl AsyncFnOnce() -> Result,
+) -> Result<Result> {
     let _lock = place.lock("newcomer", "`dagctl join`")?;
     let file = place.state(JOINING);
     if let Some(attempt) = place::load::<Attempt>(&file)?.filter(|it| it.is_installed) {
@@ -142,7 +145,7 @@ pub async fn resume(place: &Place, configure_postfix: fn() -> Result) -> Result<
         place::forget(&file)?;
     }
     let terms = place::load::<Terms>(&place.profile().join(TERMS))?.unwrap_or_default();
-    Ok(if terms.with_postfix() { configure_postfix() } else { Ok(()) })
+    Ok(if terms.with_postfix() { configure_postfix().await } else { Ok(()) })
 }
 
 /// The keys are stored before they are sent, because only they can repeat the claim.

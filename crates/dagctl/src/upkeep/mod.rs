@@ -10,13 +10,16 @@
 //! | [`shared`] | keeps and applies the files that every server has |
 //! | [`monitoring`] | opens a server to its consoles, and lists the gateways for a console |
 //! | [`postfix`], [`queue`] | watches Postfix, retries its mail, and gives it the certificates for SNI |
+//! | [`spool`] | keeps the shadows of Postfix's queue current, and takes over abandoned queues |
 
 pub mod holdings;
 pub mod monitoring;
 pub mod postfix;
+mod programs;
 mod queue;
 pub mod renewer;
 pub mod shared;
+pub mod spool;
 
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};

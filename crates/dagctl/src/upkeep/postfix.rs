@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::{Duration, Instant, SystemTime};
 
 use dag_api::admin::v1::PostfixState;
 use files::Access;
 
+use super::programs::{output, run};
 use super::queue::Queue;
 use super::shared::{certificate_files, leaf};
 use crate::enrol::place::{self, Place};
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 
 /// Settings that decide which mail is accepted, and that have no reason to differ between servers.
 const COMPARED: [&str; 14] = [
@@ -47,7 +46,6 @@ const QUEUE_INTERVAL: Duration = Duration::from_secs(30);
 const IN_TRANSIT: Duration = Duration::from_secs(3);
 /// How many deferred messages are retried at a time.
 const RETRIED: usize = 10;
-const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 /// What is remembered from look to look.
 #[derive(Default)]
@@ -104,6 +102,7 @@ impl Watch {
             oldest_ms,
             waiting_messages,
             settings: compared.into_iter().chain(counted).collect(),
+            ..PostfixState::default()
         }))
     }
 
@@ -160,7 +159,7 @@ pub async fn offer_certificates(place: &Place) -> Result {
 }
 
 /// The settings that matter here, if a Postfix is connected to the gateway.
-async fn settings(place: &Place) -> Result<Option<BTreeMap<&'static str, String>>> {
+pub(super) async fn settings(place: &Place) -> Result<Option<BTreeMap<&'static str, String>>> {
     if *place != Place::system()
         || !Path::new("/usr/sbin/postconf").exists()
         || !Path::new("/etc/postfix/main.cf").exists()
@@ -180,35 +179,24 @@ async fn settings(place: &Place) -> Result<Option<BTreeMap<&'static str, String>
 
 /// The gateway creates the socket anew at each start.
 fn lookup_socket_time(settings: &BTreeMap<&str, String>) -> Option<SystemTime> {
+    Path::new(&settings["queue_directory"])
+        .join(lookup_socket(settings)?)
+        .metadata()
+        .ok()?
+        .modified()
+        .ok()
+}
+
+/// The path of the gateway's socket for lookups, from the queue directory.
+pub(super) fn lookup_socket<'s>(settings: &'s BTreeMap<&str, String>) -> Option<&'s str> {
     let mut tables = settings["virtual_mailbox_maps"].split([',', ' ', '\t']);
-    let socket =
-        tables.find_map(|it| it.strip_prefix("socketmap:unix:")?.strip_suffix(":recipient"))?;
-    Path::new(&settings["queue_directory"]).join(socket).metadata().ok()?.modified().ok()
+    tables.find_map(|it| it.strip_prefix("socketmap:unix:")?.strip_suffix(":recipient"))
 }
 
 /// `postfix status` would write to the mail log each time. `master -t` succeeds if no master is running.
-async fn is_running(settings: &BTreeMap<&str, String>) -> Result<bool> {
+pub(super) async fn is_running(settings: &BTreeMap<&str, String>) -> Result<bool> {
     Ok(!output(&[&format!("{}/master", settings["daemon_directory"]), "-t"])
         .await?
         .status
         .success())
-}
-
-async fn run(words: &[&str]) -> Result<String> {
-    let output = output(words).await?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(failed(words).why(String::from_utf8_lossy(&output.stderr).trim())),
-    }
-}
-
-async fn output(words: &[&str]) -> Result<std::process::Output> {
-    let mut command = tokio::process::Command::new(Path::new("/usr/sbin").join(words[0]));
-    command.args(&words[1..]).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(TIME_LIMIT, command.output()).await;
-    output.unwrap_or_else(|late| Err(late.into())).map_err(|error| failed(words).why(error))
-}
-
-fn failed(words: &[&str]) -> Failure {
-    Failure::new(Exit::Failed, format!("Cannot run {}.", words[0]))
 }

@@ -1,47 +1,65 @@
 //! Postfix's queue, as `postqueue -j` lists it.
 
 use std::cmp::Reverse;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::Deserialize;
 
 /// The messages, the newest first.
-pub struct Queue(Vec<Queued>);
+#[derive(Default)]
+pub struct Queue(pub Vec<Queued>);
 
 #[derive(Deserialize)]
-struct Queued {
-    queue_name: String,
-    queue_id: String,
+pub struct Queued {
+    pub queue_name: String,
+    pub queue_id: String,
     arrival_time: u64,
-    recipients: Vec<Recipient>,
+    #[serde(default)]
+    pub sender: String,
+    pub recipients: Vec<Recipient>,
 }
 
 #[derive(Deserialize)]
-struct Recipient {
+pub struct Recipient {
     #[serde(default)]
-    delay_reason: String,
+    pub address: String,
+    #[serde(default)]
+    pub delay_reason: String,
 }
+
+/// What Postfix writes if it cannot even choose a transport.
+const LOCAL_FAILURES: [&str; 3] =
+    ["address resolver failure", "mail transport unavailable", "Temporary lookup failure"];
 
 impl Recipient {
-    fn reason_has(&self, words: &[&str]) -> bool {
-        words.iter().any(|word| self.delay_reason.contains(word))
+    /// The address of the server that Postfix has tried, and what follows it. Postfix writes this as `NAME[ADDRESS]`
+    /// before anything that the server has said.
+    fn relay(&self) -> Option<(&str, &str)> {
+        self.delay_reason.split_once('[')?.1.split_once(']')
+    }
+
+    fn own_words(&self) -> &str {
+        self.delay_reason.trim_start_matches("delivery temporarily suspended: ")
     }
 
     fn waits_for_this_server(&self) -> bool {
-        self.reason_has(&[
-            "holdfast",
-            "]:24",
-            "lookup",
-            "resolver failure",
-            "transport unavailable",
-        ])
+        match self.relay() {
+            Some((address, rest)) => {
+                address.ends_with("/lmtp") && address.starts_with("holdfast")
+                    || rest.starts_with(":24:")
+            }
+            None => LOCAL_FAILURES.contains(&self.own_words()),
+        }
     }
 
     /// Its reason names a remote host or the DNS. Any other reason, or none, proves nothing.
     fn waits_for_another_provider(&self) -> bool {
-        self.reason_has(&["[", "Name service error"])
-            && !self.reason_has(&["[127.", "[::1]", "[private/"])
-            && !self.waits_for_this_server()
+        let is_remote = |(address, _): (&str, &str)| {
+            address.parse::<IpAddr>().is_ok_and(|it| !it.is_loopback())
+        };
+        let is_dns = self.own_words().starts_with("Host or domain name not found");
+        (is_dns || self.relay().is_some_and(is_remote)) && !self.waits_for_this_server()
     }
 }
 
@@ -52,12 +70,13 @@ impl Queued {
         waiting.map(|it| it.delay_reason.as_str())
     }
 
-    fn is_held(&self) -> bool {
+    pub fn is_held(&self) -> bool {
         self.queue_name == "hold"
     }
 }
 
 impl Queue {
+    /// Skips a line that it cannot read, so a message that is missing here may still be queued.
     pub fn parse(listing: &str) -> Self {
         let all = listing.lines().filter_map(|line| serde_json::from_str::<Queued>(line).ok());
         let mut all: Vec<Queued> = all.collect();
@@ -119,6 +138,12 @@ mod tests {
             line("deferred", 995, "host n1[holdfast/lmtp] said: 452 4.2.2 over quota"),
             line("hold", 1, ours),
             line("deferred", 1, "host mx.example.net[192.0.2.9] said: 451 greylisted"),
+            line(
+                "deferred",
+                5,
+                "host mx[192.0.2.9] said: 451 4.3.0 <a@b>: Temporary lookup failure",
+            ),
+            line("deferred", 6, "host holdfast.example[192.0.2.9] said: 451 n1[holdfast/lmtp]:24:"),
             line("deferred", 2, "deferred transport"),
             line("deferred", 3, "connect to 127.0.0.1[127.0.0.1]:10024: Connection refused"),
             line("active", 4, ""),
@@ -127,7 +152,7 @@ mod tests {
         let queue = Queue::parse(&lines.join("\n"));
         assert_eq!(queue.late(1_000, Duration::from_secs(60)), (2, 950_000));
         assert_eq!(queue.deferred(), ["Q990", "Q100"]);
-        // A removal disregards only the greylisted message, and the one that has just arrived.
+        // A removal disregards only what the other provider has deferred, and the message that has just arrived.
         assert_eq!(queue.waiting(1_000, Duration::from_secs(3)), 8);
     }
 }

@@ -52,7 +52,10 @@ pub struct EraseArgs {
 pub async fn run(args: EraseArgs, admin: &Admin, form: Form) -> Result {
     let admin = &admin.clone().changing_nothing(!args.apply);
     let status = admin.get_status().await?;
-    let names = bulk::chosen(&status, &args.databases, &[DIRECTORY])?;
+    let mut names = bulk::chosen(&status, &args.databases, &[DIRECTORY])?;
+    // The mail of every database has passed through the spool.
+    let spool = status.databases.iter().find(|it| it.spool && !names.contains(&it.name));
+    names.extend(spool.filter(|_| names != [DIRECTORY]).map(|it| it.name.clone()));
     let nodes: Vec<_> = status.nodes.iter().map(|node| ErasingNode::new(node, admin)).collect();
     let progress = ProgressLine::new(form);
     let prepared = prepare_all(&names, &args, &progress, admin).await?;

@@ -39,7 +39,7 @@ pub struct TraceArgs {
     /// Search only this far back, for example 90m or 2d. A number without a unit means hours
     #[arg(long, value_name = "TIME", value_parser = units::duration::hours)]
     hours: Option<Duration>,
-    /// Search only this database [default: the database of --mailbox or --to, otherwise all]
+    /// Search only this database [default: the database of --mailbox, that of --to and the spool, otherwise all]
     #[arg(long, value_name = "DATABASE")]
     db: Option<String>,
 }
@@ -75,6 +75,9 @@ struct Line {
     /// What scripts have done, in words.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
+    /// For queued mail: the server, and the cause of a deferral.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    detail: String,
 }
 
 /// Shows the events, oldest first.
@@ -146,7 +149,8 @@ async fn databases(
         && search.active(DatabaseId::DIRECTORY).is_some()
         && let Ok(Reading { value: place, stale_on: None }) = search.locate(address).await
     {
-        return Ok(vec![DatabaseId(place.database_id)]);
+        let spool = status.databases.iter().filter(|it| it.spool).map(|it| it.database_id);
+        return Ok([place.database_id].into_iter().chain(spool).map(DatabaseId).collect());
     }
     let all = search.databases();
     if all.is_empty() {
@@ -191,6 +195,7 @@ fn line(database: DatabaseId, event: &TraceEvent, possibly_stale: bool) -> Line 
         present_folders: event.present_folders.clone(),
         damaged: event.damaged,
         notes: event.notes.iter().map(trace::describe).collect(),
+        detail: event.detail.clone(),
         possibly_stale,
     }
 }
@@ -206,6 +211,9 @@ fn show(lines: &[Line]) -> String {
         let place = format!("{folder} {}", line.uids).trim().to_owned();
         let more = match line.to.split_once(' ') {
             _ if !line.reason.is_empty() => line.reason.clone(),
+            _ if !line.detail.is_empty() => {
+                line.detail.split(':').next().unwrap_or_default().into()
+            }
             Some((_, uids)) if !line.to_folder_path.is_empty() => {
                 format!("{} {uids}", line.to_folder_path)
             }
@@ -234,7 +242,8 @@ fn show(lines: &[Line]) -> String {
     let heads =
         ["TIME", "EVENT", "RECIPIENT", "FOLDER, UID", "", "NOW", "DELIVERY ID", "MESSAGE ID"];
     let with_notes = |(row, line): (&str, Option<&Line>)| {
-        let notes = line.iter().flat_map(|it| &it.notes);
+        let detail = line.map(|it| &it.detail).filter(|it| it.contains(' '));
+        let notes = line.iter().flat_map(|it| &it.notes).chain(detail);
         let notes = notes.map(|note| format!("\n    {}", dag_admin::text::line(note)));
         format!("{row}{}", String::from_iter(notes))
     };
