@@ -71,6 +71,10 @@ deb-test: deb ## The packages installed, used, upgraded and removed in a fresh D
 machines-test: deb ## docs/getting-started.md on three machines under systemd, then each powered off and one replaced (as root)
 	tools/machines-test
 
+.PHONY: queue-test
+queue-test: deb ## Servers destroyed with their Postfix queues under systemd, and every accepted message accounted for (as root)
+	tools/queue-test
+
 .PHONY: year-test
 year-test: deb ## A first year under systemd, from the last release on one machine to two sites and a restore (as root)
 	tools/year-test "$$(tools/released --package 95e3d34e)/holdfast.deb"
