@@ -11,14 +11,16 @@ use crate::admin::Admin;
 use crate::command::mailbox::MailboxCommand;
 use crate::command::node::members;
 use crate::command::{
-    access, backup, cert, completion, console, copies, dag, db, events, gate, lint, local, mail,
-    mailbox, manual, node as nodes, ops, site, snapshot, status,
+    access, backup, cert, console, copies, dag, db, events, gate, lint, local, mail, mailbox,
+    node as nodes, ops, site, snapshot, status,
 };
+use crate::completion;
 use crate::demo;
 use crate::examples;
 use crate::failure::Result;
 use crate::help;
 use crate::invocation::Invocation;
+use crate::manual;
 use crate::output::Form;
 use crate::target::TargetArgs;
 use crate::waiting;

@@ -28,6 +28,7 @@ mod change;
 mod checks;
 mod cli;
 mod command;
+mod completion;
 mod demo;
 #[cfg(test)]
 mod docs_test;
@@ -37,6 +38,7 @@ mod help;
 mod invocation;
 mod items;
 mod mail;
+mod manual;
 mod moment;
 mod operation;
 mod output;
