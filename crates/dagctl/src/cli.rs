@@ -3,30 +3,18 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand};
-use dag_admin::deadline::Deadline;
-use dag_admin::identity;
+use clap::{Parser, Subcommand, ValueEnum};
 
-use crate::admin::Admin;
 use crate::command::mailbox::MailboxCommand;
 use crate::command::node::members;
 use crate::command::{
-    access, backup, cert, console, copies, dag, db, events, gate, lint, local, mail, mailbox,
-    node as nodes, ops, site, snapshot, status,
+    access, backup, cert, console, dag, db, events, gate, lint, local, mail, node as nodes, ops,
+    site, snapshot, status,
 };
-use crate::completion;
-use crate::demo;
-use crate::examples;
-use crate::failure::Result;
-use crate::help;
-use crate::invocation::Invocation;
-use crate::manual;
+use crate::invocation::GLOBAL;
 use crate::output::Form;
 use crate::target::TargetArgs;
-use crate::waiting;
-
-/// The heading of the options that every command takes; help lists them after the command's own.
-pub const GLOBAL: &str = "Global options";
+use crate::{demo, examples};
 
 /// Administer a Holdfast database availability group (DAG)
 ///
@@ -229,7 +217,7 @@ pub enum Command {
     /// Print the tab completion script for a shell
     Completion {
         /// Shell to print the script for
-        shell: completion::Shell,
+        shell: Shell,
     },
     /// Write the manual pages to a directory, for packaging
     #[command(hide = true)]
@@ -244,118 +232,12 @@ pub enum Command {
     },
 }
 
-impl Command {
-    /// Whether it may have to wait for nodes, and says nothing of them by itself.
-    fn needs_others(&self) -> bool {
-        matches!(
-            self,
-            Self::Db(_)
-                | Self::Node(_)
-                | Self::Witness(_)
-                | Self::Copy(_)
-                | Self::Site(_)
-                | Self::User(_)
-                | Self::Domain(_)
-                | Self::Forward(_)
-                | Self::Sieve(_)
-                | Self::Mailbox { .. }
-                | Self::Snapshot(_)
-                | Self::Mail { .. }
-                | Self::Access(_)
-        )
-    }
-}
-
-/// Carries the command out, and says what it waits for.
-pub async fn run(mut cli: Cli) -> Result {
-    if let Command::User(command) = &mut cli.command {
-        command.read_password()?;
-    }
-    let form = cli.output;
-    crate::repository::set_patience(cli.timeout, form);
-    if let Command::Mail { command, .. } = &cli.command
-        && let Some((args, root)) = command.offline_export()
-    {
-        return mail::export::offline::run(args, root, form).await;
-    }
-    if let Command::Mail { command, .. } = &cli.command
-        && let Some(args) = command.backup_export()
-    {
-        return mail::export::saved::run(args, form).await;
-    }
-    let deadline = Invocation::current().deadline(cli.timeout);
-    let admin = cli.target.resolve().map(|target| Invocation::current().admin(target, &deadline));
-    let needs_others = cli.command.needs_others();
-    let work = waiting::limit(&deadline, Box::pin(carry_out(cli, &admin, &deadline)));
-    let Ok(admin) = &admin else { return work.await };
-    let done = if needs_others { waiting::tell(admin, form, work).await } else { work.await };
-    match done {
-        Ok(()) => Ok(()),
-        Err(failure) => Err(identity::explain(failure, admin).await),
-    }
-}
-
-async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Result {
-    let (form, timeout) = (cli.output, cli.timeout);
-    let (known, admin) = (admin, || admin.clone());
-    match cli.command {
-        Command::Init(args) => crate::command::init::run(&args, deadline, form).await,
-        Command::Join(args) => crate::command::join::run(&args, form).await,
-        Command::Invite(args) => {
-            crate::command::invite::run(&args, &cli.target, deadline, form).await
-        }
-        Command::Local(local) => local::run(local, &cli.target, timeout, form).await,
-        Command::Dag(dag) => dag::run(dag, &cli.target, deadline, form).await,
-        Command::Db(db) => db::run(db, &admin()?, form).await,
-        Command::Status(args) => status::run(&args, &admin()?, form).await,
-        Command::Console(args) => console::run(&args, &cli.target, deadline, form).await,
-        Command::Notice(args) => {
-            crate::command::notice::run(args, &cli.target, deadline, form).await
-        }
-        Command::Copies { database, node } => copies::run(database, node, &admin()?, form).await,
-        Command::Report(args) => {
-            crate::command::report::run(args, admin()?, &cli.target, form).await
-        }
-        Command::Link(args) => crate::command::link::run(args, &cli.target, deadline, form).await,
-        Command::Node(command) => nodes::run(command, &admin()?, form).await,
-        Command::Witness(command) => members::witness(command, &admin()?, form).await,
-        Command::Site(command) => site::run(command, &cli.target, &admin()?, form).await,
-        Command::Copy(command) => nodes::run_copy(command, &admin()?, form).await,
-        Command::Events(args) => events::run(&args, &admin()?, form).await,
-        Command::Ops { what } => ops::run(what.unwrap_or(ops::Ops::List), &admin()?, form).await,
-        Command::Gate { what } => {
-            gate::run(what.unwrap_or(gate::Gate::Explain { node: None }), &admin()?, form).await
-        }
-        Command::Lint(args) => lint::run(args, &admin()?, form).await,
-        Command::Mailbox { command, reason } => {
-            mailbox::run(command, &admin()?.because(reason), form).await
-        }
-        Command::User(command) => crate::command::user::run(command, &admin()?, form).await,
-        Command::Domain(command) => {
-            crate::command::domain::run(command, &cli.target, &admin()?, form).await
-        }
-        Command::Forward(command) => crate::command::forward::run(command, &admin()?, form).await,
-        Command::Sieve(command) => crate::command::sieve::run(command, &admin()?, form).await,
-        Command::Snapshot(command) => snapshot::run(command, &admin()?, form).await,
-        Command::Backup(command) => backup::run(command, known, &cli.target, form).await,
-        Command::Baseline(command) => {
-            crate::command::baseline::run(command, &cli.target, deadline, form).await
-        }
-        Command::Mail { command, reason } => {
-            mail::run(command, &admin()?.because(reason), form).await
-        }
-        Command::Access(command) => access::run(command, &admin()?, form).await,
-        Command::Cert(cert::CertCommand::Files(command)) => cert::run(command, &cli.target, form),
-        Command::Cert(cert::CertCommand::Running(command)) => {
-            cert::running::run(command, &cli.target, &admin()?, form).await
-        }
-        Command::Upkeep(args) => crate::command::upkeep::run(&args, &cli.target).await,
-        Command::Postfix(command) => crate::command::postfix::run(command, form),
-        Command::Demo(args) => demo::run(args, form).await,
-        Command::Completion { shell } => completion::run(shell),
-        Command::Man { folder } => manual::write(&folder),
-        Command::Help { topic } => help::run(&topic),
-    }
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Shell {
+    /// GNU Bash
+    Bash,
+    /// Z shell
+    Zsh,
 }
 
 #[cfg(test)]

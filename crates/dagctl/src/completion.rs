@@ -1,18 +1,10 @@
 //! `dagctl completion` prints the tab completion script for a shell.
 
-use clap::{CommandFactory as _, ValueEnum};
+use clap::CommandFactory as _;
 
-use crate::cli::Cli;
+use crate::cli::{Cli, Shell};
 use crate::failure::Result;
 use crate::output::print;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Shell {
-    /// GNU Bash
-    Bash,
-    /// Z shell
-    Zsh,
-}
 
 pub fn run(shell: Shell) -> Result {
     print(script(shell).trim_end())

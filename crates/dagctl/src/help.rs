@@ -7,19 +7,9 @@ use clap::{Command, CommandFactory as _};
 use crate::cli::Cli;
 use crate::exit::{self, Exit};
 use crate::failure::{Failure, Result};
+use crate::invocation::GROUPS;
 use crate::output::{print, table};
 use crate::reference;
-
-/// The commands of the top level, by task.
-const GROUPS: [(&str, &str); 7] = [
-    ("Inspect", "status console copies gate events ops lint"),
-    ("Users and mail", "user domain forward mailbox mail sieve"),
-    ("Maintain", "db copy node witness site dag baseline"),
-    ("Back up and recover", "backup snapshot"),
-    ("Customers", "notice link report"),
-    ("Set up", "init join invite postfix cert upkeep access completion"),
-    ("Try", "demo local help"),
-];
 
 /// What to use for which loss. `docs/recovery.md` begins with the same table.
 pub const RECOVERY: &str = "\

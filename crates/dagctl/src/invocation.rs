@@ -9,6 +9,20 @@ use dag_admin::admin::Admin;
 use dag_admin::deadline::Deadline;
 use dag_admin::target::Target;
 
+/// The heading of the options that every command takes; help lists them after the command's own.
+pub const GLOBAL: &str = "Global options";
+
+/// The commands of the top level, by task.
+pub const GROUPS: [(&str, &str); 7] = [
+    ("Inspect", "status console copies gate events ops lint"),
+    ("Users and mail", "user domain forward mailbox mail sieve"),
+    ("Maintain", "db copy node witness site dag baseline"),
+    ("Back up and recover", "backup snapshot"),
+    ("Customers", "notice link report"),
+    ("Set up", "init join invite postfix cert upkeep access completion"),
+    ("Try", "demo local help"),
+];
+
 /// The options that say which cluster is meant, and who asks it.
 pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certificate", "tls-key"];
 

@@ -2,6 +2,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
+//! | [`cli`], [`dispatch`] | the command line; running the command that was typed |
 //! | [`target`] | which nodes a command speaks to |
 //! | [`enrol`] | setting up machines with tokens |
 //! | [`invocation`] | which deadline a command has |
@@ -19,6 +20,7 @@
 //! | [`usage`] | the right form of a command that was mistyped |
 //! | [`help`] | the list of commands by task, and the topics |
 //! | [`examples`], [`reference`](mod@reference) | the examples in help; the generated command reference |
+//! | [`completion`], [`manual`] | the scripts for tab completion; the manual pages |
 //! | [`output`] | what people and programs get to see |
 
 // Text leaves through `output`, which escapes it.
@@ -30,6 +32,7 @@ mod cli;
 mod command;
 mod completion;
 mod demo;
+mod dispatch;
 #[cfg(test)]
 mod docs_test;
 mod enrol;
@@ -81,7 +84,7 @@ fn main() -> ExitCode {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let done = match runtime {
         Ok(runtime) => {
-            let done = runtime.block_on(cli::run(cli));
+            let done = runtime.block_on(dispatch::run(cli));
             runtime.shutdown_timeout(SHUTDOWN);
             done
         }

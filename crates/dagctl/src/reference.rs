@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 use clap::{Arg, Command, CommandFactory as _};
 
-use crate::cli::{Cli, GLOBAL};
+use crate::cli::Cli;
 use crate::examples;
+use crate::invocation::GLOBAL;
 
 const INTRODUCTION: &str = "\
 # Command reference

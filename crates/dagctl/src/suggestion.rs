@@ -2,10 +2,9 @@
 //!
 //! Nodes and commands write plain `dagctl ...`. The options are added where the text leaves the program.
 
-use clap::Subcommand as _;
 pub use dag_admin::words::quoted;
 
-use crate::cli::Command;
+use crate::invocation::GROUPS;
 
 const PROGRAM: &str = "dagctl ";
 /// What stands before a command that is not in backticks, unless it begins a line.
@@ -78,7 +77,7 @@ fn lacks(command: &str, option: &str) -> bool {
         "cert" | "completion" | "demo" | "help" | "init" | "join" => false,
         "local" => option == "cluster",
         // Whoever begins with an option has chosen the target.
-        name => Command::has_subcommand(name),
+        name => GROUPS.iter().flat_map(|(_, names)| names.split(' ')).any(|known| known == name),
     };
     let names =
         |word: &str| word.strip_prefix("--").and_then(|it| it.split('=').next()) == Some(option);

@@ -15,10 +15,10 @@ use local_cluster::record::FILE;
 use serde::Deserialize;
 use units::HostPort;
 
-use crate::cli::GLOBAL;
 use crate::enrol::profile::Profile;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::invocation::GLOBAL;
 use crate::way::{self, TlsArgs, Way};
 
 /// Where `dagctl local` keeps its cluster unless `--cluster` says otherwise.

@@ -6,9 +6,9 @@ pub use dag_admin::way::{Way, check_private};
 use local_cluster::LocalCluster;
 use local_cluster::record::FILE;
 
-use crate::cli::GLOBAL;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::invocation::GLOBAL;
 
 /// Certificates on the command line.
 #[derive(Debug, Clone, Default, clap::Args)]
