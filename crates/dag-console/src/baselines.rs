@@ -10,13 +10,7 @@
 //! | [`file`] | keeps them across a restart |
 //! | [`page`] | the page Baselines, and `dagctl baseline reset` |
 
-mod file;
-#[cfg(test)]
-mod fuzz_test;
-mod learned;
-mod meter;
 pub mod page;
-pub mod settings;
 
 use std::io;
 use std::path::PathBuf;
@@ -31,8 +25,9 @@ use tokio::time::timeout;
 use crate::console::Console;
 use crate::settings::Settings;
 use crate::signals::Code;
-use learned::Learned;
-use meter::Meter;
+use crate::state::baselines::file;
+use crate::state::baselines::learned::Learned;
+use crate::state::baselines::meter::Meter;
 
 /// The longest time between two writes of the file.
 const SAVED_EVERY: Duration = Duration::from_secs(300);

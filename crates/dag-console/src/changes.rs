@@ -12,7 +12,6 @@ mod confirmation;
 mod page;
 mod preview;
 pub mod proposal;
-mod shown;
 pub mod undrain;
 mod wish;
 
@@ -24,14 +23,14 @@ use dag_admin::exit::Exit;
 use dag_admin::failure::Failure;
 use dag_api::admin::v1::GetStatusResponse;
 
+use crate::console::Visit;
 use crate::layout::Errands;
 use crate::links;
 use crate::watch::Snapshot;
-use crate::web::{Outcome, Refusal, Reply, Visit};
+use crate::web::{Outcome, Refusal, Reply};
 use confirmation::Confirmation;
 use page::Occasion;
 use preview::Preview;
-pub use shown::Shown;
 use wish::Wish;
 
 /// How long the nodes may take for a plan.

@@ -1,23 +1,31 @@
-//! What all requests and background tasks share.
+//! What all requests and background tasks share, and how a handler receives it.
+
+pub mod peer;
+mod route;
+mod visit;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dag_admin::admin::Admin;
 use dag_admin::deadline::Deadline;
-use dag_admin::target::{Known, Target};
+use dag_admin::target::{self, Known};
 use dag_admin::way::Way;
 use prometheus_client::registry::Registry;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
+pub use route::{Handler, Route, Target};
+pub use visit::{Call, Visit};
+
 use crate::credentials::Credentials;
 use crate::history::History;
 use crate::layout::Fragments;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
-use crate::sign_in::{Grants, Sessions};
+use crate::sign_in::Grants;
+use crate::state::sessions::Sessions;
 use crate::status_page::StatusPage;
 use crate::watch::{self, Watch};
 use crate::web::person::Person;
@@ -51,8 +59,8 @@ pub struct Console {
     pub signals: crate::signals::Signals,
     pub baselines: crate::baselines::Baselines,
     pub operations: crate::operations::Ledger,
-    pub plans: crate::changes::Shown,
-    pub searches: crate::pages::mailboxes::Searches,
+    pub plans: crate::state::shown::Shown,
+    pub searches: crate::state::searches::Searches,
     pub errands: crate::layout::Errands,
     pub metrics: Metrics,
     /// Its names begin with `holdfast_console`.
@@ -137,7 +145,8 @@ impl Console {
         if nodes.is_empty() {
             nodes = self.settings.nodes.iter().map(Known::at).collect();
         }
-        Admin::within(Target { nodes, folder: None, way }, Deadline::overall(Some(timeout)))
+        let target = target::Target { nodes, folder: None, way };
+        Admin::within(target, Deadline::overall(Some(timeout)))
     }
 
     /// Runs a task on one thread, so its future need not be `Send`. Dropping the handle does not stop it.

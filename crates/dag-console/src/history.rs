@@ -13,23 +13,15 @@
 //! | [`graphs`], [`chart`] | the page Graphs and the overview's graph |
 //! | [`timeline`], [`entry`] | the page Timeline and the overview's list |
 
-mod blocks;
-pub mod calendar;
-mod chart;
+pub mod chart;
 mod collect;
-mod entry;
-mod events;
 pub mod exchange;
 mod follow;
 #[cfg(test)]
 #[path = "history/fuzz_test.rs"]
 mod fuzz;
 pub mod graphs;
-pub mod journal;
-mod load;
-mod notes;
 mod reading;
-mod series;
 pub mod timeline;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -46,11 +38,13 @@ use prometheus_client::metrics::counter::Counter;
 
 use crate::console::Console;
 use crate::lock;
+use crate::state::calendar;
+use crate::state::history::events::{Archive, Event};
+use crate::state::history::load;
+use crate::state::history::notes::{Note, Notes};
+use crate::state::history::series::{Row, Sample, Series, Source, Tier};
+use crate::state::journal::{Journal, Shelf};
 use crate::web::Markup;
-use events::{Archive, Event};
-use journal::{Journal, Shelf};
-use notes::{Note, Notes};
-use series::{Row, Sample, Series, Source, Tier};
 
 /// The files of each [`Tier`], of events and of notes. Together they stay below 250 MB.
 const SERIES: [Shelf; 3] = [
@@ -335,10 +329,10 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::calendar::{DAY, HOUR};
-    use super::events::tests::event;
-    use super::notes::tests::note;
-    use super::series::{Measure, Window};
     use super::*;
+    use crate::state::history::events::tests::event;
+    use crate::state::history::notes::tests::note;
+    use crate::state::history::series::{self, Measure, Window};
 
     fn record(history: &History, time: u64, rate: f64) {
         history.record(

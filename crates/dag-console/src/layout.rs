@@ -1,4 +1,4 @@
-//! What all pages have in common: the frame of `base.html`, states, words and the files in `assets`.
+//! What all pages have in common: the frame of `base.html`, states and the files in `assets`.
 //!
 //! A page is a template with a field `frame: Frame` that extends `base.html` and fills the block `content`. The
 //! classes are listed at the top of `assets/console.css`.
@@ -10,18 +10,18 @@
 pub mod assets;
 mod errands;
 mod fragments;
-mod mark;
-pub mod words;
 
 use dag_admin::served::{self, Service};
 use dag_admin::verdict::State;
 
+pub use crate::web::mark::{Icon, Mark, Tone};
 pub use errands::Errands;
 pub use fragments::Fragments;
-pub use mark::{Icon, Mark, Tone};
 
+use crate::console::Visit;
 use crate::watch::{Snapshot, now_ms};
-use crate::web::{Visit, link, printable};
+use crate::web::{link, printable};
+use crate::words;
 
 /// The header of the script's requests. Its value is the [turn](Snapshot::turn) that the page shows.
 const LIVE_HEADER: &str = "holdfast-live";

@@ -16,7 +16,6 @@ mod file;
 #[cfg(test)]
 mod fuzz_test;
 mod links;
-mod settings;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -29,7 +28,6 @@ use tokio::time::{sleep, timeout};
 pub use answer::Wording;
 pub use census::Census;
 pub use conditions::Conditions;
-pub use settings::{Settings, is_within};
 
 use crate::console::Console;
 use crate::watch::now_ms;

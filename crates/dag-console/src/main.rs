@@ -38,9 +38,11 @@ mod serve;
 mod settings;
 mod sign_in;
 mod signals;
+mod state;
 mod status_page;
 mod watch;
 mod web;
+mod words;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -14,11 +14,12 @@ use dag_admin::verdict::State;
 use dag_api::admin::v1::{CancelOperationRequest, GetStatusResponse, Operation};
 use serde::Deserialize;
 
+use crate::console::Visit;
 use crate::layout::{Fragments, Frame, Icon};
 use crate::links;
 use crate::reason::{REASON_BYTES_MAX, reason_fault};
 use crate::watch::Snapshot;
-use crate::web::{Outcome, Refusal, Reply, Visit, link};
+use crate::web::{Outcome, Refusal, Reply, link};
 pub use ledger::{Ledger, start, started_by};
 use line::{Line, Step};
 

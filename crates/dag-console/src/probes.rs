@@ -12,7 +12,6 @@
 //! | [`store`], [`budget`] | the record's files; availability against the objective |
 //! | [`findings`], [`metrics`], [`page`] | for the nodes; for Prometheus; for people |
 
-mod budget;
 mod evidence;
 mod findings;
 #[cfg(test)]
@@ -24,10 +23,6 @@ mod lmtp;
 mod metrics;
 pub mod page;
 mod run;
-mod secrets;
-mod settings;
-mod store;
-mod successes;
 mod trip;
 mod wire;
 
@@ -41,14 +36,13 @@ use service_health::availability::Record;
 use service_health::probe::Report;
 use tokio::sync::Notify;
 
-use self::budget::Budget;
-use self::secrets::Secrets;
-pub use self::settings::Settings;
-use self::store::Store;
-use self::successes::Successes;
 use crate::console::Console;
-use crate::history::calendar::DAY;
 use crate::lock;
+use crate::state::calendar::DAY;
+use crate::state::probes::budget::Budget;
+use crate::state::probes::secrets::Secrets;
+use crate::state::probes::store::Store;
+use crate::state::probes::successes::Successes;
 use crate::watch::now_ms;
 
 /// How long a stopping console waits for the record to be saved.

@@ -16,9 +16,9 @@ use service_health::availability::Condition;
 use service_health::probe::Component;
 use tokio::sync::Semaphore;
 
-use crate::console::Console;
+use crate::console::{Call, Console, Visit};
 use crate::layout::Frame;
-use crate::web::{Call, Outcome, Refusal, Reply, Visit, link, printable};
+use crate::web::{Outcome, Refusal, Reply, link, printable};
 
 pub const STYLE_PATH: &str = "/reports/style.css";
 const HTML: &str = "text/html; charset=utf-8";

@@ -4,12 +4,12 @@
 
 use axum::http::Method;
 
+use crate::console::Route;
 use crate::lookup::desk;
 use crate::pages::mailboxes::{self, edit, recovery};
 use crate::reports;
 use crate::sign_in;
 use crate::status_page::{self, NOTES_OBEY};
-use crate::web::Route;
 
 /// The method whose roles are `operator` and `support`.
 const SUPPORT: &str = "SearchMessageTrace";

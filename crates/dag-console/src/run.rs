@@ -16,6 +16,7 @@ use crate::console::{Console, Mode};
 use crate::credentials::{Credentials, Source, expired};
 use crate::serve::listener;
 use crate::settings::Settings;
+use crate::state::sessions::random_token;
 use crate::{PersonalOptions, history, metrics, routes, sign_in, web};
 
 /// How often the files of the certificates are compared with those in use.
@@ -78,10 +79,10 @@ pub async fn personal(options: &PersonalOptions) -> anyhow::Result<()> {
     let mut settings = Settings::personal(listener.local_addr()?, options.nodes.clone());
     settings.gateways.clone_from(&options.gateway);
     settings.probes =
-        options.probe_local.as_deref().map(crate::probes::Settings::local).transpose()?;
+        options.probe_local.as_deref().map(crate::settings::probes::Settings::local).transpose()?;
     daemon::log::install(&settings.log_level)?;
     // All ports of a host share their cookies, so the cookie is limited to a path that others cannot guess.
-    web::set_root(format!("/{}", &sign_in::random_token()[..16]));
+    web::set_root(format!("/{}", &random_token()[..16]));
     let mode = Mode::Personal { prints_json: options.json };
     serve(Console::open(mode, settings, credentials)?, listener).await
 }

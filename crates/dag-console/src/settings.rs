@@ -1,5 +1,10 @@
 //! The configuration of a service, and its counterpart for a personal console.
 
+pub mod baselines;
+pub mod lookup;
+pub mod probes;
+pub mod status_page;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -43,16 +48,16 @@ pub struct Settings {
     pub https: Option<Https>,
     pub proxy: Option<Proxy>,
     #[serde(default)]
-    pub lookup: crate::lookup::Settings,
+    pub lookup: lookup::Settings,
     #[serde(default)]
-    pub baselines: crate::baselines::settings::Settings,
-    pub probes: Option<crate::probes::Settings>,
+    pub baselines: baselines::Settings,
+    pub probes: Option<probes::Settings>,
     /// Addresses and names that a public note may contain.
     #[serde(default)]
     pub public_words: Vec<String>,
     #[serde(default)]
     pub groups: crate::groups::Groups,
-    pub status_page: Option<crate::status_page::Settings>,
+    pub status_page: Option<status_page::Settings>,
 }
 
 #[derive(Debug, Clone, Deserialize)]

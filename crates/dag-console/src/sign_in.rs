@@ -5,7 +5,6 @@
 
 mod grants;
 pub mod pages;
-mod sessions;
 
 use std::io::Write as _;
 
@@ -13,12 +12,11 @@ use active_manager::access::Name;
 use axum::http::header::COOKIE;
 
 pub use grants::{Grants, follow_grants};
-pub use sessions::{Sessions, random_token};
 
-use self::sessions::{Lapse, Moment};
-use crate::console::{Console, Mode};
+use crate::console::{Call, Console, Mode};
+use crate::state::sessions::{Lapse, Moment};
 use crate::web::person::{Person, Presented, forbidden, not_a_person, unknown};
-use crate::web::{Call, Refusal, link};
+use crate::web::{Refusal, link};
 
 /// The person who makes a request, with the roles that the name has now.
 pub fn identify(call: &Call) -> Result<Person, Refusal> {

@@ -13,10 +13,8 @@
 
 mod alarm;
 pub mod api;
-mod book;
 mod days;
 pub mod desk;
-mod directory;
 pub mod exchange;
 mod export;
 mod feed;
@@ -24,10 +22,9 @@ mod feed;
 mod fuzz_test;
 mod html;
 #[cfg(test)]
-mod pages_test;
+pub mod pages_test;
 mod publisher;
 mod request;
-mod settings;
 mod standing;
 mod statuspage;
 mod words;
@@ -42,15 +39,15 @@ use service_health::incident::{Incident, Level, Periods, START_MAX_MS};
 use service_health::probe::Component;
 use tokio::sync::{Notify, watch};
 
-pub use directory::Directory;
+pub use crate::settings::status_page::Settings;
+pub use crate::state::status_page::directory::Directory;
 pub use html::{LOOKUP_SLOT, Shell};
-pub use settings::Settings;
 
 use crate::console::Console;
 use crate::groups::Groups;
 use crate::lock;
+use crate::state::status_page::book::Book;
 use crate::watch::now_ms;
-use book::Book;
 use standing::Audience;
 
 /// The method of the API whose roles, `operator` and `support`, may write notes.

@@ -6,11 +6,13 @@ use dag_admin::console::BaselineReset;
 use serde::Deserialize;
 use service_health::baseline::{Deliveries, WEEKS_NEEDED};
 
-use super::learned::{DAG, Learned, expunged, received, subject};
-use super::settings::Settings;
-use crate::layout::{Frame, Icon, Mark, words};
+use crate::console::Visit;
+use crate::layout::{Frame, Icon, Mark};
+use crate::settings::baselines::Settings;
+use crate::state::baselines::learned::{DAG, Learned, expunged, received, subject};
 use crate::watch::now_ms;
-use crate::web::{Outcome, Refusal, Reply, Visit, printable};
+use crate::web::{Outcome, Refusal, Reply, printable};
+use crate::words;
 
 /// The databases that the page lists.
 const LISTED: usize = 50;

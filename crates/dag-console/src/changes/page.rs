@@ -9,13 +9,14 @@ use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
 
 use super::confirmation::{Confirmation, Faults};
 use super::preview::{Preview, Row, Standing};
-use super::shown::Difference;
 use super::wish::{Wish, copies};
-use crate::layout::words::{listed, prose};
+use crate::console::Visit;
 use crate::layout::{Frame, Icon, Mark};
 use crate::links;
 use crate::reason::REASON_BYTES_MAX;
-use crate::web::{Markup, Outcome, Reply, UserText, Visit, link, printable};
+use crate::state::shown::Difference;
+use crate::web::{Markup, Outcome, Reply, UserText, link, printable};
+use crate::words::{listed, prose};
 
 /// The databases that are listed before the others are folded.
 const UNFOLDED: usize = 12;

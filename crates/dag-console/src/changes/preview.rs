@@ -12,10 +12,10 @@ use dag_admin::failure::Result;
 use dag_admin::names::Names;
 use dag_api::admin::v1::{ActivateSiteResponse, GetStatusResponse};
 
-use super::shown::Facts;
 use super::wish::{Reseed, Wish, order};
-use crate::layout::words::{self, counted, listed};
 use crate::layout::{Icon, Mark};
+use crate::state::shown::Facts;
+use crate::words::{self, counted, listed};
 
 /// How long a plan waits for nodes that have only just fallen silent. After that, it shows the failing check.
 const SETTLING: Duration = Duration::from_secs(6);

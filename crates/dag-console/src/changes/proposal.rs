@@ -8,10 +8,12 @@ use axum::http::StatusCode;
 use serde::Deserialize;
 use uuid::Uuid;
 
-use crate::layout::{Frame, words};
+use crate::console::Visit;
+use crate::layout::Frame;
 use crate::lock;
 use crate::reason::reason_fault;
-use crate::web::{Markup, Outcome, Refusal, Reply, UserText, Visit, link};
+use crate::web::{Markup, Outcome, Refusal, Reply, UserText, link};
+use crate::words;
 
 /// The IDs of the latest plans that have not been applied. Each can be applied once.
 static OPEN: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());

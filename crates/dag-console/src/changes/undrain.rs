@@ -9,8 +9,9 @@ use serde::Deserialize;
 
 use super::proposal::{Consent, Proposal};
 use super::{APPLYING, status};
+use crate::console::Visit;
 use crate::links;
-use crate::web::{Outcome, Reply, Visit, segment};
+use crate::web::{Outcome, Reply, segment};
 
 #[derive(Deserialize)]
 struct Fields {

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::calendar::{self, DAY, HOUR, MINUTE, WEEK};
-use super::series::Window;
+use crate::state::calendar::{self, DAY, HOUR, MINUTE, WEEK};
+use crate::state::history::series::Window;
 
 /// The plot area within the view box of 358 by 172.
 const LEFT: f64 = 46.0;
@@ -208,8 +208,8 @@ fn runs<T: Copy>(values: &[Option<T>]) -> Vec<Vec<(usize, T)>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::series::tests::MONDAY;
     use super::*;
+    use crate::state::history::series::tests::MONDAY;
 
     #[test]
     fn nothing_is_drawn_across_a_gap() {

@@ -15,10 +15,11 @@ use tonic::Code;
 use units::HostPort;
 
 use super::reading::Reading;
-use super::series::{Measure, Sample, Source, Tier};
-use super::{GatewayState, calendar, lock};
+use super::{GatewayState, lock};
 use crate::console::Console;
 use crate::settings::Gateway;
+use crate::state::calendar;
+use crate::state::history::series::{Measure, Sample, Source, Tier};
 use crate::watch::Link;
 
 /// How long a node or gateway may take.

@@ -12,10 +12,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::{calendar, lock};
-use crate::console::Console;
+use super::lock;
+use crate::console::{Call, Console, peer};
 use crate::settings::Origin;
-use crate::web::{Call, Outcome, Refusal, Reply, peer};
+use crate::state::calendar;
+use crate::web::{Outcome, Refusal, Reply};
 
 pub const PATH: &str = "/peer/notes";
 pub const PAUSE: Duration = Duration::from_secs(1);

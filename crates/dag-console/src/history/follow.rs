@@ -13,9 +13,10 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 use units::HostPort;
 
-use super::events::Event;
-use super::{calendar, lock};
+use super::lock;
 use crate::console::Console;
+use crate::state::calendar;
+use crate::state::history::events::Event;
 use crate::watch::Link;
 
 /// How often the node whose status is shown is asked, and how often the others are.
@@ -198,8 +199,8 @@ mod tests {
     use dag_admin::admin::Survey;
     use dag_api::admin::v1::DagEvent;
 
-    use super::super::events::tests::event;
     use super::*;
+    use crate::state::history::events::tests::event;
 
     /// Asks a node that has this log, and returns the number of events that it sent.
     fn ask(cursor: &mut Cursor, lineage: &str, log: &[(u64, &str, &str)]) -> usize {

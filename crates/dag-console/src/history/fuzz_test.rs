@@ -5,13 +5,14 @@ use std::time::Duration;
 use fuzzing::Target;
 use serde::de::DeserializeOwned;
 
-use super::events::tests::event;
-use super::notes::tests::note;
 use super::reading::Reading;
 use super::reading::tests::metrics;
-use super::series::Measure;
-use super::series::tests::MONDAY;
 use super::*;
+use crate::state::history::events::tests::event;
+use crate::state::history::notes::tests::note;
+use crate::state::history::series::Measure;
+use crate::state::history::series::tests::MONDAY;
+use crate::state::journal;
 
 /// Reads a file as it is, and again with correct checksums, so that changed values reach what is behind them.
 fn records<T: DeserializeOwned>(bytes: &[u8]) -> Vec<T> {

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use askama::Template;
 use serde::Deserialize;
 
-use super::calendar::{self, DAY, HOUR, MINUTE, WEEK};
 use super::chart::{Chart, Line, Unit, number};
-use super::entry::Key;
-use super::series::{Measure, Series, Source, Tier, Window};
-use super::{History, load, lock};
+use super::{History, lock};
+use crate::console::Visit;
 use crate::layout::{Fragments, Frame};
-use crate::web::{Markup, Outcome, Refusal, UserText, Visit, link_with, printable};
+use crate::state::calendar::{self, DAY, HOUR, MINUTE, WEEK};
+use crate::state::history::entry::Key;
+use crate::state::history::load;
+use crate::state::history::series::{Measure, Series, Source, Tier, Window};
+use crate::web::{Markup, Outcome, Refusal, UserText, link_with, printable};
 
 /// The most marks that a graph has.
 const MARKS_MAX: usize = 12;
@@ -445,9 +447,9 @@ pub async fn page(visit: Visit) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    use super::super::series::Sample;
-    use super::super::series::tests::{MONDAY, fill};
     use super::*;
+    use crate::state::history::series::Sample;
+    use crate::state::history::series::tests::{MONDAY, fill};
 
     #[test]
     fn a_silent_node_is_unknown_and_its_name_stays_text() {

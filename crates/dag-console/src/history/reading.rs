@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dag_api::admin::v1::{DurationCounts, GetCountersResponse};
 
-use super::series::{Measure, Sample};
+use crate::state::history::series::{Measure, Sample};
 
 /// Readings that are farther apart than this do not describe one step.
 const APART_MAX: Duration = Duration::from_secs(15);

@@ -8,12 +8,13 @@ use serde::Deserialize;
 use units::show::span;
 use uuid::Uuid;
 
-use super::calendar::{self, DAY};
-use super::entry::{Entry, Filter, Key, Kind, Tone};
-use super::notes::{self, Note};
 use super::{History, lock};
+use crate::console::Visit;
 use crate::layout::{Fragments, Frame, Icon};
-use crate::web::{Markup, Outcome, Refusal, Reply, UserText, Visit, link_with, printable};
+use crate::state::calendar::{self, DAY};
+use crate::state::history::entry::{Entry, Filter, Key, Kind, Tone};
+use crate::state::history::notes::{self, Note};
+use crate::web::{Markup, Outcome, Refusal, Reply, UserText, link_with, printable};
 
 /// The entries of a page, and of the overview's card.
 const PAGE: usize = 50;
@@ -291,9 +292,9 @@ pub async fn add_note(visit: Visit) -> Outcome {
 mod tests {
     use dag_api::admin::v1::DagEvent;
 
-    use super::super::events::Event;
-    use super::super::events::tests::event;
     use super::*;
+    use crate::state::history::events::Event;
+    use crate::state::history::events::tests::event;
 
     #[test]
     fn the_card_shows_who_did_what_as_text_without_routine_steps() {

@@ -2,7 +2,8 @@
 
 use std::sync::LazyLock;
 
-use crate::web::{Call, Outcome, Prepared, Refusal, Reply};
+use crate::console::Call;
+use crate::web::{Outcome, Prepared, Refusal, Reply};
 
 static FILES: LazyLock<[(&str, Prepared); 3]> = LazyLock::new(|| {
     [

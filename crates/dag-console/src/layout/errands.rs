@@ -10,9 +10,10 @@ use axum::http::StatusCode;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::console::Visit;
 use crate::layout::Frame;
 use crate::lock;
-use crate::web::{Outcome, Refusal, Reply, UserText, Visit};
+use crate::web::{Outcome, Refusal, Reply, UserText};
 
 /// How long a request waits for the result.
 const HELD: Duration = Duration::from_millis(80);

@@ -8,8 +8,9 @@ use askama::Template;
 use tokio::sync::OnceCell;
 
 use super::{Frame, LIVE_HEADER};
+use crate::console::Visit;
 use crate::watch::Snapshot;
-use crate::web::{Outcome, Prepared, Refusal, Reply, Visit};
+use crate::web::{Outcome, Prepared, Refusal, Reply};
 
 /// How long the script's request waits for a change. With the script's own pause, that makes a second.
 const HELD: Duration = Duration::from_millis(800);

@@ -4,7 +4,7 @@ use askama::Template;
 use service_health::lookup::Answer;
 
 use super::{Census, Conditions};
-use crate::layout::words::format;
+use crate::words::format;
 
 #[derive(Debug, Template)]
 #[template(path = "customers/answer.html")]

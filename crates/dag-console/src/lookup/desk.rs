@@ -13,10 +13,10 @@ use tokio::task::spawn_blocking;
 
 use super::Census;
 use super::links::{self, LINKS_MAX, Link, Place, Token};
-use crate::console::Console;
+use crate::console::{Console, Visit};
 use crate::layout::Frame;
 use crate::watch::now_ms;
-use crate::web::{Outcome, Refusal, Reply, Visit, printable};
+use crate::web::{Outcome, Refusal, Reply, printable};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 

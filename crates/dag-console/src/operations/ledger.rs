@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use crate::console::Console;
-use crate::layout::words::ago;
 use crate::watch::Link;
+use crate::words::ago;
 
 /// The shortest and the longest time between two readings.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));

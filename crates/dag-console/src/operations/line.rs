@@ -8,10 +8,10 @@ use dag_admin::wording::readable;
 use dag_api::admin::v1::{GetStatusResponse, Operation, OperationStep, SeedPhase, SeedProgress};
 use units::show::{bytes, span};
 
-use crate::layout::words::{moment, prose};
 use crate::layout::{Icon, Mark};
 use crate::links;
 use crate::web::{Markup, UserText, link};
+use crate::words::{moment, prose};
 
 pub struct Line {
     pub number: u64,

@@ -4,8 +4,9 @@ use active_manager::health::backup_age_limit_ms;
 use dag_api::admin::v1::BackupStatus;
 
 use super::dag::Dag;
-use crate::layout::{Icon, Mark, words};
+use crate::layout::{Icon, Mark};
 use crate::web::UserText;
+use crate::words;
 
 pub struct Backup {
     pub location: UserText,

@@ -11,9 +11,10 @@ use dag_api::admin::v1::{
 };
 use dag_types::DatabaseId;
 
-use crate::layout::{Icon, Mark, Tone, service_mark, words};
+use crate::layout::{Icon, Mark, Tone, service_mark};
 use crate::watch::Snapshot;
 use crate::web::{Markup, Refusal, link, segment};
+use crate::words;
 
 /// From this number, the findings with one code are shown as one.
 const FOLDED_FROM: usize = 3;

@@ -8,10 +8,12 @@ use units::show::bytes;
 
 use super::dag::{Action, Dag, Finding, Group, Health};
 use super::grid;
-use crate::layout::{Fragments, Frame, Mark, words};
+use crate::console::Visit;
+use crate::layout::{Fragments, Frame, Mark};
 use crate::links;
 use crate::watch::Snapshot;
-use crate::web::{Markup, Outcome, Refusal, Visit, link_with, printable};
+use crate::web::{Markup, Outcome, Refusal, link_with, printable};
+use crate::words;
 
 const PER_PAGE: usize = 50;
 

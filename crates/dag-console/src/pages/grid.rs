@@ -3,8 +3,9 @@
 use askama::Template;
 
 use super::dag::{Dag, Group, Health, Node};
-use crate::layout::{Icon, Mark, words};
+use crate::layout::{Icon, Mark};
 use crate::web::Markup;
+use crate::words;
 
 /// With more data nodes than this, each row lists its copies instead.
 const COLUMNS_MAX: usize = 8;

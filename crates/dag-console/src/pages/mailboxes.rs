@@ -8,7 +8,6 @@ pub mod edit;
 mod lookup;
 pub mod recovery;
 mod report;
-mod searches;
 mod story;
 mod term;
 
@@ -19,13 +18,14 @@ use axum::http::StatusCode;
 use dag_admin::trace::Search;
 use serde::Deserialize;
 
+use crate::console::Visit;
 use crate::layout::{Errands, Frame};
 use crate::reason::REASON_BYTES_MAX;
-use crate::web::{Outcome, Refusal, Reply, UserText, Visit, api_method, printable};
+use crate::state::searches::Fields;
+use crate::web::{Outcome, Refusal, Reply, UserText, api_method, printable};
 use directory::Listing;
 use recovery::Deleted;
 use report::Report;
-pub use searches::Searches;
 use term::Term;
 
 /// The limit of a whole search, which stops looking further back well before it.
@@ -37,16 +37,6 @@ const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(5);
 #[serde(default)]
 struct Query {
     search: String,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
-struct Fields {
-    q: String,
-    reason: String,
-    /// The change that has led to this search.
-    #[serde(skip)]
-    done: Option<String>,
 }
 
 #[derive(Template)]

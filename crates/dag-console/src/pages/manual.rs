@@ -3,9 +3,10 @@
 use askama::Template;
 use pulldown_cmark::{CowStr, Event, Options, Parser, Tag, TagEnd};
 
+use crate::console::Visit;
 use crate::layout::Frame;
 use crate::manual::find;
-use crate::web::{Markup, Outcome, Refusal, Reply, Visit};
+use crate::web::{Markup, Outcome, Refusal, Reply};
 
 #[derive(Template)]
 #[template(

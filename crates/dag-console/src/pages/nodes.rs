@@ -6,10 +6,12 @@ use dag_api::admin::v1::GateState;
 
 use super::dag::{Action, Dag, Finding, Group, Node};
 use super::grid;
-use crate::layout::{Fragments, Frame, Icon, Mark, words};
+use crate::console::Visit;
+use crate::layout::{Fragments, Frame, Icon, Mark};
 use crate::links;
 use crate::watch::Snapshot;
-use crate::web::{Markup, Outcome, Refusal, Visit, link_with, printable};
+use crate::web::{Markup, Outcome, Refusal, link_with, printable};
+use crate::words;
 
 /// The page lists this many of the node's databases.
 const ROWS: usize = 20;

@@ -14,10 +14,12 @@ use dag_api::admin::v1::{GateState, GetStatusResponse};
 use super::backups::{self, Backup};
 use super::dag::{Dag, Finding, Group, Health};
 use super::{grid, site_map};
+use crate::console::Visit;
 use crate::history::GatewayState;
-use crate::layout::{Fragments, Frame, verdict_mark, words};
+use crate::layout::{Fragments, Frame, verdict_mark};
 use crate::watch::Snapshot;
-use crate::web::{Markup, Outcome, Visit};
+use crate::web::{Markup, Outcome};
+use crate::words;
 use lead::Lead;
 
 /// The overview lists this many databases, and the page Databases the rest.

@@ -6,9 +6,11 @@ use dag_api::admin::v1::{ComparedMachine, DifferenceState, DriftReport, LintFind
 use super::backups::{self, Backup};
 use super::dag::Dag;
 use super::rehearsals::Rehearsals;
-use crate::layout::{Fragments, Frame, Icon, Mark, words};
+use crate::console::Visit;
+use crate::layout::{Fragments, Frame, Icon, Mark};
 use crate::watch::{Lint, Snapshot};
-use crate::web::{Markup, Outcome, Visit, printable};
+use crate::web::{Markup, Outcome, printable};
+use crate::words;
 
 /// Of the findings with one code, this many are listed.
 const LISTED: usize = 10;

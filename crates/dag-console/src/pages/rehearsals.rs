@@ -5,9 +5,10 @@ use dag_admin::view::rehearsals::{RehearsalCheckLine, RehearsalLine};
 use dag_api::admin::v1::{RehearsalReport, RehearsalResult};
 
 use super::dag::Dag;
-use crate::layout::{Icon, Mark, words};
+use crate::layout::{Icon, Mark};
 use crate::watch::Snapshot;
 use crate::web::Markup;
+use crate::words;
 
 /// It renders as a `section`.
 #[derive(Template)]

@@ -6,9 +6,10 @@ use dag_api::admin::v1::GetStatusResponse;
 
 use super::dag::{Dag, Node};
 use crate::history::GatewayState;
-use crate::layout::{Icon, Mark, Tone, words};
+use crate::layout::{Icon, Mark, Tone};
 use crate::watch::now_ms;
 use crate::web::Markup;
+use crate::words;
 
 #[derive(Template)]
 #[template(path = "view/site_map.html")]

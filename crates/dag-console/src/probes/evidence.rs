@@ -9,7 +9,7 @@ use service_health::incident::START_MAX_MS;
 use service_health::probe::Component;
 
 use crate::console::Console;
-use crate::history::calendar::HOUR;
+use crate::state::calendar::HOUR;
 use crate::watch::Snapshot;
 
 /// A database, what it did not offer, and when.

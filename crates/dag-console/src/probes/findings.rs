@@ -4,9 +4,9 @@ use service_health::availability::Objective;
 use service_health::probe::{Component, Components, DatabaseReport, Fault, Place, Report, State};
 use units::show::percent;
 
-use super::budget::Budget;
-use crate::layout::words;
 use crate::signals::{Code, FaultPlace, Finding, ProbeResult, ProbeState, Signals};
+use crate::state::probes::budget::Budget;
+use crate::words;
 
 /// A fault's subject, and a clause that says where it lies.
 pub fn describe(report: &Report, fault: &Fault) -> (String, String) {

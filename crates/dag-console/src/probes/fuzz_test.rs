@@ -4,8 +4,9 @@ use fuzzing::Target;
 use service_health::availability::Record;
 use service_health::probe::Component;
 
-use super::store::tests::{DAY_NUMBER, sample};
-use super::{lmtp, store, trip};
+use super::{lmtp, trip};
+use crate::state::probes::store;
+use crate::state::probes::store::tests::{DAY_NUMBER, sample};
 
 #[test]
 fn probe_responses() {

@@ -11,8 +11,8 @@ use prometheus_client::registry::Registry;
 use service_health::availability::BURN_RULES;
 use service_health::probe::{Component, Outcome, Report, State};
 
-use super::budget::Budget;
 use crate::metrics::add;
+use crate::state::probes::budget::Budget;
 
 type Labels<const COUNT: usize> = [(&'static str, String); COUNT];
 type Gauges<const COUNT: usize> = Family<Labels<COUNT>, Gauge<f64, AtomicU64>>;

@@ -10,12 +10,14 @@ use service_health::probe::{
 };
 use units::show::percent;
 
-use super::budget::Budget;
 use super::{findings, metrics};
-use crate::console::Console;
-use crate::layout::{Fragments, Frame, Icon, Mark, words};
+use crate::console::{Console, Visit};
+use crate::layout::{Fragments, Frame, Icon, Mark};
 use crate::lock;
-use crate::web::{Outcome, Reply, Visit, printable};
+use crate::settings::probes::Settings;
+use crate::state::probes::budget::Budget;
+use crate::web::{Outcome, Reply, printable};
+use crate::words;
 
 /// Of faults, databases and interruptions, so many are listed.
 const LISTED: usize = 25;
@@ -125,7 +127,7 @@ impl Service {
     fn of(frame: Frame, console: &Console) -> Self {
         let report = console.probes.report();
         let budgets = lock(&console.probes.budgets).clone();
-        let objective = console.settings.probes.as_ref().map(super::Settings::objective);
+        let objective = console.settings.probes.as_ref().map(Settings::objective);
         let burning = objective
             .iter()
             .flat_map(|it| budgets.iter().filter_map(|budget| Line::of_burn(budget, *it)));

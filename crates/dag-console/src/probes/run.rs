@@ -18,11 +18,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::metrics::Metrics;
-use super::secrets::{Passwords, Secrets};
 use super::trip::Prober;
-use super::{Settings, budget, evidence, findings, isolation};
+use super::{evidence, findings, isolation};
 use crate::console::Console;
 use crate::lock;
+use crate::settings::probes::Settings;
+use crate::state::probes::budget;
+use crate::state::probes::secrets::{Passwords, Secrets};
 use crate::watch::{Snapshot, now_ms};
 
 const TICK: Duration = Duration::from_millis(500);

@@ -10,13 +10,13 @@ use service_health::probe::{Attempt, Component, Components, Outcome, Subject, Ta
 use tokio::time::{Instant, sleep};
 
 use super::metrics::Metrics;
-use super::secrets::Secrets;
-use super::settings::{Address, Settings};
-use super::successes::Successes;
 use super::wire::{Dial, Result};
 use super::{imap, lmtp};
-use crate::layout::words;
+use crate::settings::probes::{Address, Settings};
+use crate::state::probes::secrets::Secrets;
+use crate::state::probes::successes::Successes;
 use crate::watch::now_ms;
+use crate::words;
 
 /// A gateway delays the response to a wrong password by up to 16 seconds. That must not look like a timeout.
 const PENALTY: Duration = Duration::from_secs(20);
@@ -405,7 +405,7 @@ impl Trip<'_> {
 }
 
 fn token() -> String {
-    blake3::hash(crate::sign_in::random_token().as_bytes()).to_hex()[..32].to_owned()
+    blake3::hash(crate::state::sessions::random_token().as_bytes()).to_hex()[..32].to_owned()
 }
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig};
 
-use super::settings::Address;
-use super::successes::Successes;
+use crate::settings::probes::Address;
+use crate::state::probes::successes::Successes;
 use crate::web::printable;
 
 /// All that a server may send on one connection.

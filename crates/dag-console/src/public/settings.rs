@@ -8,8 +8,9 @@ use anyhow::{Context as _, ensure};
 use rustix::fs::{Access, access};
 use serde::Deserialize;
 
-use crate::lookup::{Census, Conditions, is_within};
+use crate::lookup::{Census, Conditions};
 use crate::settings::Https;
+use crate::settings::lookup::is_within;
 
 /// `/etc/holdfast/public.toml`. Relative paths start at the file's directory.
 #[derive(Debug, Deserialize)]

@@ -19,14 +19,12 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::listener::Connection;
-use crate::console::Console;
+use crate::console::peer::PEER_BYTES_MAX;
+use crate::console::{Call, Console, Handler, Route, Target, Visit};
 use crate::layout::Frame;
-use crate::layout::words::prose;
 use crate::sign_in;
-use crate::web::peer::PEER_BYTES_MAX;
-use crate::web::{
-    Call, Handler, Markup, Outcome, Refusal, Reply, Route, Target, UserText, Visit, link,
-};
+use crate::web::{Markup, Outcome, Refusal, Reply, UserText, link};
+use crate::words::prose;
 
 const FORM_BYTES_MAX: usize = 64 << 10;
 /// So much more of a body is read and dropped, so that the sender gets to read the refusal.

@@ -15,8 +15,8 @@ use tower::{Layer as _, ServiceExt as _};
 use tower_http::csrf::{Csrf, CsrfLayer, ProtectionError};
 
 use super::dispatch;
-use crate::console::Console;
-use crate::web::{Refusal, Reply, Route, link};
+use crate::console::{Console, Route};
+use crate::web::{Refusal, Reply, link};
 
 /// The headers of every response, here and at the public server.
 const SAFEGUARDS: [(HeaderName, &str); 3] = [

@@ -18,9 +18,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::front::Front;
-use crate::console::Console;
+use crate::console::{Console, Route};
 use crate::lock;
-use crate::web::Route;
 use crate::web::person::Presented;
 
 const CONNECTIONS_MAX: u64 = 2_048;

@@ -8,12 +8,12 @@ use axum::http::HeaderValue;
 use axum::http::header::SET_COOKIE;
 use dag_admin::console::SignInLink;
 
-use super::sessions::{Lapse, Moment};
 use super::{cookie, cookie_name, person, unknown, url_of, with_way_in};
-use crate::console::Console;
+use crate::console::{Call, Console};
 use crate::layout::Frame;
 use crate::lock;
-use crate::web::{Call, Outcome, Refusal, Reply, UserText, link, segment};
+use crate::state::sessions::{Lapse, Moment};
+use crate::web::{Outcome, Refusal, Reply, UserText, link, segment};
 
 /// A personal console prints links no more often than this.
 const PRINTED_EVERY: Duration = Duration::from_millis(200);

@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use dag_api::admin::v1::GetStatusResponse;
 
-use super::{Settings, Task};
+use super::Task;
 use crate::console::Console;
-use crate::layout::words;
 use crate::lock;
+use crate::settings::status_page::Settings;
 use crate::signals::{Code, Finding};
 use crate::watch::now_ms;
+use crate::words;
 
 /// Readers take a page for stale if it is three minutes old, and it is written once a minute.
 const SKEW_MAX_MS: u64 = 60_000;

@@ -5,8 +5,9 @@ use service_health::incident::{Incident, Note};
 
 use super::request::{REJECTED, Request};
 use super::words::timestamp;
+use crate::console::Visit;
 use crate::watch::now_ms;
-use crate::web::{Outcome, Refusal, Reply, Visit};
+use crate::web::{Outcome, Refusal, Reply};
 
 /// Lists the incidents and maintenances, newest first.
 pub async fn list(visit: Visit) -> Outcome {

@@ -7,7 +7,7 @@ use service_health::probe::Component;
 
 use super::standing::{Audience, Part};
 use crate::groups::Groups;
-use crate::history::calendar::{DAY, HOUR};
+use crate::state::calendar::{DAY, HOUR};
 
 pub const DAYS: u64 = 90;
 

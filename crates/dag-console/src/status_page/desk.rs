@@ -6,10 +6,11 @@ use service_health::incident::{Incident, Note, Stage};
 
 use super::request::{NAMES_INTERNALS, Request};
 use super::{NOTES_OBEY, words};
-use crate::layout::words::prose;
+use crate::console::Visit;
 use crate::layout::{Frame, Icon, Mark};
 use crate::watch::now_ms;
-use crate::web::{Markup, Outcome, Refusal, Reply, UserText, Visit, link_with, printable};
+use crate::web::{Markup, Outcome, Refusal, Reply, UserText, link_with, printable};
+use crate::words::prose;
 
 /// The incidents that have ended and are listed.
 const ENDED_MAX: usize = 20;

@@ -10,11 +10,11 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::Task;
-use super::book::Record;
-use crate::console::Console;
+use crate::console::{Call, Console};
 use crate::history::exchange::{Batch, Cursor, PAUSE, ask};
 use crate::settings::Origin;
-use crate::web::{Call, Outcome, Refusal, Reply};
+use crate::state::status_page::book::Record;
+use crate::web::{Outcome, Refusal, Reply};
 
 pub const PATH: &str = "/peer/notices";
 

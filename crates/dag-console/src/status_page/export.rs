@@ -14,8 +14,8 @@ use tokio::time::{sleep, timeout};
 
 use super::Task;
 use crate::console::Console;
-use crate::history::calendar;
 use crate::lock;
+use crate::state::calendar;
 
 /// The bytes of a failing hook's error output that are reported.
 const SAID_MAX: u64 = 500;

@@ -3,10 +3,10 @@
 use fuzzing::Target;
 use service_health::incident::{Note, Periods, Window};
 
-use super::book::Record;
 use super::pages_test::{NOW_MS, Site, note};
 use super::request::Request;
 use super::{feed, html, statuspage};
+use crate::state::status_page::book::Record;
 
 const WORDS: &[&[u8]] = &[
     b"18446744073709551615",

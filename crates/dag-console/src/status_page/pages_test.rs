@@ -9,11 +9,13 @@ use service_health::availability::{Condition, Record, Span};
 use service_health::incident::{Id, Level, Measurement, Note, Scope, Stage, Window, incidents};
 use service_health::probe::{Component, Components, DatabaseReport, Report, State};
 
+use super::LOOKUP_SLOT;
 use super::days::Days;
 use super::publisher::Publication;
 use super::standing::{Standing, measurement};
-use super::{Directory, LOOKUP_SLOT, settings};
 use crate::groups::Groups;
+use crate::settings::status_page as settings;
+use crate::state::status_page::directory::Directory;
 
 const DAY_MS: u64 = 86_400_000;
 /// Noon of 14 December 2026.

@@ -14,13 +14,13 @@ use service_health::probe::DatabaseReport;
 use tokio::task::spawn_blocking;
 use units::duration::Span;
 
-use super::book::{Edition, component};
 use super::publisher::new_id;
 use super::standing::OTHERS;
-use crate::console::Console;
+use crate::console::{Console, Visit};
 use crate::lock;
+use crate::state::status_page::book::{Edition, component};
 use crate::watch::now_ms;
-use crate::web::{Refusal, Visit};
+use crate::web::Refusal;
 
 pub const REJECTED: &str = "The note was not published.";
 /// The code of the refusal that [`Request::allow_names`] overrides.

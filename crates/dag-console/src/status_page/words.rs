@@ -4,7 +4,7 @@ use service_health::availability::Availability;
 use service_health::incident::{Incident, Level, Note, Stage};
 use service_health::probe::Component;
 
-use crate::history::calendar::{self, DAY};
+use crate::state::calendar::{self, DAY};
 
 /// A state in a word, a colour and a shape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use dag_types::{Role, Roles};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use crate::credentials::{end_of, name_in};
-use crate::web::{Refusal, api_method};
+use crate::web::Refusal;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Person {
@@ -116,4 +116,17 @@ pub fn unknown(code: &'static str, what: &str) -> Refusal {
 
 pub fn forbidden(code: &'static str, what: &str) -> Refusal {
     Refusal::new(StatusCode::FORBIDDEN, code, what)
+}
+
+/// The method of the API with this name: `GetStatus`, or `MailboxService/ListFolders` if two services have one.
+///
+/// Panics unless exactly one method matches, because names are constants of the program.
+pub fn api_method(name: &str) -> &'static dag_api::Method {
+    let mut found = dag_api::Method::ALL.iter().filter(|method| {
+        method.path.strip_suffix(name).is_some_and(|rest| rest.ends_with(['/', '.']))
+    });
+    match (found.next(), found.next()) {
+        (Some(method), None) => method,
+        _ => panic!("{name} does not name exactly one method of the API"),
+    }
 }

@@ -9,8 +9,9 @@ use dag_api::admin::v1::GetStatusResponse;
 use dag_api::mailbox::v1::{Account, Forward, ListAccountsRequest, ListForwardsRequest};
 
 use super::term::Term;
-use crate::layout::{Icon, Mark, service_mark, words};
+use crate::layout::{Icon, Mark, service_mark};
 use crate::web::{UserText, printable};
+use crate::words;
 
 /// The most users and forwards on a page.
 const LISTED: usize = 200;

@@ -22,7 +22,8 @@ use super::directory::Listing;
 use super::term::Term;
 use super::{TIMEOUT, show_result};
 use crate::changes::proposal::{Consent, Proposal};
-use crate::web::{Outcome, Refusal, Visit, printable};
+use crate::console::Visit;
+use crate::web::{Outcome, Refusal, printable};
 
 pub const ROUTE: &str = "/mailboxes/change";
 const REJECTED: &str = "Nothing was changed.";

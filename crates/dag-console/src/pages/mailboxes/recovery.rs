@@ -18,8 +18,9 @@ use super::lookup::SHOWN;
 use super::story::Story;
 use super::{TIMEOUT, show_result};
 use crate::changes::proposal::{Consent, Proposal};
-use crate::layout::words;
-use crate::web::{Outcome, Refusal, UserText, Visit};
+use crate::console::Visit;
+use crate::web::{Outcome, Refusal, UserText};
+use crate::words;
 
 pub const ROUTE: &str = "/mailboxes/recover";
 /// The method whose roles may recover.

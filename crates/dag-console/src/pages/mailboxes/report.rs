@@ -17,8 +17,9 @@ use super::directory::{Listing, Table};
 use super::lookup::{Account, Findings, SHOWN};
 use super::story::{Story, count};
 use super::term::Term;
-use crate::layout::{Icon, Mark, service_mark, words};
+use crate::layout::{Icon, Mark, service_mark};
 use crate::web::{Markup, UserText, link, segment};
+use crate::words;
 
 /// The most folders on a page.
 const FOLDERS: usize = 200;

@@ -4,11 +4,12 @@ use dag_admin::verdict::outlook::{Answer, Outlook};
 use dag_admin::verdict::{State, Verdict};
 use dag_types::DatabaseId;
 
-use crate::layout::{Mark, verdict_mark, words};
+use crate::layout::{Mark, verdict_mark};
 use crate::links;
 use crate::pages::dag::{Action, Dag, Health};
 use crate::watch::Snapshot;
 use crate::web::{Markup, printable};
+use crate::words;
 
 /// A longer headline is not taken in at a glance.
 const HEADLINE_MAX: usize = 80;

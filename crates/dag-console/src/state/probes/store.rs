@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use service_health::availability::{Condition, Record, Span};
 use service_health::probe::{Component, Components};
 
-use crate::history::calendar::{self, DAY, HOUR};
-use crate::history::journal;
 use crate::lock;
+use crate::state::calendar::{self, DAY, HOUR};
+use crate::state::journal;
 
 /// Thirteen months. Counting files instead of comparing dates lets a clock that jumps by years cost one file.
 const FILES_MAX: usize = 398;

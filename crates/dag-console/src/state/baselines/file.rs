@@ -13,7 +13,7 @@ use service_health::baseline::{
 };
 
 use super::learned::Learned;
-use super::settings::{Settings, local_hour};
+use crate::settings::baselines::{Settings, local_hour};
 use crate::watch::now_ms;
 
 #[derive(Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use fuzzing::Target;
 use super::file::tests::TEXT;
 use super::file::{decode, encode};
 use super::meter::{Step, Traffic};
-use super::settings::Settings;
 use crate::groups::Groups;
+use crate::settings::baselines::Settings;
 
 /// In the hour 1,504, three weeks after the sample's first.
 const NOW: u64 = 1_504 * 3_600;

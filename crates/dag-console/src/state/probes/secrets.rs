@@ -9,7 +9,7 @@ use certificates::{client, pem};
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::client::Resumption;
 
-use super::Settings;
+use crate::settings::probes::Settings;
 
 const PASSWORD_BYTES_MAX: usize = 1_024;
 /// Gateways accept no shorter probe password.

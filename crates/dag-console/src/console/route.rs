@@ -6,7 +6,8 @@ use axum::http::Method;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 
-use super::{Call, Outcome, Visit};
+use super::{Call, Visit};
+use crate::web::{Outcome, api_method};
 
 /// A handler's future stays on one thread, so it need not be `Send`.
 pub type Handler<Input> = Arc<dyn Fn(Input) -> LocalBoxFuture<'static, Outcome> + Send + Sync>;
@@ -98,17 +99,4 @@ where
     F: Future<Output = Outcome> + 'static,
 {
     Arc::new(move |input| handler(input).boxed_local())
-}
-
-/// The method of the API with this name: `GetStatus`, or `MailboxService/ListFolders` if two services have one.
-///
-/// Panics unless exactly one method matches, because names are constants of the program.
-pub fn api_method(name: &str) -> &'static dag_api::Method {
-    let mut found = dag_api::Method::ALL.iter().filter(|method| {
-        method.path.strip_suffix(name).is_some_and(|rest| rest.ends_with(['/', '.']))
-    });
-    match (found.next(), found.next()) {
-        (Some(method), None) => method,
-        _ => panic!("{name} does not name exactly one method of the API"),
-    }
 }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use dag_admin::admin::Admin;
 use serde::de::DeserializeOwned;
 
-use super::Refusal;
 use crate::console::Console;
+use crate::web::Refusal;
 use crate::web::person::{Person, Presented};
 
 /// A request whose body has arrived.

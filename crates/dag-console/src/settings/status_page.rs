@@ -10,8 +10,6 @@ use serde::Deserialize;
 use service_health::incident::{Periods, TITLE_MAX};
 use units::duration::Span;
 
-use crate::web::printable;
-
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 const PERIOD_MAX: Duration = Duration::from_secs(7 * 86_400);
 
@@ -51,7 +49,7 @@ impl Settings {
         self.name = self.name.trim().to_owned();
         ensure!(
             (1..=TITLE_MAX).contains(&self.name.chars().count())
-                && printable(&self.name) == self.name,
+                && dag_admin::text::line(&self.name) == self.name,
             "status_page.name: expected one line of 1 to {TITLE_MAX} characters"
         );
         self.url = web_address(&self.url).context("status_page.url")?;
@@ -133,7 +131,7 @@ fn web_address(text: &str) -> anyhow::Result<String> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub mod tests {
     use super::*;
 
     pub fn parse(more: &str) -> anyhow::Result<Settings> {

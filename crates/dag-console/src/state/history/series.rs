@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use super::calendar::{self, DAY, HOUR, MINUTE, WEEK};
+use crate::state::calendar::{self, DAY, HOUR, MINUTE, WEEK};
 
 /// Sources beyond this number displace the one that has been silent for longest.
 const SOURCES_MAX: usize = 48;
@@ -385,7 +385,7 @@ impl Series {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub mod tests {
     use super::Measure::{CopyQueue, Deliveries, DiskFree};
     use super::*;
 

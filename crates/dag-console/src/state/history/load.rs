@@ -2,9 +2,9 @@
 
 use dag_admin::verdict::outlook::Answer;
 
-use super::calendar::{self, DAY, HOUR, WEEK};
-use super::chart::number;
 use super::series::{Measure, Sample, Series, Source, Tier};
+use crate::history::chart::number;
+use crate::state::calendar::{self, DAY, HOUR, WEEK};
 
 const STEP: u64 = Tier::Coarse.step();
 /// The weeks that are compared.

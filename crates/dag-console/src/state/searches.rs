@@ -5,14 +5,25 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use serde::Deserialize;
 use uuid::Uuid;
 
-use super::Fields;
 use crate::lock;
 
 const KEPT_FOR: Duration = Duration::from_secs(60 * 60);
 /// The searches of all people.
 const KEPT: usize = 1_024;
+
+/// The fields of the search form.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct Fields {
+    pub q: String,
+    pub reason: String,
+    /// The change that has led to this search.
+    #[serde(skip)]
+    pub done: Option<String>,
+}
 
 /// Newest first.
 #[derive(Default)]
@@ -27,7 +38,7 @@ struct Search {
 
 impl Searches {
     /// Returns the ID.
-    pub(super) fn remember(&self, person: &str, fields: Fields, now: Instant) -> String {
+    pub fn remember(&self, person: &str, fields: Fields, now: Instant) -> String {
         let id = Uuid::new_v4().to_string();
         let mut searches = lock(&self.0);
         searches.truncate(KEPT - 1);
@@ -35,7 +46,7 @@ impl Searches {
         id
     }
 
-    pub(super) fn recall(&self, person: &str, id: &str, now: Instant) -> Option<Fields> {
+    pub fn recall(&self, person: &str, id: &str, now: Instant) -> Option<Fields> {
         let mut searches = lock(&self.0);
         searches.retain(|it| now - it.at < KEPT_FOR);
         searches.iter().find(|it| it.id == id && it.person == person).map(|it| it.fields.clone())

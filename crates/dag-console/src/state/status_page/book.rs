@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use service_health::incident::{self, Id, Incident, Level, Note, Scope, Stage, Window};
 use service_health::probe::Component;
 
-use crate::history::calendar;
 use crate::history::exchange::{Arrivals, Batch, Cursor};
-use crate::history::journal::{Journal, Shelf};
 use crate::lock;
+use crate::state::calendar;
+use crate::state::journal::{Journal, Shelf};
 
 const SHELF: Shelf = Shelf { name: "notices", files: 1_000, bytes: 20_000_000 };
 /// The notes that are kept, and the bytes of their texts.
@@ -233,8 +233,8 @@ impl Book {
 
 #[cfg(test)]
 mod tests {
-    use super::super::pages_test::note;
     use super::*;
+    use crate::status_page::pages_test::note;
 
     #[test]
     fn notes_survive_a_restart_and_a_full_disk_rejects_only_those_written_here() {

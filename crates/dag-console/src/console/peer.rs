@@ -7,9 +7,9 @@ use axum::http::{Request, StatusCode};
 use bytes::Bytes;
 use daemon::http::Connection;
 
-use super::printable;
 use crate::console::Console;
 use crate::settings::Origin;
+use crate::web::printable;
 
 pub const PEER_BYTES_MAX: usize = 8 << 20;
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -235,7 +235,7 @@ impl Archive {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub mod tests {
     use super::*;
 
     pub fn event(index: u64, who: &str, action: &str, object: &str) -> DagEvent {

@@ -11,8 +11,8 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use units::HostPort;
 use units::Span;
 
+use super::Gateway;
 use crate::groups::check_name;
-use crate::settings::Gateway;
 
 const DAY: u64 = 86_400;
 /// A gateway accepts 100 unauthenticated connections from one address, and a probe opens two.
@@ -282,7 +282,7 @@ impl Settings {
         Objective { ratio: self.objective / 100.0, period: self.period.0.as_secs() }
     }
 
-    pub(super) fn options(&self) -> Options {
+    pub fn options(&self) -> Options {
         let millis = |span: Span| span.0.as_millis() as u64;
         Options {
             entrances: self.endpoints.iter().map(|it| it.entrance.clone()).collect(),

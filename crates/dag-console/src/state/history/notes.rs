@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::calendar;
 use super::entry::{Entries, Entry, Key, Kind, Tone, without_addresses};
-use super::exchange::{Arrivals, Batch, Cursor};
+use crate::history::exchange::{Arrivals, Batch, Cursor};
+use crate::state::calendar;
 
 /// The characters of a note.
 pub const TEXT_MAX: usize = 1_000;
@@ -109,7 +109,7 @@ impl Notes {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub mod tests {
     use super::*;
 
     pub fn note(number: u64) -> Note {

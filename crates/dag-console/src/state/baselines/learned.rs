@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use service_health::baseline::{Comparison, Deletions, Deliveries, MassDeletion, Sample, WEEKS};
 
 use super::meter::{Step, Traffic};
-use super::settings::Settings;
 use crate::groups::Groups;
-use crate::layout::words;
+use crate::settings::baselines::Settings;
 use crate::signals::Finding;
+use crate::words;
 
 /// Stands for the whole DAG among the names of groups.
 pub const DAG: &str = "";

@@ -21,7 +21,7 @@ pub struct Difference {
 }
 
 impl Shown {
-    pub(super) fn remember(&self, request: &str, facts: Facts) {
+    pub fn remember(&self, request: &str, facts: Facts) {
         let facts = serde_json::to_string(&facts).expect("its keys are text").into();
         let mut plans = self.0.lock().expect("no panic while held");
         plans.truncate(KEPT - 1);
@@ -29,7 +29,7 @@ impl Shown {
     }
 
     /// `None` if the earlier plan has been forgotten.
-    pub(super) fn differences(&self, request: &str, now: &Facts) -> Option<Vec<Difference>> {
+    pub fn differences(&self, request: &str, now: &Facts) -> Option<Vec<Difference>> {
         let plans = self.0.lock().expect("no panic while held");
         let (_, before) = plans.iter().find(|(id, _)| id == request)?;
         let before: &Facts = &serde_json::from_str(before).ok()?;

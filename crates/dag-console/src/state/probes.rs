@@ -1,0 +1,4 @@
+pub mod budget;
+pub mod secrets;
+pub mod store;
+pub mod successes;
