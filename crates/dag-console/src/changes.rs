@@ -24,7 +24,7 @@ use dag_admin::failure::Failure;
 use dag_api::admin::v1::GetStatusResponse;
 
 use crate::console::Visit;
-use crate::layout::Errands;
+use crate::layout::errands;
 use crate::links;
 use crate::watch::Snapshot;
 use crate::web::{Outcome, Refusal, Reply};
@@ -47,7 +47,7 @@ pub async fn plan(visit: Visit) -> Outcome {
     let work = |visit: Visit| async move {
         page::show(&visit, &current_plan(&visit, &wish).await?, Occasion::Requested)
     };
-    Errands::serve(&visit, &title, "Asking the nodes for the plan, which changes nothing.", work)
+    errands::serve(&visit, &title, "Asking the nodes for the plan, which changes nothing.", work)
         .await
 }
 

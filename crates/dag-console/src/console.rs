@@ -20,13 +20,20 @@ pub use route::{Handler, Route, Target};
 pub use visit::{Call, Visit};
 
 use crate::credentials::Credentials;
-use crate::history::History;
-use crate::layout::Fragments;
-use crate::metrics::Metrics;
 use crate::settings::Settings;
-use crate::sign_in::Grants;
+use crate::state::baselines::Baselines;
+use crate::state::errands::Errands;
+use crate::state::fragments::Fragments;
+use crate::state::grants::Grants;
+use crate::state::history::History;
+use crate::state::ledger::Ledger;
+use crate::state::metrics::Metrics;
+use crate::state::probes::Probes;
+use crate::state::searches::Searches;
 use crate::state::sessions::Sessions;
-use crate::status_page::StatusPage;
+use crate::state::shown::Shown;
+use crate::state::signals::Signals;
+use crate::state::status_page::StatusPage;
 use crate::watch::{self, Watch};
 use crate::web::person::Person;
 
@@ -53,15 +60,16 @@ pub struct Console {
     pub watch: Watch,
     pub fragments: Fragments,
     pub history: Arc<History>,
-    pub links: crate::lookup::LinksLock,
-    pub probes: crate::probes::Probes,
+    /// Held while the links or their pages are changed, so that a revoked page is never written again.
+    pub links: Mutex<()>,
+    pub probes: Probes,
     pub status_page: StatusPage,
-    pub signals: crate::signals::Signals,
-    pub baselines: crate::baselines::Baselines,
-    pub operations: crate::operations::Ledger,
-    pub plans: crate::state::shown::Shown,
-    pub searches: crate::state::searches::Searches,
-    pub errands: crate::layout::Errands,
+    pub signals: Signals,
+    pub baselines: Baselines,
+    pub operations: Ledger,
+    pub plans: Shown,
+    pub searches: Searches,
+    pub errands: Errands,
     pub metrics: Metrics,
     /// Its names begin with `holdfast_console`.
     pub registry: Mutex<Registry>,
@@ -100,11 +108,11 @@ impl Console {
                 way: Arc::new(move || renewed.way()),
                 file: directory.map(|it| it.join("status")),
             }),
-            probes: crate::probes::Probes::open(&settings)?,
+            probes: Probes::open(&settings)?,
             fragments: Fragments::default(),
             links: Default::default(),
             signals: Default::default(),
-            baselines: crate::baselines::Baselines::open(&settings)?,
+            baselines: Baselines::open(&settings)?,
             operations: Default::default(),
             plans: Default::default(),
             searches: Default::default(),

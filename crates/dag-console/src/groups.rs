@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use service_health::probe::Report;
 
 const GROUPS_MAX: usize = 32;
 const NAME_CHARACTERS_MAX: usize = 100;
@@ -75,6 +76,52 @@ impl TryFrom<BTreeMap<String, Vec<String>>> for Groups {
             }
         }
         Ok(Self(groups))
+    }
+}
+
+/// The public name of the databases that are in no group.
+pub const OTHERS: &str = "Other mailboxes";
+
+/// Which databases a part of the status page is about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Audience {
+    /// All of them, because no groups are configured.
+    Everybody,
+    Group(String),
+    /// Those in no group.
+    Others,
+}
+
+impl Audience {
+    pub fn all(groups: &Groups, report: &Report) -> Vec<Self> {
+        let mut all: Vec<_> = groups.names().map(|name| Self::Group(name.into())).collect();
+        if all.is_empty() {
+            all.push(Self::Everybody);
+        } else if report.databases.iter().any(|it| Self::Others.contains(groups, &it.name)) {
+            all.push(Self::Others);
+        }
+        all
+    }
+
+    /// The one that a note names.
+    pub fn named(name: &str) -> Self {
+        if name == OTHERS { Self::Others } else { Self::Group(name.into()) }
+    }
+
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Everybody => None,
+            Self::Group(name) => Some(name),
+            Self::Others => Some(OTHERS),
+        }
+    }
+
+    pub fn contains(&self, groups: &Groups, database: &str) -> bool {
+        match self {
+            Self::Everybody => true,
+            Self::Group(name) => groups.contains(name, database),
+            Self::Others => !groups.names().any(|name| groups.contains(name, database)),
+        }
     }
 }
 

@@ -5,18 +5,16 @@
 //!
 //! To keep parts of a page current, call [`Frame::live`] and give each part an `id` and the attribute `data-live`.
 //! The script then requests the page each second, and the frame leaves out what never changes. Give rows that can
-//! change places an `id` too. A page that is the same for many readers goes through [`Fragments::serve`].
+//! change places an `id` too. A page that is the same for many readers goes through [`fragments::serve`].
 
 pub mod assets;
-mod errands;
-mod fragments;
+pub mod errands;
+pub mod fragments;
 
 use dag_admin::served::{self, Service};
 use dag_admin::verdict::State;
 
 pub use crate::web::mark::{Icon, Mark, Tone};
-pub use errands::Errands;
-pub use fragments::Fragments;
 
 use crate::console::Visit;
 use crate::watch::{Snapshot, now_ms};

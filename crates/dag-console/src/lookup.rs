@@ -18,7 +18,7 @@ mod fuzz_test;
 mod links;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -37,10 +37,6 @@ const TICK: Duration = Duration::from_secs(1);
 const REDATE: Duration = Duration::from_secs(60);
 /// The longest pause after a failure, and the shortest between two counts that probes ask for.
 const RETRY: Duration = Duration::from_secs(10);
-
-/// Held while the links or their pages are changed, so that a revoked page is never written again.
-#[derive(Default)]
-pub struct LinksLock(Mutex<()>);
 
 /// Starts to count mailboxes for the probes. A console that publishes the status page also keeps the files and the
 /// link pages current.

@@ -5,7 +5,8 @@
 //! | [`settings`], [`credentials`] | the configuration; certificates and their renewal |
 //! | [`run`], [`console`], [`metrics`] | starting and stopping; what all requests share; `/metrics` |
 //! | [`serve`], [`routes`], [`sign_in`] | the listener and its safeguards; the table of routes; sessions and roles |
-//! | [`web`] | what a handler receives and returns |
+//! | [`state`] | what the console keeps in memory and on disk |
+//! | [`web`], [`words`] | what a handler returns; numbers, times and sentences |
 //! | [`watch`], [`layout`], [`pages`] | the shared view of the DAG; the frame of a page; the pages that only show |
 //! | [`changes`], [`operations`] | plan, confirm and apply; follow and cancel |
 //! | [`links`], [`reason`] | the paths of those pages; the reason for the audit log |

@@ -15,12 +15,12 @@ use dag_api::admin::v1::{CancelOperationRequest, GetStatusResponse, Operation};
 use serde::Deserialize;
 
 use crate::console::Visit;
-use crate::layout::{Fragments, Frame, Icon};
+use crate::layout::{Frame, Icon, fragments};
 use crate::links;
 use crate::reason::{REASON_BYTES_MAX, reason_fault};
 use crate::watch::Snapshot;
 use crate::web::{Outcome, Refusal, Reply, link};
-pub use ledger::{Ledger, start, started_by};
+pub use ledger::{start, started_by};
 use line::{Line, Step};
 
 /// How long the nodes may take to accept a cancellation.
@@ -78,7 +78,7 @@ pub async fn list(visit: Visit) -> Outcome {
         let (running, finished) = lines(whole, snapshot).into_iter().partition(|it| it.is_running);
         Ok(ListPage { frame, source: listing.source(), running, finished })
     };
-    Fragments::serve(&visit, |_| "Operations".to_owned(), page).await
+    fragments::serve(&visit, |_| "Operations".to_owned(), page).await
 }
 
 /// One operation with its steps and parts.
@@ -114,7 +114,7 @@ pub async fn one(visit: Visit) -> Outcome {
             reason_max: REASON_BYTES_MAX,
         })
     };
-    Fragments::serve(&visit, title, page).await
+    fragments::serve(&visit, title, page).await
 }
 
 /// Cancels an operation. Cancelling it again changes nothing.

@@ -11,7 +11,7 @@ use std::io::Write as _;
 use active_manager::access::Name;
 use axum::http::header::COOKIE;
 
-pub use grants::{Grants, follow_grants};
+pub use grants::follow_grants;
 
 use crate::console::{Call, Console, Mode};
 use crate::state::sessions::{Lapse, Moment};

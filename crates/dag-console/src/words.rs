@@ -102,6 +102,22 @@ pub fn prose(text: &str) -> Markup {
     Markup::of(&Prose { pieces }).expect("strings can be written to a string")
 }
 
+/// A number with the digits that matter. One that is not zero never reads as zero.
+pub fn number(value: f64) -> String {
+    let decimals = |places: usize| {
+        format!("{value:.places$}").trim_end_matches('0').trim_end_matches('.').to_owned()
+    };
+    match value {
+        ..=0.0 => "0".to_owned(),
+        ..0.01 => "<0.01".to_owned(),
+        ..1.0 => decimals(2),
+        ..10.0 => decimals(1),
+        ..10_000.0 => format!("{value:.0}"),
+        ..1e6 => format!("{:.0}k", value / 1e3),
+        _ => format!("{}M", number((value / 1e6).min(9_999.0))),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,5 +150,11 @@ mod tests {
             prose("mx-1 (see docs/probes.md).").to_string(),
             r#"<span class="name">mx-1</span> (see <a href="/manual/probes.md">docs/probes.md</a>)."#
         );
+    }
+
+    #[test]
+    fn numbers_keep_the_digits_that_matter() {
+        let shown = [0.0, 0.003, 0.1, 0.999, 2.54, 9.99, 10.0, 1_234.4, 2.5e6].map(number);
+        assert_eq!(shown, ["0", "<0.01", "0.1", "1", "2.5", "10", "10", "1234", "2.5M"]);
     }
 }

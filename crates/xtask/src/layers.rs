@@ -11,12 +11,8 @@ pub const LAYERED: [(&str, &[&str]); 7] = [
     ("dag-server", &[]),
     ("mail-front", &["lmtp", "delivery", "account", "auth"]),
     ("dagctl", &["command", "enrol"]),
-    ("dag-console", &["sign_in", "layout", "web"]),
+    ("dag-console", &["sign_in", "layout", "console", "state", "web"]),
 ];
-
-/// Modules that name all others and are named by them: the command tree, and the console's state and configuration.
-const SHARED_IN: [(&str, &str); 3] =
-    [("dagctl", "cli"), ("dag-console", "console"), ("dag-console", "settings")];
 
 /// The types that own a node's state, each with the only module that may implement it.
 const ROOMS: [(&str, &str); 5] = [
@@ -38,8 +34,7 @@ type Imports = BTreeMap<String, BTreeSet<String>>;
 pub fn problems(source: &Path, name: &str, order: &[&str]) -> anyhow::Result<Vec<String>> {
     let mut uses = Vec::new();
     read(source, &[], &mut uses)?;
-    let mut top = imports_among(&uses, &[]);
-    top.retain(|module, _| !SHARED_IN.contains(&(name, module.as_str())));
+    let top = imports_among(&uses, &[]);
     let mut problems = Vec::new();
     for (level, folder) in order.iter().enumerate() {
         let Some(used) = top.get(*folder) else {

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use crate::state::calendar::{self, DAY, HOUR, MINUTE, WEEK};
 use crate::state::history::series::Window;
+use crate::words::number;
 
 /// The plot area within the view box of 358 by 172.
 const LEFT: f64 = 46.0;
@@ -45,22 +46,6 @@ impl Unit {
         let power = 10_f64.powf(wanted.log10().floor());
         let factor = [1.0, 2.0, 3.0, 4.0, 6.0, 8.0].into_iter().find(|it| it * power >= wanted);
         factor.unwrap_or(10.0) * power * size
-    }
-}
-
-/// A number with the digits that matter. One that is not zero never reads as zero.
-pub fn number(value: f64) -> String {
-    let decimals = |places: usize| {
-        format!("{value:.places$}").trim_end_matches('0').trim_end_matches('.').to_owned()
-    };
-    match value {
-        ..=0.0 => "0".to_owned(),
-        ..0.01 => "<0.01".to_owned(),
-        ..1.0 => decimals(2),
-        ..10.0 => decimals(1),
-        ..10_000.0 => format!("{value:.0}"),
-        ..1e6 => format!("{:.0}k", value / 1e3),
-        _ => format!("{}M", number((value / 1e6).min(9_999.0))),
     }
 }
 
@@ -232,11 +217,5 @@ mod tests {
         ] {
             assert_eq!(unit.show(unit.ceiling(highest)), top);
         }
-    }
-
-    #[test]
-    fn numbers_keep_the_digits_that_matter() {
-        let shown = [0.0, 0.003, 0.1, 0.999, 2.54, 9.99, 10.0, 1_234.4, 2.5e6].map(number);
-        assert_eq!(shown, ["0", "<0.01", "0.1", "1", "2.5", "10", "10", "1234", "2.5M"]);
     }
 }

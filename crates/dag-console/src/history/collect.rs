@@ -15,10 +15,11 @@ use tonic::Code;
 use units::HostPort;
 
 use super::reading::Reading;
-use super::{GatewayState, lock};
 use crate::console::Console;
+use crate::lock;
 use crate::settings::Gateway;
 use crate::state::calendar;
+use crate::state::history::GatewayState;
 use crate::state::history::series::{Measure, Sample, Source, Tier};
 use crate::watch::Link;
 

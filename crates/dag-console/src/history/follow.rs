@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 use units::HostPort;
 
-use super::lock;
 use crate::console::Console;
+use crate::lock;
 use crate::state::calendar;
 use crate::state::history::events::Event;
 use crate::watch::Link;

@@ -7,11 +7,14 @@ use serde::de::DeserializeOwned;
 
 use super::reading::Reading;
 use super::reading::tests::metrics;
-use super::*;
+use super::{graphs, timeline};
+use crate::lock;
+use crate::state::history::History;
+use crate::state::history::events::Event;
 use crate::state::history::events::tests::event;
 use crate::state::history::notes::tests::note;
-use crate::state::history::series::Measure;
 use crate::state::history::series::tests::MONDAY;
+use crate::state::history::series::{Measure, Row, Sample, Series, Source, Tier};
 use crate::state::journal;
 
 /// Reads a file as it is, and again with correct checksums, so that changed values reach what is behind them.

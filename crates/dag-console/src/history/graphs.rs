@@ -5,15 +5,16 @@ use std::sync::Arc;
 use askama::Template;
 use serde::Deserialize;
 
-use super::chart::{Chart, Line, Unit, number};
-use super::{History, lock};
+use super::chart::{Chart, Line, Unit};
 use crate::console::Visit;
-use crate::layout::{Fragments, Frame};
+use crate::layout::{Frame, fragments};
+use crate::lock;
 use crate::state::calendar::{self, DAY, HOUR, MINUTE, WEEK};
 use crate::state::history::entry::Key;
-use crate::state::history::load;
 use crate::state::history::series::{Measure, Series, Source, Tier, Window};
+use crate::state::history::{Drawn, History, load};
 use crate::web::{Markup, Outcome, Refusal, UserText, link_with, printable};
+use crate::words::number;
 
 /// The most marks that a graph has.
 const MARKS_MAX: usize = 12;
@@ -333,14 +334,6 @@ fn draw<T>(history: &History, range: Range, now: u64, draw: impl FnOnce(&Canvas<
     draw(&Canvas { series: &lock(&history.series), range, window, marks: &marks, now })
 }
 
-/// The graphs of a page. An open page asks every second, but they change only every ten, so they are drawn once and
-/// not sent again to a reader who has them.
-#[derive(Debug)]
-pub(super) struct Drawn {
-    tiles: Markup,
-    digest: String,
-}
-
 fn drawn(history: &History, range: Range, only: Option<&str>) -> askama::Result<Arc<Drawn>> {
     let now = calendar::now();
     let key = (range.key, only.map(str::to_owned));
@@ -442,7 +435,7 @@ pub async fn page(visit: Visit) -> Outcome {
             damage: history.damage.clone(),
         })
     };
-    Fragments::serve(&visit, |_| "Graphs".into(), page).await
+    fragments::serve(&visit, |_| "Graphs".into(), page).await
 }
 
 #[cfg(test)]

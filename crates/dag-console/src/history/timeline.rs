@@ -8,10 +8,11 @@ use serde::Deserialize;
 use units::show::span;
 use uuid::Uuid;
 
-use super::{History, lock};
 use crate::console::Visit;
-use crate::layout::{Fragments, Frame, Icon};
+use crate::layout::{Frame, Icon, fragments};
+use crate::lock;
 use crate::state::calendar::{self, DAY};
+use crate::state::history::History;
 use crate::state::history::entry::{Entry, Filter, Key, Kind, Tone};
 use crate::state::history::notes::{self, Note};
 use crate::web::{Markup, Outcome, Refusal, Reply, UserText, link_with, printable};
@@ -217,7 +218,7 @@ pub async fn page(visit: Visit) -> Outcome {
     let query = visit.query::<Query>()?;
     let filter = query.filter()?;
     let page = |frame, _: &_| Ok(compose(&visit, &query, &filter, frame));
-    Fragments::serve(&visit, |_| "Timeline".into(), page).await
+    fragments::serve(&visit, |_| "Timeline".into(), page).await
 }
 
 fn compose(visit: &Visit, query: &Query, filter: &Filter, frame: Frame) -> Page {

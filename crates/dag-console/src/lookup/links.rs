@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use super::{Census, Conditions, Wording, file};
 use crate::console::Console;
 use crate::lock;
-use crate::status_page::Shell;
+use crate::status_page::{Shell, shell};
 use crate::watch::now_ms;
 use crate::web::Markup;
 
@@ -100,7 +100,7 @@ pub(super) fn change<T>(
     console: &Console,
     edit: impl FnOnce(&mut Vec<Link>) -> T,
 ) -> anyhow::Result<T> {
-    let _held = lock(&console.links.0);
+    let _held = lock(&console.links);
     let before = load(console)?;
     let mut links = before.clone();
     let outcome = edit(&mut links);
@@ -119,7 +119,7 @@ pub(super) fn change<T>(
 
 /// Brings all pages up to date.
 pub(super) fn write_pages(console: &Console) -> anyhow::Result<()> {
-    let _held = lock(&console.links.0);
+    let _held = lock(&console.links);
     publish(console, &load(console)?, |_| true)
 }
 
@@ -155,7 +155,7 @@ fn publish(
         let whose = link.mailbox.is_none().then_some("of your domain");
         let wording = Wording::new(Some(&conditions), census.as_ref(), &databases, whose, now_ms);
         let wording = Markup::of(&wording)?;
-        let page = Page { shell: console.status_page.shell("Your account", "../"), wording };
+        let page = Page { shell: shell(&console.status_page, "Your account", "../"), wording };
         // The cause would name the file, and with it the secret.
         let written = public.write(&link.token.path(), page.render()?.as_bytes());
         written.map_err(|error| {

@@ -9,7 +9,7 @@ use units::show::bytes;
 use super::dag::{Action, Dag, Finding, Group, Health};
 use super::grid;
 use crate::console::Visit;
-use crate::layout::{Fragments, Frame, Mark};
+use crate::layout::{Frame, Mark, fragments};
 use crate::links;
 use crate::watch::Snapshot;
 use crate::web::{Markup, Outcome, Refusal, link_with, printable};
@@ -96,7 +96,7 @@ struct List {
 pub async fn all(visit: Visit) -> Outcome {
     let filter: Filter = visit.query()?;
     let page = |frame, snapshot: &Snapshot| Ok(List::of(frame, snapshot, &filter)?);
-    Fragments::serve(&visit, |_| "Databases".to_owned(), page).await
+    fragments::serve(&visit, |_| "Databases".to_owned(), page).await
 }
 
 impl List {
@@ -209,7 +209,7 @@ pub async fn one(visit: Visit) -> Outcome {
     let allowed =
         Allowed { plans: visit.person.may("PlanMove"), events: visit.person.may("ListEvents") };
     let page = |frame, snapshot: &Snapshot| One::of(frame, snapshot, name, allowed);
-    Fragments::serve(&visit, |_| name.to_owned(), page).await
+    fragments::serve(&visit, |_| name.to_owned(), page).await
 }
 
 impl One {

@@ -19,7 +19,7 @@ use dag_admin::trace::Search;
 use serde::Deserialize;
 
 use crate::console::Visit;
-use crate::layout::{Errands, Frame};
+use crate::layout::{Frame, errands};
 use crate::reason::REASON_BYTES_MAX;
 use crate::state::searches::Fields;
 use crate::web::{Outcome, Refusal, Reply, UserText, api_method, printable};
@@ -96,7 +96,7 @@ pub async fn form(visit: Visit) -> Outcome {
     match visit.console.searches.recall(&visit.person.name, &search, Instant::now()) {
         Some(fields) => {
             let work = move |visit| result(visit, fields);
-            Errands::serve(&visit, "Mailboxes", "Searching.", work).await
+            errands::serve(&visit, "Mailboxes", "Searching.", work).await
         }
         None => empty().rejected(
             StatusCode::GONE,

@@ -7,7 +7,7 @@ use dag_api::admin::v1::GateState;
 use super::dag::{Action, Dag, Finding, Group, Node};
 use super::grid;
 use crate::console::Visit;
-use crate::layout::{Fragments, Frame, Icon, Mark};
+use crate::layout::{Frame, Icon, Mark, fragments};
 use crate::links;
 use crate::watch::Snapshot;
 use crate::web::{Markup, Outcome, Refusal, link_with, printable};
@@ -34,7 +34,7 @@ pub async fn one(visit: Visit) -> Outcome {
     let name = visit.parameter("name");
     let page =
         |frame, snapshot: &Snapshot| One::of(frame, snapshot, name, |it| visit.person.may(it));
-    Fragments::serve(&visit, |_| name.to_owned(), page).await
+    fragments::serve(&visit, |_| name.to_owned(), page).await
 }
 
 impl One {

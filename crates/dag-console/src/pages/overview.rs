@@ -15,8 +15,8 @@ use super::backups::{self, Backup};
 use super::dag::{Dag, Finding, Group, Health};
 use super::{grid, site_map};
 use crate::console::Visit;
-use crate::history::GatewayState;
-use crate::layout::{Fragments, Frame, verdict_mark};
+use crate::layout::{Frame, fragments, verdict_mark};
+use crate::state::history::GatewayState;
 use crate::watch::Snapshot;
 use crate::web::{Markup, Outcome};
 use crate::words;
@@ -72,10 +72,11 @@ struct Side {
 pub async fn page(visit: Visit) -> Outcome {
     let (person, history) = (&visit.person, &visit.console.history);
     let title = |it: &Snapshot| verdict_mark(it.verdict.state).word;
-    Fragments::serve(&visit, title, |frame, snapshot| {
+    fragments::serve(&visit, title, |frame, snapshot| {
         let may_count = person.may("GetCounters");
-        let deliveries = may_count.then(|| history.deliveries_card()).transpose()?;
-        let events = person.may("ListEvents").then(|| history.events_card()).transpose()?;
+        let deliveries = may_count.then(|| crate::history::deliveries_card(history)).transpose()?;
+        let events =
+            person.may("ListEvents").then(|| crate::history::events_card(history)).transpose()?;
         let extras = Extras {
             may_plan: person.may("PlanSiteActivation"),
             may_lint: person.may("LintDag"),

@@ -7,7 +7,7 @@ use super::backups::{self, Backup};
 use super::dag::Dag;
 use super::rehearsals::Rehearsals;
 use crate::console::Visit;
-use crate::layout::{Fragments, Frame, Icon, Mark};
+use crate::layout::{Frame, Icon, Mark, fragments};
 use crate::watch::{Lint, Snapshot};
 use crate::web::{Markup, Outcome, printable};
 use crate::words;
@@ -75,7 +75,7 @@ struct Note {
 pub async fn page(visit: Visit) -> Outcome {
     let watch = &visit.console.watch;
     let page = |frame, snapshot: &Snapshot| Ok(Readiness::of(frame, snapshot, &watch.lint())?);
-    Fragments::serve(&visit, |_| "Readiness".to_owned(), page).await
+    fragments::serve(&visit, |_| "Readiness".to_owned(), page).await
 }
 
 impl Readiness {

@@ -5,8 +5,8 @@ use dag_admin::view::sites;
 use dag_api::admin::v1::GetStatusResponse;
 
 use super::dag::{Dag, Node};
-use crate::history::GatewayState;
 use crate::layout::{Icon, Mark, Tone};
+use crate::state::history::GatewayState;
 use crate::watch::now_ms;
 use crate::web::Markup;
 use crate::words;

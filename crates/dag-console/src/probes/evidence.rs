@@ -10,10 +10,8 @@ use service_health::probe::Component;
 
 use crate::console::Console;
 use crate::state::calendar::HOUR;
+use crate::state::probes::Outage;
 use crate::watch::Snapshot;
-
-/// A database, what it did not offer, and when.
-pub type Outage = (String, Component, Range<u64>);
 
 pub fn outages(console: &Console, now: u64) -> Vec<Outage> {
     let databases: Vec<String> = console.probes.record().databases().map(str::to_owned).collect();

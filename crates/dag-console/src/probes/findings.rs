@@ -4,8 +4,8 @@ use service_health::availability::Objective;
 use service_health::probe::{Component, Components, DatabaseReport, Fault, Place, Report, State};
 use units::show::percent;
 
-use crate::signals::{Code, FaultPlace, Finding, ProbeResult, ProbeState, Signals};
 use crate::state::probes::budget::Budget;
+use crate::state::signals::{Code, FaultPlace, Finding, ProbeResult, ProbeState, Signals};
 use crate::words;
 
 /// A fault's subject, and a clause that says where it lies.

@@ -11,7 +11,7 @@ use prometheus_client::registry::Registry;
 use service_health::availability::BURN_RULES;
 use service_health::probe::{Component, Outcome, Report, State};
 
-use crate::metrics::add;
+use crate::state::metrics::add;
 use crate::state::probes::budget::Budget;
 
 type Labels<const COUNT: usize> = [(&'static str, String); COUNT];

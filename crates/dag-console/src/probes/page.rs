@@ -12,7 +12,7 @@ use units::show::percent;
 
 use super::{findings, metrics};
 use crate::console::{Console, Visit};
-use crate::layout::{Fragments, Frame, Icon, Mark};
+use crate::layout::{Frame, Icon, Mark, fragments};
 use crate::lock;
 use crate::settings::probes::Settings;
 use crate::state::probes::budget::Budget;
@@ -79,7 +79,7 @@ struct Interruption {
 }
 
 pub async fn page(visit: Visit) -> Outcome {
-    Fragments::serve(
+    fragments::serve(
         &visit,
         |_| "Service".to_owned(),
         |frame, _| Ok(Service::of(frame, &visit.console)),

@@ -23,8 +23,8 @@ use super::{evidence, findings, isolation};
 use crate::console::Console;
 use crate::lock;
 use crate::settings::probes::Settings;
-use crate::state::probes::budget;
 use crate::state::probes::secrets::{Passwords, Secrets};
+use crate::state::probes::{Outage, budget};
 use crate::watch::{Snapshot, now_ms};
 
 const TICK: Duration = Duration::from_millis(500);
@@ -50,7 +50,7 @@ struct Observer<'a> {
     report_due: u64,
     budgets_due: u64,
     /// They are applied after every write, which may turn the recent past into unmeasured time again.
-    outages: Vec<evidence::Outage>,
+    outages: Vec<Outage>,
 }
 
 pub async fn run(console: Arc<Console>, settings: Settings) {

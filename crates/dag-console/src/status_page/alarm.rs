@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use dag_api::admin::v1::GetStatusResponse;
 
-use super::Task;
 use crate::console::Console;
 use crate::lock;
 use crate::settings::status_page::Settings;
-use crate::signals::{Code, Finding};
+use crate::state::signals::{Code, Finding};
+use crate::state::status_page::Task;
 use crate::watch::now_ms;
 use crate::words;
 

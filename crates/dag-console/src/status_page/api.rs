@@ -3,9 +3,10 @@
 use dag_admin::console::{self as json, Listing, Receipt};
 use service_health::incident::{Incident, Note};
 
-use super::request::{REJECTED, Request};
+use super::request::REJECTED;
 use super::words::timestamp;
 use crate::console::Visit;
+use crate::state::status_page::Request;
 use crate::watch::now_ms;
 use crate::web::{Outcome, Refusal, Reply};
 

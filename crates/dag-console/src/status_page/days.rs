@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use service_health::availability::{Availability, Record};
 use service_health::probe::Component;
 
-use super::standing::{Audience, Part};
-use crate::groups::Groups;
+use super::standing::Part;
+use crate::groups::{Audience, Groups};
 use crate::state::calendar::{DAY, HOUR};
 
 pub const DAYS: u64 = 90;

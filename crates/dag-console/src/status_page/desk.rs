@@ -4,10 +4,11 @@ use askama::Template;
 use serde::Deserialize;
 use service_health::incident::{Incident, Note, Stage};
 
-use super::request::{NAMES_INTERNALS, Request};
+use super::request::NAMES_INTERNALS;
 use super::{NOTES_OBEY, words};
 use crate::console::Visit;
 use crate::layout::{Frame, Icon, Mark};
+use crate::state::status_page::Request;
 use crate::watch::now_ms;
 use crate::web::{Markup, Outcome, Refusal, Reply, UserText, link_with, printable};
 use crate::words::prose;

@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::Task;
 use crate::console::{Call, Console};
-use crate::history::exchange::{Batch, Cursor, PAUSE, ask};
+use crate::history::exchange::{PAUSE, ask};
 use crate::settings::Origin;
+use crate::state::arrivals::{Batch, Cursor};
+use crate::state::status_page::Task;
 use crate::state::status_page::book::Record;
 use crate::web::{Outcome, Refusal, Reply};
 

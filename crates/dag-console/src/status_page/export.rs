@@ -12,10 +12,10 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use super::Task;
 use crate::console::Console;
 use crate::lock;
 use crate::state::calendar;
+use crate::state::status_page::Task;
 
 /// The bytes of a failing hook's error output that are reported.
 const SAID_MAX: u64 = 500;

@@ -4,8 +4,8 @@ use fuzzing::Target;
 use service_health::incident::{Note, Periods, Window};
 
 use super::pages_test::{NOW_MS, Site, note};
-use super::request::Request;
 use super::{feed, html, statuspage};
+use crate::state::status_page::Request;
 use crate::state::status_page::book::Record;
 
 const WORDS: &[&[u8]] = &[

@@ -14,11 +14,12 @@ use uuid::Uuid;
 use super::alarm::Alarm;
 use super::days::Days;
 use super::standing::{Standing, measurement};
-use super::{Task, feed, html, statuspage, words};
+use super::{feed, html, statuspage, words};
 use crate::console::Console;
 use crate::lock;
 use crate::settings::status_page::Settings;
-use crate::signals::{Code, Finding};
+use crate::state::signals::{Code, Finding};
+use crate::state::status_page::Task;
 use crate::state::status_page::directory::Directory;
 use crate::watch::now_ms;
 

@@ -1,12 +1,9 @@
 //! A person's request for a note, from a form or from `dagctl`, and its way to the public.
 
-use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use jiff::{Timestamp, Zoned};
-use serde::Deserialize;
 use service_health::incident::{
     Draft, Id, Level, Note, Scope, Stage, Subject, Window, private_words,
 };
@@ -15,9 +12,10 @@ use tokio::task::spawn_blocking;
 use units::duration::Span;
 
 use super::publisher::new_id;
-use super::standing::OTHERS;
 use crate::console::{Console, Visit};
+use crate::groups::OTHERS;
 use crate::lock;
+use crate::state::status_page::Request;
 use crate::state::status_page::book::{Edition, component};
 use crate::watch::now_ms;
 use crate::web::Refusal;
@@ -29,35 +27,6 @@ pub const NAMES_INTERNALS: &str = "note-names-internals";
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
 /// The same request within this time is the same note, unless somebody has written another since.
 const REPEATED_WITHIN: Duration = Duration::from_secs(300);
-
-/// The fields as they were typed. An empty one is unset.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Request {
-    /// An ID, or `new`. Unset means the only open incident, or else a new one.
-    pub incident: String,
-    /// The ID of the note that is corrected.
-    pub corrects: String,
-    pub text: String,
-    pub title: String,
-    pub stage: String,
-    pub impact: String,
-    /// Separated by commas.
-    pub services: String,
-    /// Separated by line feeds.
-    pub groups: String,
-    pub next_update: String,
-    /// When the incident began: an age or a time.
-    pub since: String,
-    /// The start and the length of a maintenance.
-    pub start: String,
-    pub duration: String,
-    pub allow_names: bool,
-}
-
-/// The requests that were stored lately, with their authors and notes.
-#[derive(Default)]
-pub struct Recent(Mutex<VecDeque<(Instant, Request, Note)>>);
 
 /// A note that is stored.
 pub struct Receipt {
@@ -178,7 +147,7 @@ impl Request {
     fn store(self, visit: &Visit) -> Result<Note, Refusal> {
         let page = &visit.console.status_page;
         // It also makes the notes of this console follow each other.
-        let mut recent = lock(&page.recent.0);
+        let mut recent = lock(&page.recent);
         recent.retain(|(at, ..)| at.elapsed() < REPEATED_WITHIN);
         let edition = page.book.edition();
         let is_repeated = |(_, request, note): &&(Instant, Request, Note)| {

@@ -4,53 +4,7 @@ use service_health::incident::{Incident, Level, Measurement, Periods, Scope, pub
 use service_health::probe::{Component, DatabaseReport, Report, State};
 
 use super::words;
-use crate::groups::Groups;
-
-/// The public name of the databases that are in no group.
-pub const OTHERS: &str = "Other mailboxes";
-
-/// Which databases a part of the page is about.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Audience {
-    /// All of them, because no groups are configured.
-    Everybody,
-    Group(String),
-    /// Those in no group.
-    Others,
-}
-
-impl Audience {
-    fn all(groups: &Groups, report: &Report) -> Vec<Self> {
-        let mut all: Vec<_> = groups.names().map(|name| Self::Group(name.into())).collect();
-        if all.is_empty() {
-            all.push(Self::Everybody);
-        } else if report.databases.iter().any(|it| Self::Others.contains(groups, &it.name)) {
-            all.push(Self::Others);
-        }
-        all
-    }
-
-    /// The one that a note names.
-    pub fn named(name: &str) -> Self {
-        if name == OTHERS { Self::Others } else { Self::Group(name.into()) }
-    }
-
-    pub fn name(&self) -> Option<&str> {
-        match self {
-            Self::Everybody => None,
-            Self::Group(name) => Some(name),
-            Self::Others => Some(OTHERS),
-        }
-    }
-
-    pub fn contains(&self, groups: &Groups, database: &str) -> bool {
-        match self {
-            Self::Everybody => true,
-            Self::Group(name) => groups.contains(name, database),
-            Self::Others => !groups.names().any(|name| groups.contains(name, database)),
-        }
-    }
-}
+use crate::groups::{Audience, Groups};
 
 /// One component for one audience.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use service_health::baseline::{Comparison, Deletions, Deliveries, MassDeletion, 
 use super::meter::{Step, Traffic};
 use crate::groups::Groups;
 use crate::settings::baselines::Settings;
-use crate::signals::Finding;
+use crate::state::signals::Finding;
 use crate::words;
 
 /// Stands for the whole DAG among the names of groups.

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use dag_admin::text;
 
-pub use crate::layout::Tone;
+pub use crate::web::mark::Tone;
 
 /// Entries in the order of time.
 pub type Entries = BTreeMap<Key, Entry>;

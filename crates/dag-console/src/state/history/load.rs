@@ -3,8 +3,8 @@
 use dag_admin::verdict::outlook::Answer;
 
 use super::series::{Measure, Sample, Series, Source, Tier};
-use crate::history::chart::number;
 use crate::state::calendar::{self, DAY, HOUR, WEEK};
+use crate::words::number;
 
 const STEP: u64 = Tier::Coarse.step();
 /// The weeks that are compared.

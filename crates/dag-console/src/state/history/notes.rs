@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::entry::{Entries, Entry, Key, Kind, Tone, without_addresses};
-use crate::history::exchange::{Arrivals, Batch, Cursor};
+use crate::state::arrivals::{Arrivals, Batch, Cursor};
 use crate::state::calendar;
 
 /// The characters of a note.

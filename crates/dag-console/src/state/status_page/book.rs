@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use service_health::incident::{self, Id, Incident, Level, Note, Scope, Stage, Window};
 use service_health::probe::Component;
 
-use crate::history::exchange::{Arrivals, Batch, Cursor};
 use crate::lock;
+use crate::state::arrivals::{Arrivals, Batch, Cursor};
 use crate::state::calendar;
 use crate::state::journal::{Journal, Shelf};
 
