@@ -30,9 +30,6 @@ pub use method::{Method, PERSON_HEADER, REASON_HEADER};
 pub use problem::{ERROR_TRAILER, Facts, PUSHBACK_TRAILER, Problem, RETRY_TRAILER};
 pub use reason::{DOMAIN, Reason, Retry};
 
-/// The check with which a dry run fails if a node that it needs runs an earlier release.
-pub const DRY_RUN_UNSUPPORTED: &str = "dry-run-unsupported";
-
 /// The check of a `MAILBOX_RESTORING` for an address that no live mailbox had at the restore point.
 pub const ADDRESS_NOT_RESTORED: &str = "address-not-restored";
 

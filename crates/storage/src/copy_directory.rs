@@ -20,7 +20,6 @@ use std::sync::{Arc, Mutex};
 
 use dag_format::FormatError;
 use dag_format::meta::{CopyMemory, CopyMeta};
-use dag_types::DatabaseId;
 use thiserror::Error;
 
 use crate::disk::{
@@ -615,9 +614,4 @@ fn io_fault(operation: &'static str, path: &Path) -> impl Fn(io::Error) -> OpenF
         LogFault::NoSpace { .. } => OpenFault::NoSpace { operation, folder: folder.clone() },
         _ => OpenFault::Disk { operation, folder: folder.clone(), detail: fault.to_string() },
     }
-}
-
-/// A database's folder name below a volume's folder.
-pub fn database_folder(database: DatabaseId) -> String {
-    format!("db-{database}")
 }
