@@ -215,7 +215,9 @@ impl Shared {
                 }
                 None => {
                     trial.maybe_done(format!("{} did not respond in time", node.endpoint));
-                    self.nodes.failed(question.whom, &node);
+                    if !trial.is_cut_short() {
+                        self.nodes.failed(question.whom, &node);
+                    }
                     Next::Pause(None)
                 }
             };
@@ -374,7 +376,10 @@ impl Shared {
             return Err(Stop::Failed(crate::Error::Foreign { endpoint, status }));
         }
         let was_refused = was_never_sent(&status);
-        self.nodes.lost(whom, node, was_refused);
+        // The transport enforces the deadline too, and reports it as a cancelled call.
+        if was_refused || !trial.is_cut_short() {
+            self.nodes.lost(whom, node, was_refused);
+        }
         if was_refused || Trouble::of(&status).is_some_and(Trouble::came_first) {
             trial.not_done(why);
         } else {

@@ -39,6 +39,8 @@ pub(crate) enum Sent {
 pub(crate) struct Trial {
     options: Options,
     deadline: Instant,
+    /// The deadline is the caller's own, which is earlier than the end of the patience.
+    has_callers_deadline: bool,
     queue: Option<Queue>,
     pause: Duration,
     /// The span of the last pause for a node that was too busy.
@@ -80,6 +82,7 @@ impl Trial {
         Self {
             options: options.clone(),
             deadline: Instant::now() + options.patience,
+            has_callers_deadline: false,
             queue: None,
             pause: options.pause_first,
             backoff: options.pause_first,
@@ -99,8 +102,14 @@ impl Trial {
         if let Some(deadline) = deadline.filter(|it| *it < self.deadline) {
             self.options.patience = self.options.patience.saturating_sub(self.deadline - deadline);
             self.deadline = deadline;
+            self.has_callers_deadline = true;
         }
         self
+    }
+
+    /// Whether the caller's own deadline has passed. A node that has not responded by then may well be healthy.
+    pub(crate) fn is_cut_short(&self) -> bool {
+        self.has_callers_deadline && Instant::now() >= self.deadline
     }
 
     pub(crate) fn ticket(&self) -> Ticket {

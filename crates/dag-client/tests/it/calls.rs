@@ -30,6 +30,19 @@ async fn a_hint_leads_to_the_active_copy_and_is_remembered() {
 }
 
 #[tokio::test]
+async fn a_node_is_not_passed_over_because_the_callers_deadline_ended_an_attempt() {
+    let cluster = Cluster::with_ann(2).await;
+    let client = client(&cluster);
+    client.mailbox("ann@x").await.unwrap();
+    cluster.plant(0, [Fault::DropAnswer]);
+    let hurried = client.with_deadline(tokio::time::Instant::now() + ATTEMPT / 2);
+    assert!(matches!(hurried.mailbox("ann@x").await, Err(Error::TimedOut { .. })));
+    client.mailbox("ann@x").await.unwrap();
+    let calls = cluster.lock().calls.clone();
+    assert!(calls.iter().all(|(node, _)| *node == 0), "{calls:?}");
+}
+
+#[tokio::test]
 async fn without_hints_every_node_is_tried() {
     let cluster = Cluster::with_ann(4).await;
     cluster.lock().hints = false;
