@@ -272,6 +272,12 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_name_is_no_database_to_remove() {
+        let error = Cli::try_parse_from(["dagctl", "db", "remove", "--plan", ""]).unwrap_err();
+        assert_eq!(error.kind(), clap::error::ErrorKind::InvalidValue, "{error}");
+    }
+
+    #[test]
     fn the_usual_commands_are_understood() {
         for line in [
             "dagctl local up three-node --set budget.requests=64 --timeouts fast",

@@ -72,7 +72,7 @@ pub enum Db {
     /// Exchange equivalent: Remove-MailboxDatabase.
     Remove {
         /// Databases to remove
-        #[arg(required = true)]
+        #[arg(required = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
         names: Vec<String>,
         /// Skip this check. With copies-readable, a database that was restored elsewhere is removed
         /// even though an unreadable copy may have newer mail
