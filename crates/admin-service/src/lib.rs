@@ -96,20 +96,68 @@ fn present<T>(request: Option<T>) -> Result<T, Problem> {
     request.ok_or_else(|| BadMessage { field: "request", wanted: "present" }.into())
 }
 
+/// A change that the control leader makes, with the reason that the request gives.
+macro_rules! by_leader {
+    ($service:expr, $request:ident, $handler:ident) => {{
+        let deadline = $service.deadline(&$request);
+        let caller = caller(&$request, |request| &request.reason);
+        respond($service.leader.$handler($request.into_inner(), caller, deadline).await)
+    }};
+}
+
+/// A call for which the node needs only the message.
+macro_rules! by_node {
+    ($service:expr, $request:ident, $handler:ident) => {
+        respond($service.node.$handler($request.into_inner()).await)
+    };
+}
+
+/// The same for a handler of this crate.
+macro_rules! by_service {
+    ($service:expr, $request:ident, $handler:ident) => {
+        respond($service.$handler($request.into_inner()).await)
+    };
+}
+
 #[tonic::async_trait]
 impl DagAdminService for AdminService {
+    dag_api::handlers! { by_leader:
+        create_database(CreateDatabaseRequest) -> CreateDatabaseResponse;
+        remove_database(RemoveDatabaseRequest) -> RemoveDatabaseResponse;
+        set_survive(SetSurviveRequest) -> SetSurviveResponse;
+        change_drift(ChangeDriftRequest) -> ChangeDriftResponse;
+        start_operation(StartOperationRequest) -> StartOperationResponse;
+        remove_copy(RemoveCopyRequest) -> RemoveCopyResponse;
+        remove_node(RemoveNodeRequest) -> RemoveNodeResponse;
+        join_node(JoinNodeRequest) -> JoinNodeResponse;
+        reform_database(ReformDatabaseRequest) -> ReformDatabaseResponse;
+        change_timeouts(ChangeTimeoutsRequest) -> ChangeTimeoutsResponse;
+        defer_addresses(DeferAddressesRequest) -> DeferAddressesResponse;
+        forget_backup(ForgetBackupRequest) -> ForgetBackupResponse;
+        release_old_copies(ReleaseOldCopiesRequest) -> ReleaseOldCopiesResponse;
+        raise_dag_version(RaiseDagVersionRequest) -> RaiseDagVersionResponse = raise_version;
+        move_path(MovePathRequest) -> MovePathResponse;
+    }
+
+    dag_api::handlers! { by_node:
+        poll_status(PollStatusRequest) -> PollStatusResponse;
+        list_inventories(ListInventoriesRequest) -> ListInventoriesResponse;
+        read_body_rows(ReadBodyRowsRequest) -> ReadBodyRowsResponse;
+        list_mailbox_digests(ListMailboxDigestsRequest)
+            -> ListMailboxDigestsResponse = mailbox_digests;
+    }
+
+    dag_api::handlers! { by_service:
+        prepare_dag(PrepareDagRequest) -> PrepareDagResponse = prepare;
+        join_dag(JoinDagRequest) -> JoinDagResponse = join;
+        list_domains(ListDomainsRequest) -> ListDomainsResponse = domains;
+    }
+
     async fn get_node(
         &self,
         _: Request<api::GetNodeRequest>,
     ) -> Result<Response<api::GetNodeResponse>, Status> {
         Ok(Response::new(self.node.describe_node()))
-    }
-
-    async fn prepare_dag(
-        &self,
-        request: Request<api::PrepareDagRequest>,
-    ) -> Result<Response<api::PrepareDagResponse>, Status> {
-        respond(self.prepare(request.into_inner()).await)
     }
 
     async fn form_dag(
@@ -118,31 +166,6 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::FormDagResponse>, Status> {
         let caller = Caller::of(&request);
         respond(self.form(request.into_inner(), &caller).await)
-    }
-
-    async fn create_database(
-        &self,
-        request: Request<api::CreateDatabaseRequest>,
-    ) -> Result<Response<api::CreateDatabaseResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.create_database(request.into_inner(), caller, deadline).await)
-    }
-
-    async fn remove_database(
-        &self,
-        request: Request<api::RemoveDatabaseRequest>,
-    ) -> Result<Response<api::RemoveDatabaseResponse>, Status> {
-        let deadline = self.deadline(&request);
-        let caller = caller(&request, |request| &request.reason);
-        respond(self.leader.remove_database(request.into_inner(), caller, deadline).await)
-    }
-
-    async fn set_survive(
-        &self,
-        request: Request<api::SetSurviveRequest>,
-    ) -> Result<Response<api::SetSurviveResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.set_survive(request.into_inner(), caller, deadline).await)
     }
 
     async fn list_databases(
@@ -157,13 +180,6 @@ impl DagAdminService for AdminService {
         _: Request<api::GetStatusRequest>,
     ) -> Result<Response<api::GetStatusResponse>, Status> {
         Ok(Response::new(self.node.status()))
-    }
-
-    async fn poll_status(
-        &self,
-        request: Request<api::PollStatusRequest>,
-    ) -> Result<Response<api::PollStatusResponse>, Status> {
-        respond(self.node.poll_status(request.into_inner()).await)
     }
 
     async fn get_counters(
@@ -189,21 +205,6 @@ impl DagAdminService for AdminService {
         _: Request<api::LintDagRequest>,
     ) -> Result<Response<api::LintDagResponse>, Status> {
         respond(lint::findings(&self.node).await)
-    }
-
-    async fn change_drift(
-        &self,
-        request: Request<api::ChangeDriftRequest>,
-    ) -> Result<Response<api::ChangeDriftResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.change_drift(request.into_inner(), caller, deadline).await)
-    }
-
-    async fn list_inventories(
-        &self,
-        request: Request<api::ListInventoriesRequest>,
-    ) -> Result<Response<api::ListInventoriesResponse>, Status> {
-        respond(self.node.list_inventories(request.into_inner()).await)
     }
 
     async fn verify_database(
@@ -255,13 +256,6 @@ impl DagAdminService for AdminService {
         respond(self.node.copy_digest(&request.into_inner()))
     }
 
-    async fn read_body_rows(
-        &self,
-        request: Request<api::ReadBodyRowsRequest>,
-    ) -> Result<Response<api::ReadBodyRowsResponse>, Status> {
-        respond(self.node.read_body_rows(request.into_inner()).await)
-    }
-
     async fn propose_command(
         &self,
         request: Request<api::ProposeCommandRequest>,
@@ -293,13 +287,6 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::CompareMailboxesResponse>, Status> {
         let deadline = self.deadline(&request);
         respond(self.node.compare_mailboxes(request.into_inner(), deadline).await)
-    }
-
-    async fn list_mailbox_digests(
-        &self,
-        request: Request<api::ListMailboxDigestsRequest>,
-    ) -> Result<Response<api::ListMailboxDigestsResponse>, Status> {
-        respond(self.node.mailbox_digests(request.into_inner()).await)
     }
 
     async fn move_database(
@@ -344,14 +331,6 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::TakeStepResponse>, Status> {
         self.node.check_leader(&request, request.get_ref().control_term)?;
         respond(self.node.take_step(request.into_inner()).await)
-    }
-
-    async fn start_operation(
-        &self,
-        request: Request<api::StartOperationRequest>,
-    ) -> Result<Response<api::StartOperationResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.start_operation(request.into_inner(), caller, deadline).await)
     }
 
     async fn cancel_operation(
@@ -427,45 +406,6 @@ impl DagAdminService for AdminService {
         Ok(Response::new(api::StartSeedResponse { operation: begun.operation }))
     }
 
-    async fn remove_copy(
-        &self,
-        request: Request<api::RemoveCopyRequest>,
-    ) -> Result<Response<api::RemoveCopyResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.remove_copy(request.into_inner(), caller, deadline).await)
-    }
-
-    async fn remove_node(
-        &self,
-        request: Request<api::RemoveNodeRequest>,
-    ) -> Result<Response<api::RemoveNodeResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.remove_node(request.into_inner(), caller, deadline).await)
-    }
-
-    async fn join_node(
-        &self,
-        request: Request<api::JoinNodeRequest>,
-    ) -> Result<Response<api::JoinNodeResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.join_node(request.into_inner(), caller, deadline).await)
-    }
-
-    async fn join_dag(
-        &self,
-        request: Request<api::JoinDagRequest>,
-    ) -> Result<Response<api::JoinDagResponse>, Status> {
-        respond(self.join(request.into_inner()).await)
-    }
-
-    async fn reform_database(
-        &self,
-        request: Request<api::ReformDatabaseRequest>,
-    ) -> Result<Response<api::ReformDatabaseResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.reform_database(request.into_inner(), caller, deadline).await)
-    }
-
     async fn activate_site(
         &self,
         request: Request<api::ActivateSiteRequest>,
@@ -529,30 +469,6 @@ impl DagAdminService for AdminService {
         respond(self.node.accept_time(request.into_inner().plan_only, &caller).await)
     }
 
-    async fn change_timeouts(
-        &self,
-        request: Request<api::ChangeTimeoutsRequest>,
-    ) -> Result<Response<api::ChangeTimeoutsResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.change_timeouts(request.into_inner(), caller, deadline).await)
-    }
-
-    async fn defer_addresses(
-        &self,
-        request: Request<api::DeferAddressesRequest>,
-    ) -> Result<Response<api::DeferAddressesResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.defer_addresses(request.into_inner(), caller, deadline).await)
-    }
-
-    async fn forget_backup(
-        &self,
-        request: Request<api::ForgetBackupRequest>,
-    ) -> Result<Response<api::ForgetBackupResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.forget_backup(request.into_inner(), caller, deadline).await)
-    }
-
     async fn list_unmerged_changes(
         &self,
         request: Request<api::ListUnmergedChangesRequest>,
@@ -561,29 +477,12 @@ impl DagAdminService for AdminService {
         respond(unmerged::list_unmerged_changes(&self.node, request.into_inner(), deadline).await)
     }
 
-    async fn release_old_copies(
-        &self,
-        request: Request<api::ReleaseOldCopiesRequest>,
-    ) -> Result<Response<api::ReleaseOldCopiesResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.release_old_copies(request.into_inner(), caller, deadline).await)
-    }
-
     async fn join_mailboxes(
         &self,
         request: Request<api::JoinMailboxesRequest>,
     ) -> Result<Response<api::JoinMailboxesResponse>, Status> {
         let caller = Caller::of(&request);
         respond(self.node.join_mailboxes(request.into_inner(), &caller).await)
-    }
-
-    async fn raise_dag_version(
-        &self,
-        request: Request<api::RaiseDagVersionRequest>,
-    ) -> Result<Response<api::RaiseDagVersionResponse>, Status> {
-        let deadline = self.deadline(&request);
-        let caller = caller(&request, |request| &request.reason);
-        respond(self.leader.raise_version(request.into_inner(), caller, deadline).await)
     }
 
     async fn fence_database(
@@ -623,14 +522,6 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::HoldCopyResponse>, Status> {
         self.node.check_leader(&request, request.get_ref().control_term)?;
         respond(self.node.hold_copy(request.into_inner()).await)
-    }
-
-    async fn move_path(
-        &self,
-        request: Request<api::MovePathRequest>,
-    ) -> Result<Response<api::MovePathResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.move_path(request.into_inner(), caller, deadline).await)
     }
 
     async fn check_path(
@@ -739,13 +630,6 @@ impl DagAdminService for AdminService {
         request: Request<api::FindOperationRequest>,
     ) -> Result<Response<api::FindOperationResponse>, Status> {
         respond(audit::find_operation(&self.node, &request.get_ref().request_id))
-    }
-
-    async fn list_domains(
-        &self,
-        request: Request<api::ListDomainsRequest>,
-    ) -> Result<Response<api::ListDomainsResponse>, Status> {
-        respond(self.domains(request.into_inner()).await)
     }
 
     async fn list_mailboxes(

@@ -58,8 +58,26 @@ fn deadline_of<T>(request: &Request<T>) -> Instant {
     deadline::of_call(request.metadata(), if has_deadline { PATIENCE_MAX } else { PATIENCE })
 }
 
+/// A call for which a restore needs only the message.
+macro_rules! by_restore {
+    ($service:expr, $request:ident, $handler:ident) => {
+        respond($service.restore(&$request)?.$handler($request.into_inner()).await)
+    };
+}
+
 #[tonic::async_trait]
 impl RestoreService for RestoreServer {
+    dag_api::handlers! { by_restore:
+        list_directory(ListDirectoryRequest) -> ListDirectoryResponse;
+        restore_former_owners(RestoreFormerOwnersRequest)
+            -> RestoreFormerOwnersResponse = former_owners;
+        list_awaited_mailboxes(ListAwaitedMailboxesRequest)
+            -> ListAwaitedMailboxesResponse = awaited;
+        adopt_rows(AdoptRowsRequest) -> AdoptRowsResponse;
+        merge_held_messages(MergeHeldMessagesRequest) -> MergeHeldMessagesResponse = merge_saved;
+        empty_holding_database(EmptyHoldingDatabaseRequest) -> EmptyHoldingDatabaseResponse = empty;
+    }
+
     async fn set_restoring(
         &self,
         request: Request<api::SetRestoringRequest>,
@@ -72,13 +90,6 @@ impl RestoreService for RestoreServer {
         Ok(Response::new(api::SetRestoringResponse { changed }))
     }
 
-    async fn list_directory(
-        &self,
-        request: Request<api::ListDirectoryRequest>,
-    ) -> Result<Response<api::ListDirectoryResponse>, Status> {
-        respond(self.restore(&request)?.list_directory(request.into_inner()).await)
-    }
-
     async fn hold_mailboxes(
         &self,
         request: Request<api::HoldMailboxesRequest>,
@@ -86,20 +97,6 @@ impl RestoreService for RestoreServer {
         let (caller, restore) = (Caller::of(&request), self.restore(&request)?);
         self.fence(&restore, request.get_ref().lost_database_id).await?;
         respond(restore.hold(request.into_inner(), &caller).await)
-    }
-
-    async fn restore_former_owners(
-        &self,
-        request: Request<api::RestoreFormerOwnersRequest>,
-    ) -> Result<Response<api::RestoreFormerOwnersResponse>, Status> {
-        respond(self.restore(&request)?.former_owners(request.into_inner()).await)
-    }
-
-    async fn list_awaited_mailboxes(
-        &self,
-        request: Request<api::ListAwaitedMailboxesRequest>,
-    ) -> Result<Response<api::ListAwaitedMailboxesResponse>, Status> {
-        respond(self.restore(&request)?.awaited(request.into_inner()).await)
     }
 
     async fn begin_mailbox(
@@ -111,26 +108,12 @@ impl RestoreService for RestoreServer {
         respond(restore.begin(request.into_inner()).await)
     }
 
-    async fn adopt_rows(
-        &self,
-        request: Request<api::AdoptRowsRequest>,
-    ) -> Result<Response<api::AdoptRowsResponse>, Status> {
-        respond(self.restore(&request)?.adopt_rows(request.into_inner()).await)
-    }
-
     async fn finish_mailbox(
         &self,
         request: Request<api::FinishMailboxRequest>,
     ) -> Result<Response<api::FinishMailboxResponse>, Status> {
         let caller = caller(&request, |request| &request.reason);
         respond(self.restore(&request)?.finish(request.into_inner(), &caller).await)
-    }
-
-    async fn merge_held_messages(
-        &self,
-        request: Request<api::MergeHeldMessagesRequest>,
-    ) -> Result<Response<api::MergeHeldMessagesResponse>, Status> {
-        respond(self.restore(&request)?.merge_saved(request.into_inner()).await)
     }
 
     /// A sealed holding mailbox defers mail until the directory has switched, so the work outlives its caller.
@@ -172,12 +155,5 @@ impl RestoreService for RestoreServer {
         respond(
             crate::repair::put_body_back(&self.node, request.into_inner(), &caller, deadline).await,
         )
-    }
-
-    async fn empty_holding_database(
-        &self,
-        request: Request<api::EmptyHoldingDatabaseRequest>,
-    ) -> Result<Response<api::EmptyHoldingDatabaseResponse>, Status> {
-        respond(self.restore(&request)?.empty(request.into_inner()).await)
     }
 }

@@ -16,6 +16,7 @@ pub mod ailment;
 mod codec;
 pub mod convert;
 mod definition;
+mod handlers;
 mod keywords;
 pub mod limits;
 mod method;
@@ -26,6 +27,7 @@ mod status;
 mod uid_set;
 
 pub use convert::{BadMessage, Token};
+pub use handlers::Handling;
 pub use method::{Method, PERSON_HEADER, REASON_HEADER};
 pub use problem::{ERROR_TRAILER, Facts, PUSHBACK_TRAILER, Problem, RETRY_TRAILER};
 pub use reason::{DOMAIN, Reason, Retry};

@@ -74,14 +74,23 @@ fn parts<T>(request: Request<T>) -> (T, Caller, Instant) {
     (request.into_inner(), caller, end)
 }
 
+/// A change of the directory in the name of the caller.
+macro_rules! change_directory {
+    ($service:expr, $request:ident, $handler:ident) => {{
+        let (request, caller, end) = parts($request);
+        respond($service.$handler(request, &caller, end).await)
+    }};
+}
+
 #[tonic::async_trait]
 impl AccountService for MailboxServer {
-    async fn set_accounts(
-        &self,
-        request: Request<api::SetAccountsRequest>,
-    ) -> Result<Response<api::SetAccountsResponse>, Status> {
-        let (request, caller, end) = parts(request);
-        respond(self.change_accounts(request, &caller, end).await)
+    dag_api::handlers! { change_directory:
+        set_accounts(SetAccountsRequest) -> SetAccountsResponse = change_accounts;
+        set_domains(SetDomainsRequest) -> SetDomainsResponse = change_domains;
+        set_forwards(SetForwardsRequest) -> SetForwardsResponse = change_forwards;
+        set_operator_script(SetOperatorScriptRequest)
+            -> SetOperatorScriptResponse = change_operator_script;
+        change_password(ChangePasswordRequest) -> ChangePasswordResponse = change_own_password;
     }
 
     async fn list_accounts(
@@ -109,14 +118,6 @@ impl AccountService for MailboxServer {
         Ok(Response::new(api::ExportAccountsResponse { accounts, next_page_token, token }))
     }
 
-    async fn set_domains(
-        &self,
-        request: Request<api::SetDomainsRequest>,
-    ) -> Result<Response<api::SetDomainsResponse>, Status> {
-        let (request, caller, end) = parts(request);
-        respond(self.change_domains(request, &caller, end).await)
-    }
-
     async fn list_hosted_domains(
         &self,
         request: Request<api::ListHostedDomainsRequest>,
@@ -125,28 +126,12 @@ impl AccountService for MailboxServer {
         respond(self.domain_page(request, end).await)
     }
 
-    async fn set_forwards(
-        &self,
-        request: Request<api::SetForwardsRequest>,
-    ) -> Result<Response<api::SetForwardsResponse>, Status> {
-        let (request, caller, end) = parts(request);
-        respond(self.change_forwards(request, &caller, end).await)
-    }
-
     async fn list_forwards(
         &self,
         request: Request<api::ListForwardsRequest>,
     ) -> Result<Response<api::ListForwardsResponse>, Status> {
         let (request, _, end) = parts(request);
         respond(self.forward_page(request, end).await)
-    }
-
-    async fn set_operator_script(
-        &self,
-        request: Request<api::SetOperatorScriptRequest>,
-    ) -> Result<Response<api::SetOperatorScriptResponse>, Status> {
-        let (request, caller, end) = parts(request);
-        respond(self.change_operator_script(request, &caller, end).await)
     }
 
     async fn list_operator_scripts(
@@ -164,14 +149,6 @@ impl AccountService for MailboxServer {
         let deadline = self.deadline(&request);
         let _ticket = self.enter_lookup(request.get_ref(), deadline).await?;
         respond(self.logins(request.into_inner(), deadline).await)
-    }
-
-    async fn change_password(
-        &self,
-        request: Request<api::ChangePasswordRequest>,
-    ) -> Result<Response<api::ChangePasswordResponse>, Status> {
-        let (request, caller, end) = parts(request);
-        respond(self.change_own_password(request, &caller, end).await)
     }
 
     async fn watch_logins(

@@ -535,6 +535,31 @@ fn respond<T>(result: Result<T, Problem>) -> Result<Response<T>, Status> {
     })
 }
 
+/// A call that reads the mail of one mailbox.
+macro_rules! read_mail {
+    ($service:expr, $request:ident, $handler:ident) => {{
+        let call = $service.mail_call(&$request, READ).await?;
+        call.end($service.$handler($request.into_inner(), call.deadline).await).await
+    }};
+}
+
+/// A call that changes the mail of one mailbox.
+macro_rules! change_mail {
+    ($service:expr, $request:ident, $handler:ident) => {{
+        let call = $service.mail_call(&$request, CHANGE).await?;
+        call.end($service.$handler($request.into_inner(), call.deadline).await).await
+    }};
+}
+
+/// A call whose handler needs to know the caller.
+macro_rules! with_caller {
+    ($service:expr, $request:ident, $handler:ident) => {{
+        let deadline = $service.deadline(&$request);
+        let caller = Caller::of(&$request);
+        respond($service.$handler($request.into_inner(), &caller, deadline).await)
+    }};
+}
+
 #[tonic::async_trait]
 impl MailboxService for MailboxServer {
     type DeliverMessagesStream = Frames<api::DeliverMessagesResponse>;
@@ -542,6 +567,55 @@ impl MailboxService for MailboxServer {
     type FetchMessageStream = Frames<api::FetchMessageResponse>;
     type WatchMailboxesStream = Frames<api::WatchMailboxesResponse>;
     type NotifyMailboxesStream = Frames<api::NotifyMailboxesResponse>;
+
+    dag_api::handlers! { read_mail:
+        locate_folder(LocateFolderRequest) -> LocateFolderResponse = find_folder;
+        list_messages(ListMessagesRequest) -> ListMessagesResponse = messages;
+        read_manifest(ReadManifestRequest) -> ReadManifestResponse = manifest;
+        list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse = subscriptions;
+        list_scripts(ListScriptsRequest) -> ListScriptsResponse = scripts;
+        test_script(TestScriptRequest) -> TestScriptResponse = try_script;
+        get_folder_rights(GetFolderRightsRequest) -> GetFolderRightsResponse = rights;
+        search_messages(SearchMessagesRequest) -> SearchMessagesResponse = search;
+        get_changes(GetChangesRequest) -> GetChangesResponse = changes;
+        get_folder_changes(GetFolderChangesRequest) -> GetFolderChangesResponse = folder_changes;
+        sync_folder(SyncFolderRequest) -> SyncFolderResponse = sync;
+        query_messages(QueryMessagesRequest) -> QueryMessagesResponse = matches;
+        scan_messages(ScanMessagesRequest) -> ScanMessagesResponse = scan;
+        sort_messages(SortMessagesRequest) -> SortMessagesResponse = sort;
+        thread_messages(ThreadMessagesRequest) -> ThreadMessagesResponse = thread;
+    }
+
+    dag_api::handlers! { change_mail:
+        create_folder(CreateFolderRequest) -> CreateFolderResponse = make_folder;
+        append_message(AppendMessageRequest) -> AppendMessageResponse = append_one;
+        store_flags(StoreFlagsRequest) -> StoreFlagsResponse = flags;
+        expunge_messages(ExpungeMessagesRequest) -> ExpungeMessagesResponse = expunge;
+        update_folder(UpdateFolderRequest) -> UpdateFolderResponse = change_folder;
+        delete_folder(DeleteFolderRequest) -> DeleteFolderResponse = remove_folder;
+        rename_inbox(RenameInboxRequest) -> RenameInboxResponse = move_inbox;
+        set_subscription(SetSubscriptionRequest) -> SetSubscriptionResponse = subscribe;
+        change_script(ChangeScriptRequest) -> ChangeScriptResponse = edit_script;
+        settle_outgoing(SettleOutgoingRequest) -> SettleOutgoingResponse = settle;
+        set_folder_rights(SetFolderRightsRequest) -> SetFolderRightsResponse = give_rights;
+        append_batch(AppendBatchRequest) -> AppendBatchResponse = append_several;
+        copy_messages(CopyMessagesRequest) -> CopyMessagesResponse = copy;
+        move_messages(MoveMessagesRequest) -> MoveMessagesResponse = transfer;
+    }
+
+    dag_api::handlers! { with_caller:
+        delete_mailbox(DeleteMailboxRequest) -> DeleteMailboxResponse = delete;
+        undelete_mailbox(UndeleteMailboxRequest) -> UndeleteMailboxResponse = undelete;
+        purge_mailbox(PurgeMailboxRequest) -> PurgeMailboxResponse;
+        change_mailbox_addresses(ChangeMailboxAddressesRequest)
+            -> ChangeMailboxAddressesResponse = change_addresses;
+        move_mailbox(MoveMailboxRequest) -> MoveMailboxResponse;
+        plan_mailbox_change(PlanMailboxChangeRequest) -> PlanMailboxChangeResponse = plan;
+        update_mailbox(UpdateMailboxRequest) -> UpdateMailboxResponse = update_settings;
+        plan_item_restore(PlanItemRestoreRequest) -> PlanItemRestoreResponse = plan_restore;
+        purge_recoverable_items(PurgeRecoverableItemsRequest)
+            -> PurgeRecoverableItemsResponse = purge;
+    }
 
     async fn locate_mailbox(
         &self,
@@ -563,54 +637,6 @@ impl MailboxService for MailboxServer {
             self.node.check_node(&request)?;
         }
         respond(self.create(request.into_inner(), &caller, deadline).await)
-    }
-
-    async fn delete_mailbox(
-        &self,
-        request: Request<api::DeleteMailboxRequest>,
-    ) -> Result<Response<api::DeleteMailboxResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
-        respond(self.delete(request.into_inner(), &caller, deadline).await)
-    }
-
-    async fn undelete_mailbox(
-        &self,
-        request: Request<api::UndeleteMailboxRequest>,
-    ) -> Result<Response<api::UndeleteMailboxResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
-        respond(self.undelete(request.into_inner(), &caller, deadline).await)
-    }
-
-    async fn purge_mailbox(
-        &self,
-        request: Request<api::PurgeMailboxRequest>,
-    ) -> Result<Response<api::PurgeMailboxResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
-        respond(self.purge_mailbox(request.into_inner(), &caller, deadline).await)
-    }
-
-    async fn change_mailbox_addresses(
-        &self,
-        request: Request<api::ChangeMailboxAddressesRequest>,
-    ) -> Result<Response<api::ChangeMailboxAddressesResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
-        respond(self.change_addresses(request.into_inner(), &caller, deadline).await)
-    }
-
-    async fn move_mailbox(
-        &self,
-        request: Request<api::MoveMailboxRequest>,
-    ) -> Result<Response<api::MoveMailboxResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
-        respond(self.move_mailbox(request.into_inner(), &caller, deadline).await)
-    }
-
-    async fn plan_mailbox_change(
-        &self,
-        request: Request<api::PlanMailboxChangeRequest>,
-    ) -> Result<Response<api::PlanMailboxChangeResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
-        respond(self.plan(request.into_inner(), &caller, deadline).await)
     }
 
     async fn get_mailbox(
@@ -638,22 +664,6 @@ impl MailboxService for MailboxServer {
         }
     }
 
-    async fn create_folder(
-        &self,
-        request: Request<api::CreateFolderRequest>,
-    ) -> Result<Response<api::CreateFolderResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.make_folder(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn locate_folder(
-        &self,
-        request: Request<api::LocateFolderRequest>,
-    ) -> Result<Response<api::LocateFolderResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.find_folder(request.into_inner(), call.deadline).await).await
-    }
-
     async fn deliver_message(
         &self,
         mut request: Request<api::DeliverMessageRequest>,
@@ -678,14 +688,6 @@ impl MailboxService for MailboxServer {
         )))
     }
 
-    async fn append_message(
-        &self,
-        request: Request<api::AppendMessageRequest>,
-    ) -> Result<Response<api::AppendMessageResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.append_one(request.into_inner(), call.deadline).await).await
-    }
-
     async fn append_messages(
         &self,
         request: Request<Streaming<api::AppendMessagesRequest>>,
@@ -698,44 +700,12 @@ impl MailboxService for MailboxServer {
         )))
     }
 
-    async fn list_messages(
-        &self,
-        request: Request<api::ListMessagesRequest>,
-    ) -> Result<Response<api::ListMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.messages(request.into_inner(), call.deadline).await).await
-    }
-
     async fn fetch_message(
         &self,
         request: Request<api::FetchMessageRequest>,
     ) -> Result<Response<Self::FetchMessageStream>, Status> {
         let call = self.mail_call(&request, READ).await?;
         call.end(self.fetch(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn store_flags(
-        &self,
-        request: Request<api::StoreFlagsRequest>,
-    ) -> Result<Response<api::StoreFlagsResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.flags(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn expunge_messages(
-        &self,
-        request: Request<api::ExpungeMessagesRequest>,
-    ) -> Result<Response<api::ExpungeMessagesResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.expunge(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn update_mailbox(
-        &self,
-        request: Request<api::UpdateMailboxRequest>,
-    ) -> Result<Response<api::UpdateMailboxResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
-        respond(self.update_settings(request.into_inner(), &caller, deadline).await)
     }
 
     async fn get_quota(
@@ -748,150 +718,6 @@ impl MailboxService for MailboxServer {
         self.check_known(request.get_ref(), deadline).await?;
         let found = self.quota(request.into_inner(), deadline).await;
         self.answer_view(viewer, mailbox.as_ref(), found).await
-    }
-
-    async fn update_folder(
-        &self,
-        request: Request<api::UpdateFolderRequest>,
-    ) -> Result<Response<api::UpdateFolderResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.change_folder(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn delete_folder(
-        &self,
-        request: Request<api::DeleteFolderRequest>,
-    ) -> Result<Response<api::DeleteFolderResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.remove_folder(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn rename_inbox(
-        &self,
-        request: Request<api::RenameInboxRequest>,
-    ) -> Result<Response<api::RenameInboxResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.move_inbox(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn read_manifest(
-        &self,
-        request: Request<api::ReadManifestRequest>,
-    ) -> Result<Response<api::ReadManifestResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.manifest(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn list_subscriptions(
-        &self,
-        request: Request<api::ListSubscriptionsRequest>,
-    ) -> Result<Response<api::ListSubscriptionsResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.subscriptions(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn set_subscription(
-        &self,
-        request: Request<api::SetSubscriptionRequest>,
-    ) -> Result<Response<api::SetSubscriptionResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.subscribe(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn list_scripts(
-        &self,
-        request: Request<api::ListScriptsRequest>,
-    ) -> Result<Response<api::ListScriptsResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.scripts(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn change_script(
-        &self,
-        request: Request<api::ChangeScriptRequest>,
-    ) -> Result<Response<api::ChangeScriptResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.edit_script(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn test_script(
-        &self,
-        request: Request<api::TestScriptRequest>,
-    ) -> Result<Response<api::TestScriptResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.try_script(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn settle_outgoing(
-        &self,
-        request: Request<api::SettleOutgoingRequest>,
-    ) -> Result<Response<api::SettleOutgoingResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.settle(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn get_folder_rights(
-        &self,
-        request: Request<api::GetFolderRightsRequest>,
-    ) -> Result<Response<api::GetFolderRightsResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.rights(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn set_folder_rights(
-        &self,
-        request: Request<api::SetFolderRightsRequest>,
-    ) -> Result<Response<api::SetFolderRightsResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.give_rights(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn append_batch(
-        &self,
-        request: Request<api::AppendBatchRequest>,
-    ) -> Result<Response<api::AppendBatchResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.append_several(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn search_messages(
-        &self,
-        request: Request<api::SearchMessagesRequest>,
-    ) -> Result<Response<api::SearchMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.search(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn copy_messages(
-        &self,
-        request: Request<api::CopyMessagesRequest>,
-    ) -> Result<Response<api::CopyMessagesResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.copy(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn move_messages(
-        &self,
-        request: Request<api::MoveMessagesRequest>,
-    ) -> Result<Response<api::MoveMessagesResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE).await?;
-        call.end(self.transfer(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn get_changes(
-        &self,
-        request: Request<api::GetChangesRequest>,
-    ) -> Result<Response<api::GetChangesResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.changes(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn get_folder_changes(
-        &self,
-        request: Request<api::GetFolderChangesRequest>,
-    ) -> Result<Response<api::GetFolderChangesResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.folder_changes(request.into_inner(), call.deadline).await).await
     }
 
     async fn list_recoverable_items(
@@ -911,22 +737,6 @@ impl MailboxService for MailboxServer {
         call.end(self.restore(request.into_inner(), &caller, call.deadline).await).await
     }
 
-    async fn plan_item_restore(
-        &self,
-        request: Request<api::PlanItemRestoreRequest>,
-    ) -> Result<Response<api::PlanItemRestoreResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
-        respond(self.plan_restore(request.into_inner(), &caller, deadline).await)
-    }
-
-    async fn purge_recoverable_items(
-        &self,
-        request: Request<api::PurgeRecoverableItemsRequest>,
-    ) -> Result<Response<api::PurgeRecoverableItemsResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
-        respond(self.purge(request.into_inner(), &caller, deadline).await)
-    }
-
     async fn search_message_trace(
         &self,
         request: Request<api::SearchMessageTraceRequest>,
@@ -942,14 +752,6 @@ impl MailboxService for MailboxServer {
         call.end(self.watch(request.into_inner(), call.deadline).await).await
     }
 
-    async fn sync_folder(
-        &self,
-        request: Request<api::SyncFolderRequest>,
-    ) -> Result<Response<api::SyncFolderResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.sync(request.into_inner(), call.deadline).await).await
-    }
-
     async fn fetch_messages(
         &self,
         request: Request<api::FetchMessagesRequest>,
@@ -961,38 +763,6 @@ impl MailboxService for MailboxServer {
         }
         let call = self.mail_call(&request, READ).await?;
         call.end(self.fetch_many(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn query_messages(
-        &self,
-        request: Request<api::QueryMessagesRequest>,
-    ) -> Result<Response<api::QueryMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.matches(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn scan_messages(
-        &self,
-        request: Request<api::ScanMessagesRequest>,
-    ) -> Result<Response<api::ScanMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.scan(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn sort_messages(
-        &self,
-        request: Request<api::SortMessagesRequest>,
-    ) -> Result<Response<api::SortMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.sort(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn thread_messages(
-        &self,
-        request: Request<api::ThreadMessagesRequest>,
-    ) -> Result<Response<api::ThreadMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ).await?;
-        call.end(self.thread(request.into_inner(), call.deadline).await).await
     }
 
     async fn notify_mailboxes(

@@ -488,32 +488,35 @@ fn respond<T>(result: Result<T, Problem>) -> Result<Response<T>, Status> {
     result.map(Response::new).map_err(|problem| problem.to_status())
 }
 
+/// A call whose handler needs to know the caller.
+macro_rules! with_caller {
+    ($service:expr, $request:ident, $handler:ident) => {{
+        let caller = Caller::of(&$request);
+        respond($service.$handler($request.into_inner(), caller).await)
+    }};
+}
+
 #[tonic::async_trait]
 impl SnapshotService for SnapshotServer {
     type VerifySnapshotStream = Frames<api::VerifySnapshotResponse>;
     type FetchSnapshotMessageStream = Frames<api::FetchSnapshotMessageResponse>;
+
+    dag_api::handlers! { with_caller:
+        create_snapshot(CreateSnapshotRequest) -> CreateSnapshotResponse = create;
+        delete_snapshot(DeleteSnapshotRequest) -> DeleteSnapshotResponse = delete;
+        restore_database(RestoreDatabaseRequest) -> RestoreDatabaseResponse = restore;
+        list_snapshot_folders(ListSnapshotFoldersRequest) -> ListSnapshotFoldersResponse = folders;
+        read_snapshot_manifest(ReadSnapshotManifestRequest)
+            -> ReadSnapshotManifestResponse = manifest;
+        list_snapshot_messages(ListSnapshotMessagesRequest)
+            -> ListSnapshotMessagesResponse = messages;
+    }
 
     async fn list_snapshots(
         &self,
         request: Request<api::ListSnapshotsRequest>,
     ) -> Result<Response<api::ListSnapshotsResponse>, Status> {
         respond(self.list(request.into_inner()).await)
-    }
-
-    async fn create_snapshot(
-        &self,
-        request: Request<api::CreateSnapshotRequest>,
-    ) -> Result<Response<api::CreateSnapshotResponse>, Status> {
-        let caller = Caller::of(&request);
-        respond(self.create(request.into_inner(), caller).await)
-    }
-
-    async fn delete_snapshot(
-        &self,
-        request: Request<api::DeleteSnapshotRequest>,
-    ) -> Result<Response<api::DeleteSnapshotResponse>, Status> {
-        let caller = Caller::of(&request);
-        respond(self.delete(request.into_inner(), caller).await)
     }
 
     async fn plan_snapshot_change(
@@ -530,43 +533,11 @@ impl SnapshotService for SnapshotServer {
         respond(self.verify(request.into_inner()).await)
     }
 
-    async fn restore_database(
-        &self,
-        request: Request<api::RestoreDatabaseRequest>,
-    ) -> Result<Response<api::RestoreDatabaseResponse>, Status> {
-        let caller = Caller::of(&request);
-        respond(self.restore(request.into_inner(), caller).await)
-    }
-
     async fn list_snapshot_mailboxes(
         &self,
         request: Request<api::ListSnapshotMailboxesRequest>,
     ) -> Result<Response<api::ListSnapshotMailboxesResponse>, Status> {
         respond(self.mailboxes(request.into_inner()).await)
-    }
-
-    async fn list_snapshot_folders(
-        &self,
-        request: Request<api::ListSnapshotFoldersRequest>,
-    ) -> Result<Response<api::ListSnapshotFoldersResponse>, Status> {
-        let caller = Caller::of(&request);
-        respond(self.folders(request.into_inner(), caller).await)
-    }
-
-    async fn read_snapshot_manifest(
-        &self,
-        request: Request<api::ReadSnapshotManifestRequest>,
-    ) -> Result<Response<api::ReadSnapshotManifestResponse>, Status> {
-        let caller = Caller::of(&request);
-        respond(self.manifest(request.into_inner(), caller).await)
-    }
-
-    async fn list_snapshot_messages(
-        &self,
-        request: Request<api::ListSnapshotMessagesRequest>,
-    ) -> Result<Response<api::ListSnapshotMessagesResponse>, Status> {
-        let caller = Caller::of(&request);
-        respond(self.messages(request.into_inner(), caller).await)
     }
 
     async fn fetch_snapshot_message(
