@@ -97,6 +97,20 @@ impl Attempt {
 /// A call's answer, and the token that says where it belongs.
 pub(crate) type Answer<T> = Result<(T, Option<CommitToken>), Status>;
 
+/// Sends a message in an [`Attempt`], with a method whose response has a token. The result is a future [`Answer`].
+macro_rules! send {
+    ($attempt:ident, $method:ident, $message:expr) => {{
+        let request = $attempt.request($message);
+        let mut service = $attempt.service;
+        async move {
+            let answer = service.$method(request).await?.into_inner();
+            let token = answer.token.clone();
+            Ok((answer, token))
+        }
+    }};
+}
+pub(crate) use send;
+
 /// What is asked for, as far as the series of attempts has to know.
 pub(crate) struct Question {
     pub(crate) whom: Whom,

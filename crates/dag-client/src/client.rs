@@ -14,7 +14,7 @@ use dag_types::DatabaseId;
 use futures::TryFutureExt as _;
 use tokio::time::Instant;
 
-use crate::ask::{Answer, Attempt, Question, Shared};
+use crate::ask::{Answer, Attempt, Question, Shared, send};
 use crate::deliver::{Delivery, DeliveryReport, Way};
 use crate::error::{Error, Stop};
 use crate::lineage::{LineageMemory, NodeLineages};
@@ -233,15 +233,7 @@ impl Client {
             request_id,
             ..CreateMailboxRequest::default()
         };
-        let call = |attempt: Attempt| {
-            let request = attempt.request(message.clone());
-            let mut service = attempt.service;
-            async move {
-                let answer = service.create_mailbox(request).await?.into_inner();
-                let token = answer.token.clone();
-                Ok((answer, token))
-            }
-        };
+        let call = |attempt: Attempt| send!(attempt, create_mailbox, message.clone());
         let answer = self.ask_directory(&name, call).await?;
         let mailbox = answer.mailbox.unwrap_or_default();
         let place = read_place(&mailbox.mailbox_id, mailbox.database_id)?;
@@ -308,13 +300,7 @@ impl Client {
                     page_token: page_token.clone(),
                     ..ListFoldersRequest::default()
                 };
-                let request = attempt.request(message);
-                let mut service = attempt.service;
-                async move {
-                    let answer = service.list_folders(request).await?.into_inner();
-                    let token = answer.token.clone();
-                    Ok((answer, token))
-                }
+                send!(attempt, list_folders, message)
             };
             let page = self.ask_mailbox(&name, call).await?;
             folders.extend(page.folders);
@@ -524,15 +510,7 @@ impl Shared {
         let whom = if fresh { Whom::Active(DatabaseId::DIRECTORY) } else { Whom::Anyone };
         let message = LocateMailboxRequest { mailbox: Some(name.subject()), authoritative: fresh };
         loop {
-            let call = |attempt: Attempt| {
-                let request = attempt.request(message.clone());
-                let mut service = attempt.service;
-                async move {
-                    let answer = service.locate_mailbox(request).await?.into_inner();
-                    let token = answer.token.clone();
-                    Ok((answer, token))
-                }
-            };
+            let call = |attempt: Attempt| send!(attempt, locate_mailbox, message.clone());
             match self.ask(Question::new(whom, name.subject()), trial, call).await {
                 Ok(answer) => return Ok(answer),
                 Err(Stop::Failed(error)) => return Err(error),

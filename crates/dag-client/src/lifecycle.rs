@@ -11,7 +11,7 @@ use dag_api::mailbox::v1::{
 };
 use dag_types::{DatabaseId, MailboxId};
 
-use crate::ask::{Answer, Attempt};
+use crate::ask::{Answer, Attempt, send};
 use crate::client::{Client, new_id};
 use crate::error::{Error, Stop};
 use crate::forward::Route;
@@ -63,13 +63,7 @@ impl Client {
             _ => {}
         }
         let call = |attempt: Attempt, change: Change| {
-            let message = attempt.request(PlanMailboxChangeRequest { request: Some(change) });
-            let mut service = attempt.service;
-            async move {
-                let answer = service.plan_mailbox_change(message).await?.into_inner();
-                let token = answer.token.clone();
-                Ok((answer, token))
-            }
+            send!(attempt, plan_mailbox_change, PlanMailboxChangeRequest { request: Some(change) })
         };
         let Change::Update(update) = &change else {
             let call = |attempt| call(attempt, change.clone());

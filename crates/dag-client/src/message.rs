@@ -15,7 +15,7 @@ use prost_types::Timestamp;
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
-use crate::ask::{Answer, Attempt};
+use crate::ask::{Answer, Attempt, send};
 use crate::chunks::{digest, fits_one_frame};
 use crate::client::Client;
 use crate::deliver::check_size;
@@ -190,13 +190,7 @@ impl Client {
                 page_token: page_token.to_owned(),
                 ..ListMessagesRequest::default()
             };
-            let request = attempt.request(message);
-            let mut service = attempt.service;
-            async move {
-                let answer = service.list_messages(request).await?.into_inner();
-                let token = answer.token.clone();
-                Ok((answer, token))
-            }
+            send!(attempt, list_messages, message)
         };
         self.ask_mailbox(&name.into(), call).await
     }
@@ -294,13 +288,7 @@ impl Client {
                 pop3_ids: Vec::new(),
                 request_id: request_id.clone(),
             };
-            let request = attempt.request(message);
-            let mut service = attempt.service;
-            async move {
-                let answer = service.store_flags(request).await?.into_inner();
-                let token = answer.token.clone();
-                Ok((answer, token))
-            }
+            send!(attempt, store_flags, message)
         };
         self.change_mailbox(&name.into(), call).await
     }
@@ -322,13 +310,7 @@ impl Client {
                 beyond_recovery: expunge.beyond_recovery,
                 request_id: request_id.clone(),
             };
-            let request = attempt.request(message);
-            let mut service = attempt.service;
-            async move {
-                let answer = service.expunge_messages(request).await?.into_inner();
-                let token = answer.token.clone();
-                Ok((answer, token))
-            }
+            send!(attempt, expunge_messages, message)
         };
         self.change_mailbox(&name.into(), call).await
     }

@@ -30,7 +30,7 @@ use dag_api::mailbox::v1::{
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_types::DatabaseId;
 
-use crate::ask::Attempt;
+use crate::ask::{Attempt, send};
 use crate::client::Client;
 use crate::error::{Error, Stop};
 use crate::nodes::Whom;
@@ -42,13 +42,7 @@ macro_rules! ask {
         let call = |attempt: Attempt, place: Place| {
             let mut message = $request.clone();
             message.mailbox = $client.reference($request.mailbox.as_ref(), place);
-            let request = attempt.request(message);
-            let mut service = attempt.service;
-            async move {
-                let answer = service.$method(request).await?.into_inner();
-                let token = answer.token.clone();
-                Ok((answer, token))
-            }
+            send!(attempt, $method, message)
         };
         $client.$ask(&$name.into(), $($bytes,)? call).await
     }};
@@ -244,15 +238,7 @@ impl Client {
         let subject = Subject::MailboxId(request.mailbox_id.clone());
         let mut trial = self.unqueued_trial();
         let question = self.question(Whom::Active(database), subject);
-        let call = |attempt: Attempt| {
-            let message = attempt.request(request.clone());
-            let mut service = attempt.service;
-            async move {
-                let answer = service.search_message_trace(message).await?.into_inner();
-                let token = answer.token.clone();
-                Ok((answer, token))
-            }
-        };
+        let call = |attempt: Attempt| send!(attempt, search_message_trace, request.clone());
         match self.shared.ask(question, &mut trial, call).await {
             Ok(answer) => Ok(answer),
             Err(Stop::Failed(error)) => Err(error),
