@@ -16,6 +16,7 @@ pub mod ailment;
 mod codec;
 pub mod convert;
 mod definition;
+mod handlers;
 mod keywords;
 pub mod limits;
 mod method;
@@ -26,12 +27,10 @@ mod status;
 mod uid_set;
 
 pub use convert::{BadMessage, Token};
+pub use handlers::Handling;
 pub use method::{Method, PERSON_HEADER, REASON_HEADER};
 pub use problem::{ERROR_TRAILER, Facts, PUSHBACK_TRAILER, Problem, RETRY_TRAILER};
 pub use reason::{DOMAIN, Reason, Retry};
-
-/// The check with which a dry run fails if a node that it needs runs an earlier release.
-pub const DRY_RUN_UNSUPPORTED: &str = "dry-run-unsupported";
 
 /// The check of a `MAILBOX_RESTORING` for an address that no live mailbox had at the restore point.
 pub const ADDRESS_NOT_RESTORED: &str = "address-not-restored";

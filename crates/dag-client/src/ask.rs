@@ -97,6 +97,20 @@ impl Attempt {
 /// A call's answer, and the token that says where it belongs.
 pub(crate) type Answer<T> = Result<(T, Option<CommitToken>), Status>;
 
+/// Sends a message in an [`Attempt`], with a method whose response has a token. The result is a future [`Answer`].
+macro_rules! send {
+    ($attempt:ident, $method:ident, $message:expr) => {{
+        let request = $attempt.request($message);
+        let mut service = $attempt.service;
+        async move {
+            let answer = service.$method(request).await?.into_inner();
+            let token = answer.token.clone();
+            Ok((answer, token))
+        }
+    }};
+}
+pub(crate) use send;
+
 /// What is asked for, as far as the series of attempts has to know.
 pub(crate) struct Question {
     pub(crate) whom: Whom,
@@ -215,7 +229,9 @@ impl Shared {
                 }
                 None => {
                     trial.maybe_done(format!("{} did not respond in time", node.endpoint));
-                    self.nodes.failed(question.whom, &node);
+                    if !trial.is_cut_short() {
+                        self.nodes.failed(question.whom, &node);
+                    }
                     Next::Pause(None)
                 }
             };
@@ -374,7 +390,10 @@ impl Shared {
             return Err(Stop::Failed(crate::Error::Foreign { endpoint, status }));
         }
         let was_refused = was_never_sent(&status);
-        self.nodes.lost(whom, node, was_refused);
+        // The transport enforces the deadline too, and reports it as a cancelled call.
+        if was_refused || !trial.is_cut_short() {
+            self.nodes.lost(whom, node, was_refused);
+        }
         if was_refused || Trouble::of(&status).is_some_and(Trouble::came_first) {
             trial.not_done(why);
         } else {

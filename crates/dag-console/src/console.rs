@@ -1,24 +1,39 @@
-//! What all requests and background tasks share.
+//! What all requests and background tasks share, and how a handler receives it.
+
+pub mod peer;
+mod route;
+mod visit;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dag_admin::admin::Admin;
 use dag_admin::deadline::Deadline;
-use dag_admin::target::{Known, Target};
+use dag_admin::target::{self, Known};
 use dag_admin::way::Way;
 use prometheus_client::registry::Registry;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
+pub use route::{Handler, Route, Target};
+pub use visit::{Call, Visit};
+
 use crate::credentials::Credentials;
-use crate::history::History;
-use crate::layout::Fragments;
-use crate::metrics::Metrics;
 use crate::settings::Settings;
-use crate::sign_in::{Grants, Sessions};
-use crate::status_page::StatusPage;
+use crate::state::baselines::Baselines;
+use crate::state::errands::Errands;
+use crate::state::fragments::Fragments;
+use crate::state::grants::Grants;
+use crate::state::history::History;
+use crate::state::ledger::Ledger;
+use crate::state::metrics::Metrics;
+use crate::state::probes::Probes;
+use crate::state::searches::Searches;
+use crate::state::sessions::Sessions;
+use crate::state::shown::Shown;
+use crate::state::signals::Signals;
+use crate::state::status_page::StatusPage;
 use crate::watch::{self, Watch};
 use crate::web::person::Person;
 
@@ -45,15 +60,16 @@ pub struct Console {
     pub watch: Watch,
     pub fragments: Fragments,
     pub history: Arc<History>,
-    pub links: crate::lookup::LinksLock,
-    pub probes: crate::probes::Probes,
+    /// Held while the links or their pages are changed, so that a revoked page is never written again.
+    pub links: Mutex<()>,
+    pub probes: Probes,
     pub status_page: StatusPage,
-    pub signals: crate::signals::Signals,
-    pub baselines: crate::baselines::Baselines,
-    pub operations: crate::operations::Ledger,
-    pub plans: crate::changes::Shown,
-    pub searches: crate::pages::mailboxes::Searches,
-    pub errands: crate::layout::Errands,
+    pub signals: Signals,
+    pub baselines: Baselines,
+    pub operations: Ledger,
+    pub plans: Shown,
+    pub searches: Searches,
+    pub errands: Errands,
     pub metrics: Metrics,
     /// Its names begin with `holdfast_console`.
     pub registry: Mutex<Registry>,
@@ -92,11 +108,11 @@ impl Console {
                 way: Arc::new(move || renewed.way()),
                 file: directory.map(|it| it.join("status")),
             }),
-            probes: crate::probes::Probes::open(&settings)?,
+            probes: Probes::open(&settings)?,
             fragments: Fragments::default(),
             links: Default::default(),
             signals: Default::default(),
-            baselines: crate::baselines::Baselines::open(&settings)?,
+            baselines: Baselines::open(&settings)?,
             operations: Default::default(),
             plans: Default::default(),
             searches: Default::default(),
@@ -137,7 +153,8 @@ impl Console {
         if nodes.is_empty() {
             nodes = self.settings.nodes.iter().map(Known::at).collect();
         }
-        Admin::within(Target { nodes, folder: None, way }, Deadline::overall(Some(timeout)))
+        let target = target::Target { nodes, folder: None, way };
+        Admin::within(target, Deadline::overall(Some(timeout)))
     }
 
     /// Runs a task on one thread, so its future need not be `Send`. Dropping the handle does not stop it.

@@ -16,10 +16,9 @@ mod file;
 #[cfg(test)]
 mod fuzz_test;
 mod links;
-mod settings;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -29,7 +28,6 @@ use tokio::time::{sleep, timeout};
 pub use answer::Wording;
 pub use census::Census;
 pub use conditions::Conditions;
-pub use settings::{Settings, is_within};
 
 use crate::console::Console;
 use crate::watch::now_ms;
@@ -39,10 +37,6 @@ const TICK: Duration = Duration::from_secs(1);
 const REDATE: Duration = Duration::from_secs(60);
 /// The longest pause after a failure, and the shortest between two counts that probes ask for.
 const RETRY: Duration = Duration::from_secs(10);
-
-/// Held while the links or their pages are changed, so that a revoked page is never written again.
-#[derive(Default)]
-pub struct LinksLock(Mutex<()>);
 
 /// Starts to count mailboxes for the probes. A console that publishes the status page also keeps the files and the
 /// link pages current.

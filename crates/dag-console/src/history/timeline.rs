@@ -8,12 +8,14 @@ use serde::Deserialize;
 use units::show::span;
 use uuid::Uuid;
 
-use super::calendar::{self, DAY};
-use super::entry::{Entry, Filter, Key, Kind, Tone};
-use super::notes::{self, Note};
-use super::{History, lock};
-use crate::layout::{Fragments, Frame, Icon};
-use crate::web::{Markup, Outcome, Refusal, Reply, UserText, Visit, link_with, printable};
+use crate::console::Visit;
+use crate::layout::{Frame, Icon, fragments};
+use crate::lock;
+use crate::state::calendar::{self, DAY};
+use crate::state::history::History;
+use crate::state::history::entry::{Entry, Filter, Key, Kind, Tone};
+use crate::state::history::notes::{self, Note};
+use crate::web::{Markup, Outcome, Refusal, Reply, UserText, link_with, printable};
 
 /// The entries of a page, and of the overview's card.
 const PAGE: usize = 50;
@@ -216,7 +218,7 @@ pub async fn page(visit: Visit) -> Outcome {
     let query = visit.query::<Query>()?;
     let filter = query.filter()?;
     let page = |frame, _: &_| Ok(compose(&visit, &query, &filter, frame));
-    Fragments::serve(&visit, |_| "Timeline".into(), page).await
+    fragments::serve(&visit, |_| "Timeline".into(), page).await
 }
 
 fn compose(visit: &Visit, query: &Query, filter: &Filter, frame: Frame) -> Page {
@@ -291,9 +293,9 @@ pub async fn add_note(visit: Visit) -> Outcome {
 mod tests {
     use dag_api::admin::v1::DagEvent;
 
-    use super::super::events::Event;
-    use super::super::events::tests::event;
     use super::*;
+    use crate::state::history::events::Event;
+    use crate::state::history::events::tests::event;
 
     #[test]
     fn the_card_shows_who_did_what_as_text_without_routine_steps() {

@@ -6,10 +6,12 @@ use dag_api::admin::v1::GateState;
 
 use super::dag::{Action, Dag, Finding, Group, Node};
 use super::grid;
-use crate::layout::{Fragments, Frame, Icon, Mark, words};
+use crate::console::Visit;
+use crate::layout::{Frame, Icon, Mark, fragments};
 use crate::links;
 use crate::watch::Snapshot;
-use crate::web::{Markup, Outcome, Refusal, Visit, link_with, printable};
+use crate::web::{Markup, Outcome, Refusal, link_with, printable};
+use crate::words;
 
 /// The page lists this many of the node's databases.
 const ROWS: usize = 20;
@@ -32,7 +34,7 @@ pub async fn one(visit: Visit) -> Outcome {
     let name = visit.parameter("name");
     let page =
         |frame, snapshot: &Snapshot| One::of(frame, snapshot, name, |it| visit.person.may(it));
-    Fragments::serve(&visit, |_| name.to_owned(), page).await
+    fragments::serve(&visit, |_| name.to_owned(), page).await
 }
 
 impl One {
