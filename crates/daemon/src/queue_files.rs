@@ -22,7 +22,9 @@ use uuid::Uuid;
 const QUEUE_ID: &str = "queue-id";
 const MARKS: &str = "marks";
 const BOOT_ID: &str = "boot-id";
-const CURRENT_BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+const KERNEL_BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+/// A container can lose its power without its kernel, but not without its `/run`. The gateway's unit has this directory.
+const CONTAINER_BOOT_ID: &str = "/run/holdfast-front/boot-id";
 
 /// The directory of the gateway's sockets.
 #[derive(Debug, Clone)]
@@ -77,7 +79,12 @@ impl QueueFiles {
             fs::remove_dir_all(&marks)?;
         }
         fs::create_dir_all(marks)?;
-        files::replace(&self.0.join(BOOT_ID), &fs::read(CURRENT_BOOT_ID)?, Access::mode(0o644))
+        let container = Path::new(CONTAINER_BOOT_ID);
+        if !container.exists() {
+            // Without the directory, the kernel's ID has to do.
+            drop(fs::write(container, id_text(&new_id())));
+        }
+        files::replace(&self.0.join(BOOT_ID), boot_id()?.as_bytes(), Access::mode(0o644))
     }
 
     /// Is called when the gateway stops cleanly, so that the marks outlast a reboot.
@@ -87,7 +94,7 @@ impl QueueFiles {
 
     /// False until a gateway has started for the first time, and again after an unclean stop of the machine.
     pub fn are_marks_valid(&self) -> io::Result<bool> {
-        let current = fs::read_to_string(CURRENT_BOOT_ID)?;
+        let current = boot_id()?;
         Ok(self.0.join(MARKS).exists()
             && read(&self.0.join(BOOT_ID))?.is_none_or(|it| it == current))
     }
@@ -132,6 +139,11 @@ impl QueueFiles {
         }
         Ok(self.0.join(MARKS).join(format!("{}.{entry}", id_text(shadow))))
     }
+}
+
+fn boot_id() -> io::Result<String> {
+    let container = fs::read_to_string(CONTAINER_BOOT_ID).unwrap_or_default();
+    Ok(fs::read_to_string(KERNEL_BOOT_ID)? + &container)
 }
 
 fn read(path: &Path) -> io::Result<Option<String>> {

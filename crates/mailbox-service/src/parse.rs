@@ -240,7 +240,7 @@ mod tests {
                 is_doubtful
             );
         }
-        let now = read(Bytes::from_static(b"Content-Type: multipart/mixed\r\n\r\n").into()).parsed;
+        let now = read(b"Content-Type: multipart/mixed\r\n\r\n");
         let email = Email {
             body_structure: now.body_structure,
             ..stored_earlier(tree("", ""), ("", "root"))
