@@ -160,9 +160,11 @@ pub async fn offer_certificates(place: &Place) -> Result {
 
 /// The settings that matter here, if a Postfix is connected to the gateway.
 pub(super) async fn settings(place: &Place) -> Result<Option<BTreeMap<&'static str, String>>> {
-    if *place != Place::system()
+    // Postfix's programs read this variable. A directory that stands for a machine must leave the real Postfix alone.
+    let directory = std::env::var_os("MAIL_CONFIG")
+        .or_else(|| (*place == Place::system()).then(|| "/etc/postfix".into()));
+    if !directory.is_some_and(|it| Path::new(&it).join("main.cf").exists())
         || !Path::new("/usr/sbin/postconf").exists()
-        || !Path::new("/etc/postfix/main.cf").exists()
     {
         return Ok(None);
     }

@@ -66,6 +66,7 @@ impl Provider {
         let relay = Relay::start()?;
         let probed = with_gateways(Secured(cluster))?;
         let postfix = Postfix::start(
+            &probed.cluster,
             &Vec::from_iter(probed.gateways.iter().map(Gateway::lmtp)),
             relay.address,
         )?;

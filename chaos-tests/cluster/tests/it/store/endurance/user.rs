@@ -272,7 +272,9 @@ impl User {
     fn read(&self, imap: &mut Wire, listed: &Listed) -> anyhow::Result<()> {
         let response = self.ask(imap, &format!("UID FETCH {} BODY[]", listed.uid))?;
         ensure!(response.contains("BODY[] {"), "{listed:?} has just moved");
-        let is_intact = response.contains(&listed.message.content(&self.address));
+        let lines = response.split_inclusive('\n');
+        let as_sent = String::from_iter(lines.filter(|it| !it.starts_with("X-Holdfast-Shadow: ")));
+        let is_intact = as_sent.contains(&listed.message.content(&self.address));
         ensure!(is_intact, Violation(format!("{listed:?} reads as {response:.900}")));
         Ok(())
     }
