@@ -11,8 +11,8 @@ use active_manager::old_copy::has_no_current_copy;
 use active_manager::reform::cannot_serve;
 use active_manager::report::CopyReport;
 use active_manager::restore::{COPIES_READABLE, copies_readable};
-use dag_api::Problem;
 use dag_api::admin::v1 as api;
+use dag_api::{Problem, Reason};
 use dag_node::cluster::reports::STALE;
 use dag_node::mailboxes::directory::mailboxes_in;
 use dag_node::request::named::{check_mailbox_database, named};
@@ -96,6 +96,10 @@ impl Leader {
             self.check_not_stranded(&lead.state, record)?;
             let closed = anywhere.mailbox(database, CloseDatabase {}.into(), deadline).await?;
             if let (mailbox::Outcome::Rejected(rejection), _) = closed {
+                if record.spool {
+                    let why = "the spool is in use: it holds the shadows of Postfix's queues";
+                    return Err(Problem::new(Reason::CheckFailed, why).next("dagctl status"));
+                }
                 let list = format!("dagctl mailbox list --db {}", request.database_name);
                 return Err(status::mailbox(&rejection, database).next(list));
             }

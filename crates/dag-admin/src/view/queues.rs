@@ -36,8 +36,8 @@ pub fn lines(status: &GetStatusResponse) -> Vec<QueueLine> {
             server: queue.server.clone(),
             messages: queue.messages,
             bytes: queue.bytes,
-            deferred: counts.deferred,
-            held: counts.held,
+            deferred: counts.deferred.min(queue.messages),
+            held: counts.held.min(queue.messages),
             oldest: time(counts.oldest_ms),
             silent_since: queue.silent_since_ms.and_then(time),
         }

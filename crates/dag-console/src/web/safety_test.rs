@@ -30,7 +30,7 @@ const CODE_BANS: [(&str, &str); 7] = [
 ];
 
 /// The files that may mark a type as safe. Theirs escape all that they are given.
-const TRUSTED: [&str; 3] = ["web/text.rs", "web/safety_test.rs", "layout/mark.rs"];
+const TRUSTED: [&str; 3] = ["web/text.rs", "web/safety_test.rs", "web/mark.rs"];
 
 fn files(directory: &Path) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());

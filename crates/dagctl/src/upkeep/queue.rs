@@ -15,8 +15,6 @@ pub struct Queued {
     pub queue_name: String,
     pub queue_id: String,
     arrival_time: u64,
-    #[serde(default)]
-    pub sender: String,
     pub recipients: Vec<Recipient>,
 }
 

@@ -7,6 +7,7 @@
 //! | [`entries`], [`submit`] | reads a message from the queue; puts one into it |
 
 mod entries;
+mod queue_file;
 mod reconcile;
 mod setup;
 mod submit;

@@ -17,9 +17,31 @@ pub struct DeliveryId {
 }
 
 impl DeliveryId {
+    /// The ID of the transfer, or the one that the milter saw if Postfix's aliases have since forwarded the message.
+    pub fn new(queue_id: Option<&str>, client: Option<&str>, message: &[u8]) -> Self {
+        let id = Self::of_transfer(queue_id, client, message);
+        let original = id.before_aliases(message).map(|text| Self { text, is_of_transfer: true });
+        original.filter(|it| it.shadow_field(message).is_some()).unwrap_or(id)
+    }
+
+    /// Each forward by `local` has a new queue ID, and adds a `Received` and a `Delivered-To` field. XFORWARD keeps
+    /// the first ID only for mail that came by SMTP.
+    fn before_aliases(&self, message: &[u8]) -> Option<String> {
+        let mut header = fields::all(message).skip_while(|it| !it.is("Received")).peekable();
+        let mut ids = Vec::new();
+        while let Some(received) = header.next_if(|it| it.is("Received")) {
+            let text = without_comments(&String::from_utf8_lossy(&received.unfolded()));
+            ids.push(visible(clause(&text, "id")?));
+            if header.next_if(|it| it.is("Delivered-To")).is_none() {
+                break;
+            }
+        }
+        ids.pop().filter(|_| self.is_of_transfer && ids.first() == Some(&self.text))
+    }
+
     /// The queue id that `client` announced, or else the id in the first `Received` field. Without such a field,
     /// equal bytes may well be two messages.
-    pub fn new(queue_id: Option<&str>, client: Option<&str>, message: &[u8]) -> Self {
+    fn of_transfer(queue_id: Option<&str>, client: Option<&str>, message: &[u8]) -> Self {
         if let Some(id) = queue_id {
             return Self { text: visible(id), is_of_transfer: true };
         }
@@ -116,6 +138,19 @@ mod tests {
         assert_eq!(find(format!("{other}{own}To: a\r\n\r\n{other}")), Some(other.len()));
         assert_eq!(find(format!("{own}{other}\r\n")), None);
         assert_eq!(find(format!("To: a\r\n\r\n{own}")), None);
+    }
+
+    #[test]
+    fn a_forward_by_an_alias_keeps_the_id_that_the_milter_saw() {
+        let id = |queue_id, between: &str| {
+            let header = format!(
+                "Received: by mx id 5Q; date\r\n{between}Received: by mx (uid 0) id 4Q; date\r\nX-Holdfast-Shadow: 4Q 77\r\n"
+            );
+            DeliveryId::new(queue_id, Some("mx"), header.as_bytes()).text
+        };
+        let forward = "Delivered-To: root@mx\r\n";
+        assert_eq!([id(None, forward), id(Some("5Q"), forward)], ["4Q", "4Q"]);
+        assert_eq!([id(None, ""), id(Some("6Q"), forward)], ["5Q", "6Q"]);
     }
 
     mod fuzz {

@@ -1,91 +1,109 @@
 //! Reads the entries of Postfix's queue for the spool.
 
-use std::collections::{HashMap, HashSet};
-use std::path::Path;
-use std::{fs, io};
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io::{self, BufReader, ErrorKind};
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use dag_api::limits::{ENVELOPE_BYTES_MAX, is_queue_entry};
 use dag_client::v1::{ShadowEnvelope, ShadowRecipient};
 use prost::Message as _;
 
-use crate::failure::Result;
-use crate::upkeep::programs::{run, run_for_bytes};
+use super::queue_file::QueueFile;
+use crate::upkeep::programs::run_for_bytes;
 use crate::upkeep::queue::Queued;
 
 const QUEUES: [&str; 5] = ["maildrop", "incoming", "active", "deferred", "hold"];
 /// The cause of a deferral is cut to this length, and further if there are many recipients.
 const DEFERRAL_BYTES_MAX: usize = 400;
 
-/// The names of the queue's files. Unlike `postqueue`, this includes the messages that are still being received.
+/// The paths of the queue's files, by their names. Unlike `postqueue`, this includes the messages that are still being received.
 pub struct Files {
-    pub queued: HashSet<String>,
+    pub queued: HashMap<String, PathBuf>,
     /// Postfix has given these up as unreadable.
-    pub corrupt: HashSet<String>,
+    pub corrupt: HashMap<String, PathBuf>,
 }
 
 impl Files {
     /// Reads the directories twice, because a file that moves between two of them can be missed once.
     pub fn read(queue: &Path) -> io::Result<Self> {
-        let mut files = Self { queued: HashSet::new(), corrupt: HashSet::new() };
+        let mut files = Self { queued: HashMap::new(), corrupt: HashMap::new() };
         for name in QUEUES.iter().chain(&QUEUES) {
             collect(&queue.join(name), &mut files.queued)?;
         }
         collect(&queue.join("corrupt"), &mut files.corrupt)?;
         Ok(files)
     }
+
+    /// None if the entry has left the queue, or has moved within it.
+    fn envelope(&self, entry: &str) -> io::Result<Option<QueueFile>> {
+        match self.queued.get(entry).map(File::open).transpose() {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            file => file?.map(|it| QueueFile::read(BufReader::new(it))).transpose(),
+        }
+    }
+
+    /// A shadow's envelope as the queue has it now. None if the old one has to do.
+    pub fn narrowed(&self, old: &ShadowEnvelope, queued: &Queued) -> Option<ShadowEnvelope> {
+        let new = envelope(old, self.envelope(&queued.queue_id).ok()??, queued);
+        (!new.recipients.is_empty() && new.encoded_len() <= ENVELOPE_BYTES_MAX).then_some(new)
+    }
+
+    /// The envelope and the content of a message that has passed no milter, such as a bounce. None if it needs no
+    /// shadow now.
+    pub async fn message(
+        &self,
+        queued: &Queued,
+    ) -> anyhow::Result<Option<(ShadowEnvelope, Bytes)>> {
+        let id = queued.queue_id.as_str();
+        let is_mail = |it: &QueueFile| !it.is_probe && !it.recipients.is_empty();
+        let Some(mut file) = self.envelope(id)?.filter(is_mail) else { return Ok(None) };
+        let content = match run_for_bytes(&["postcat", "-qhb", id]).await {
+            Err(failure) if failure.why.iter().any(|it| it.contains("No such file")) => {
+                return Ok(None);
+            }
+            content => content?,
+        };
+        let announced = file.announced_id.take().filter(|it| is_queue_entry(it));
+        let template = ShadowEnvelope {
+            delivery_id: announced.unwrap_or_else(|| id.into()),
+            parameters: Vec::from_iter((!content.is_ascii()).then(|| "BODY=8BITMIME".into())),
+            ..ShadowEnvelope::default()
+        };
+        let envelope = envelope(&template, file, queued);
+        Ok(Some((envelope, mail_mime::to_crlf(&content).to_vec().into())))
+    }
 }
 
-fn collect(directory: &Path, names: &mut HashSet<String>) -> io::Result<()> {
+fn collect(directory: &Path, names: &mut HashMap<String, PathBuf>) -> io::Result<()> {
     for file in fs::read_dir(directory)? {
         let file = file?;
         if file.file_type()?.is_dir() {
             collect(&file.path(), names)?;
         } else {
-            names.extend(file.file_name().into_string());
+            names.extend(file.file_name().into_string().map(|name| (name, file.path())));
         }
     }
     Ok(())
 }
 
-/// The envelope as the queue has it now. None if the listing does not show it exactly, because it writes `?` for a byte
-/// that it cannot print.
-pub fn narrowed(old: &ShadowEnvelope, queued: &Queued) -> Option<ShadowEnvelope> {
-    let new = envelope(old, queued);
-    let known: HashSet<&String> =
-        old.recipients.iter().map(|it| &it.address).chain([&old.sender]).collect();
-    let is_exact = new
-        .recipients
-        .iter()
-        .map(|it| &it.address)
-        .chain([&new.sender])
-        .all(|it| known.contains(it) || !it.contains(['?', char::REPLACEMENT_CHARACTER]));
-    (is_exact && !new.recipients.is_empty() && new.encoded_len() <= ENVELOPE_BYTES_MAX)
-        .then_some(new)
-}
-
-/// A recipient keeps its parameters and its first deferral, so that a retry changes nothing.
-fn envelope(old: &ShadowEnvelope, queued: &Queued) -> ShadowEnvelope {
-    let known: HashMap<&str, &ShadowRecipient> =
-        old.recipients.iter().map(|it| (&*it.address, it)).collect();
-    let deferral_bytes =
-        DEFERRAL_BYTES_MAX.min(ENVELOPE_BYTES_MAX / 2 / queued.recipients.len().max(1));
-    let mut recipients = Vec::new();
-    for listed in &queued.recipients {
-        let mut recipient = known.get(&*listed.address).map(|it| (*it).clone()).unwrap_or_default();
-        recipient.address.clone_from(&listed.address);
-        if recipient.deferral.is_empty() {
-            let reason = &listed.delay_reason;
-            recipient.deferral = reason[..reason.floor_char_boundary(deferral_bytes)].into();
-        }
-        recipients.push(recipient);
+/// The listing only adds the causes of deferrals. A recipient keeps its first, so that a retry changes nothing.
+fn envelope(old: &ShadowEnvelope, file: QueueFile, queued: &Queued) -> ShadowEnvelope {
+    let listed = queued.recipients.iter().map(|it| (&*it.address, &*it.delay_reason));
+    let earlier = old.recipients.iter().map(|it| (&*it.address, &*it.deferral));
+    let causes: HashMap<&str, &str> = listed.chain(earlier).filter(|it| !it.1.is_empty()).collect();
+    let mut recipients = file.recipients;
+    let deferral_bytes = DEFERRAL_BYTES_MAX.min(ENVELOPE_BYTES_MAX / 2 / recipients.len().max(1));
+    for ShadowRecipient { address, deferral, .. } in &mut recipients {
+        let cause = causes.get(&**address).copied().unwrap_or_default();
+        *deferral = cause[..cause.floor_char_boundary(deferral_bytes)].into();
     }
     recipients.sort_by(|one, other| one.address.cmp(&other.address));
     recipients.dedup_by(|one, other| one.address == other.address);
     ShadowEnvelope {
         delivery_id: old.delivery_id.clone(),
-        // The listing has a name in the place of an empty sender.
-        sender: if queued.sender.contains('@') { queued.sender.clone() } else { String::new() },
+        sender: file.sender,
         parameters: old.parameters.clone(),
         recipients,
         expanded: true,
@@ -93,67 +111,30 @@ fn envelope(old: &ShadowEnvelope, queued: &Queued) -> ShadowEnvelope {
     }
 }
 
-/// The envelope and the content of a message that has passed no milter, such as a bounce. None if it has left the queue.
-pub async fn read(queued: &Queued) -> Result<Option<(ShadowEnvelope, Bytes)>> {
-    let id = queued.queue_id.as_str();
-    let both = async {
-        Result::<_>::Ok((
-            run(&["postcat", "-qe", id]).await?,
-            run_for_bytes(&["postcat", "-qhb", id]).await?,
-        ))
-    };
-    let (records, content) = match both.await {
-        Err(failure) if failure.why.iter().any(|it| it.contains("No such file")) => {
-            return Ok(None);
-        }
-        both => both?,
-    };
-    let announced =
-        records.lines().find_map(|line| line.strip_prefix("named_attribute: log_ident="));
-    let template = ShadowEnvelope {
-        delivery_id: announced.filter(|it| is_queue_entry(it)).unwrap_or(id).into(),
-        parameters: Vec::from_iter((!content.is_ascii()).then(|| "BODY=8BITMIME".into())),
-        ..ShadowEnvelope::default()
-    };
-    Ok(Some((envelope(&template, queued), mail_mime::to_crlf(&content).to_vec().into())))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::upkeep::queue::Queue;
 
-    fn listed(sender: &str, recipients: &[(&str, &str)]) -> Queued {
-        let recipients = recipients.iter().map(
-            |(address, reason)| serde_json::json!({"address": address, "delay_reason": reason}),
-        );
-        let line = serde_json::json!({
-            "queue_name": "hold", "queue_id": "Q", "arrival_time": 1, "sender": sender, "recipients": Vec::from_iter(recipients),
-        });
-        Queue::parse(&line.to_string()).0.remove(0)
+    fn narrowed(old: &ShadowEnvelope, cause: &str) -> ShadowEnvelope {
+        let listed = ["ann@x", "NEXTRCPT NOT UPDATED"]
+            .map(|address| serde_json::json!({"address": address, "delay_reason": cause}));
+        let line = serde_json::json!({"queue_name": "hold", "queue_id": "Q", "arrival_time": 1, "recipients": listed});
+        let recipient =
+            |address: &str| ShadowRecipient { address: address.into(), ..Default::default() };
+        let file = QueueFile {
+            recipients: ["bob@z", "ann@x"].map(recipient).into(),
+            ..Default::default()
+        };
+        envelope(old, file, &Queue::parse(&line.to_string()).0[0])
     }
 
     #[test]
-    fn an_envelope_follows_the_listing_unless_that_is_inexact() {
-        let ann = ShadowRecipient {
-            address: "ann@x".into(),
-            parameters: vec!["NOTIFY=NEVER".into()],
-            ..Default::default()
-        };
-        let old =
-            ShadowEnvelope { sender: "zoe@y".into(), recipients: vec![ann], ..Default::default() };
-        let new = narrowed(&old, &listed("srs@x", &[("bob@z", ""), ("ann@x", "busy")])).unwrap();
-        assert!(new.expanded && new.held && new.sender == "srs@x");
-        let summary =
-            new.recipients.iter().map(|it| (&*it.address, it.parameters.len(), &*it.deferral));
-        assert_eq!(Vec::from_iter(summary), [("ann@x", 1, "busy"), ("bob@z", 0, "")]);
-        assert_eq!(
-            narrowed(&new, &listed("srs@x", &[("ann@x", ""), ("bob@z", "")])).as_ref(),
-            Some(&new)
-        );
-
-        assert_eq!(narrowed(&old, &listed("MAILER-DAEMON", &[("ann@x", "")])).unwrap().sender, "");
-        assert_eq!(narrowed(&old, &listed("zoe@y", &[("j?rg@x", "")])), None);
-        assert_eq!(narrowed(&old, &listed("zoe@y", &[])), None);
+    fn an_envelope_has_the_recipients_of_the_file_and_their_first_deferrals() {
+        let new = narrowed(&ShadowEnvelope::default(), "busy");
+        assert!(new.expanded && new.held);
+        let summary = new.recipients.iter().map(|it| (&*it.address, &*it.deferral));
+        assert_eq!(Vec::from_iter(summary), [("ann@x", "busy"), ("bob@z", "")]);
+        assert_eq!(narrowed(&new, "still busy"), new);
     }
 }

@@ -16,8 +16,8 @@ use futures::future::join_all;
 use mailbox::spool::{Action, Observation, decide};
 use prost::Message as _;
 
-use super::entries::{self, Files};
-use super::submit::submit;
+use super::entries::Files;
+use super::submit::{is_postfix_stopped, submit};
 use crate::upkeep::programs::run;
 use crate::upkeep::queue::{Queue, Queued};
 
@@ -83,7 +83,7 @@ impl Reconciler {
         });
         let known: Vec<Known> = known.collect();
         // A bounce gets its shadow before the message that caused it loses its own.
-        self.adopt(&listing, &known, &marks, &mut findings).await?;
+        self.adopt(&files, &listing, &known, &marks, &mut findings).await?;
 
         let listed: HashMap<&str, &Queued> =
             listing.0.iter().map(|it| (&*it.queue_id, it)).collect();
@@ -94,10 +94,12 @@ impl Reconciler {
         for it in &known {
             match decide(Observation {
                 is_ceded: it.shadow.envelope.is_none(),
-                is_queued: files.queued.contains(&it.entry),
-                was_queued: it.is_marked && !files.corrupt.contains(&it.entry),
+                is_queued: files.queued.contains_key(&it.entry),
+                was_queued: it.is_marked && !files.corrupt.contains_key(&it.entry),
             }) {
-                Action::Follow => changed.extend(self.follow(it, listed.get(&*it.entry).copied())?),
+                Action::Follow => {
+                    changed.extend(self.follow(it, &files, listed.get(&*it.entry).copied())?)
+                }
                 Action::Remove => finished.push(it),
                 Action::Submit => missing.push(it),
                 Action::DeleteEntry => ceded.push(it.entry.as_str()),
@@ -133,6 +135,7 @@ impl Reconciler {
     /// Stores the shadows of entries that have none. `new_marks` are those whose shadows were not listed.
     async fn adopt(
         &mut self,
+        files: &Files,
         listing: &Queue,
         known: &[Known],
         new_marks: &HashMap<Bytes, String>,
@@ -162,7 +165,7 @@ impl Reconciler {
             } else if start.elapsed() > WORK_TIME {
                 findings.unshadowed += 1;
                 findings.has_more_work = true;
-            } else if let Err(error) = self.store(queued).await {
+            } else if let Err(error) = self.store(files, queued).await {
                 self.note_failure(id, format!("message {} has no shadow", queued.queue_id), error)?;
                 findings.unshadowed += 1;
             }
@@ -170,8 +173,8 @@ impl Reconciler {
         Ok(())
     }
 
-    async fn store(&self, queued: &Queued) -> anyhow::Result<()> {
-        let Some((envelope, content)) = entries::read(queued).await? else { return Ok(()) };
+    async fn store(&self, files: &Files, queued: &Queued) -> anyhow::Result<()> {
+        let Some((envelope, content)) = files.message(queued).await? else { return Ok(()) };
         let entry = queued.queue_id.clone();
         let shadow =
             Shadow { shadow_id: new_id(), entry, envelope: Some(envelope), ..Shadow::default() };
@@ -195,14 +198,19 @@ impl Reconciler {
     }
 
     /// Returns the change that the shadow of a queued message needs.
-    fn follow(&self, known: &Known, listed: Option<&Queued>) -> anyhow::Result<Option<Shadow>> {
+    fn follow(
+        &self,
+        known: &Known,
+        files: &Files,
+        listed: Option<&Queued>,
+    ) -> anyhow::Result<Option<Shadow>> {
         if !known.is_marked {
             self.files.mark(&known.shadow.shadow_id, &known.entry)?;
         }
         let old = known.shadow.envelope.as_ref();
         let envelope = old
             .zip(listed)
-            .and_then(|(old, it)| entries::narrowed(old, it))
+            .and_then(|(old, it)| files.narrowed(old, it))
             .filter(|new| Some(new) != old);
         let shadow_id = known.shadow.shadow_id.clone();
         let is_changed = envelope.is_some() || known.entry != known.shadow.entry;
@@ -253,6 +261,10 @@ impl Reconciler {
                 let shadow_id = it.shadow.shadow_id.clone();
                 match result {
                     Ok(entry) => changed.push(Shadow { shadow_id, entry, ..Shadow::default() }),
+                    // The next round tries again, and a stopped Postfix is a finding of its own.
+                    Err(error) if error.downcast_ref().is_some_and(is_postfix_stopped) => {
+                        return self.change(changed).await;
+                    }
                     Err(error) => {
                         let id = it.shadow.envelope.as_ref().map_or("", |it| &it.delivery_id);
                         self.note_failure(

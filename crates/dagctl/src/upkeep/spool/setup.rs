@@ -44,13 +44,14 @@ const EXPANDED_OPTIONS: [&str; 3] = [
     "cleanup_service_name=holdfast-cleanup",
     "message_size_limit=0",
 ];
-const CLEANUP_OPTIONS: [&str; 7] = [
+const CLEANUP_OPTIONS: [&str; 8] = [
     "syslog_name=postfix/takeover",
     "header_checks=regexp:$config_directory/holdfast-takeover",
     "mime_header_checks=",
     "nested_header_checks=",
     "body_checks=",
     "message_size_limit=0",
+    "hopcount_limit=1000",
     "in_flow_delay=0",
 ];
 

@@ -1,6 +1,6 @@
 //! Hands a shadow to this machine's Postfix, through a private SMTP service.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,8 +13,25 @@ use super::setup::{CLIENT_NAME, EXPANDED, HOLDING_CLIENT_NAME, RECEIVED};
 
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
-/// Returns the ID of the new queue entry. If Postfix rejects any recipient, it queues nothing.
+/// Returns the ID of the new queue entry. The sender has had its 250, so a message that this server's checks reject
+/// skips them and is put on hold.
 pub async fn submit(queue: &Path, envelope: &ShadowEnvelope, content: &[u8]) -> io::Result<String> {
+    match attempt(queue, envelope, content).await {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && !envelope.expanded => {
+            tracing::warn!(id = envelope.delivery_id, %error, "putting a rejected message on hold");
+            let held = ShadowEnvelope { expanded: true, held: true, ..envelope.clone() };
+            attempt(queue, &held, content).await
+        }
+        result => result,
+    }
+}
+
+pub fn is_postfix_stopped(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::ConnectionRefused
+}
+
+/// If Postfix rejects any recipient, it queues nothing.
+async fn attempt(queue: &Path, envelope: &ShadowEnvelope, content: &[u8]) -> io::Result<String> {
     let service = queue.join("private").join(if envelope.expanded { EXPANDED } else { RECEIVED });
     let name = if envelope.held { HOLDING_CLIENT_NAME } else { CLIENT_NAME };
     let commands = commands(envelope);
@@ -67,10 +84,9 @@ async fn replies(reader: &mut (impl AsyncBufRead + Unpin), mut count: usize) -> 
             return Err(io::Error::other("Postfix closed the connection"));
         }
         if !line.starts_with(b"2") {
-            return Err(io::Error::other(format!(
-                "Postfix responded: {}",
-                String::from_utf8_lossy(&line).trim()
-            )));
+            let kind = if line[0] == b'5' { ErrorKind::PermissionDenied } else { ErrorKind::Other };
+            let text = format!("Postfix responded: {}", String::from_utf8_lossy(&line).trim());
+            return Err(io::Error::new(kind, text));
         }
         count -= usize::from(line.get(3) != Some(&b'-'));
     }
