@@ -149,8 +149,9 @@ mod tests {
 
     fn recipients(before: &[&str], after: &[&str]) -> Vec<String> {
         let found = QueueFile::read(io::Cursor::new(file(before, after))).unwrap();
-        let line =
-            |it: &ShadowRecipient| [&[it.address.clone()], &it.parameters[..]].concat().join(" ");
+        let line = |it: &ShadowRecipient| {
+            [std::slice::from_ref(&it.address), &it.parameters[..]].concat().join(" ")
+        };
         found.recipients.iter().map(line).collect()
     }
 
