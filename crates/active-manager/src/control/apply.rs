@@ -74,7 +74,7 @@ pub fn apply<V: StateView>(
         Order::ReformDatabase(order) => reform::reform(&mut change, at, command, order)?,
         Order::EndReform(order) => reform::end(&mut change, at, order)?,
         Order::NoteSnapshot(order) => note_snapshot(&mut change, order)?,
-        Order::RemoveDatabase(order) => removal::remove(&mut change, order)?,
+        Order::RemoveDatabase(order) => removal::remove(&mut change, at, command, order)?,
         Order::RestoreDatabase(order) => reform::restore(&mut change, at, command, order)?,
         Order::ReformFromOldCopy(order) => {
             reform::from_old_copy(&mut change, at, command, (order, false))?

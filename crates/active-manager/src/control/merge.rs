@@ -45,7 +45,7 @@ pub struct LossRecord {
     pub until_ms: u64,
 }
 
-/// A loss whose merge has ended, and that a later one has followed.
+/// A loss whose merge has ended and that a later one has followed, or the lifetime of a spool that was removed.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct PastLoss {
     /// As it was recorded.
@@ -54,6 +54,9 @@ pub struct PastLoss {
     /// The merge lacked some of the old copies' mail.
     #[prost(bool, tag = "2")]
     pub is_incomplete: bool,
+    /// A spool was removed with its shadows and its record of unprotected periods. From DAG version 5.
+    #[prost(bool, tag = "3")]
+    pub is_of_spool: bool,
 }
 
 /// A node's old copies.
@@ -252,7 +255,8 @@ fn keep_losses<V: StateView>(change: &mut Change<'_, V>, state: &ControlState) {
                     || result.unreadable.iter().any(|text| KeptCopy::of_note(text).is_none())
             })
         };
-        let past = PastLoss { loss, is_incomplete: state.merges.iter().any(lacks_mail) };
+        let is_incomplete = state.merges.iter().any(lacks_mail);
+        let past = PastLoss { loss, is_incomplete, is_of_spool: false };
         change.put(number_key(PAST_LOSSES, loss.round), &past);
     }
     let newest_ms = state.losses.iter().map(|loss| loss.until_ms).max().unwrap_or(0);

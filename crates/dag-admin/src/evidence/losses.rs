@@ -31,7 +31,9 @@ pub(super) fn of(status: &GetStatusResponse, homes: &Homes, period: Period) -> V
     };
     let mut all: Vec<Loss> = losses::Loss::all(status, concerns).into_iter().map(shown).collect();
     let unprotected = status.queues.iter().flat_map(|queue| &queue.unprotected);
-    for Period { from, until } in unprotected.map(|it| seconds(it.from_ms, it.until_ms + 1)) {
+    let unprotected = unprotected.map(|it| seconds(it.from_ms, it.until_ms + 1));
+    let removed = status.removed_spools.iter().map(|it| seconds(it.after_ms, it.until_ms));
+    for Period { from, until } in unprotected.chain(removed) {
         if period.overlap(Period { from, until }).is_some() {
             all.push(Loss {
                 from: Some(from),
@@ -70,20 +72,22 @@ mod tests {
     }
 
     #[test]
-    fn an_unprotected_queue_concerns_every_customer() {
+    fn an_unprotected_queue_and_a_removed_spool_concern_every_customer() {
         use dag_api::mailbox::v1::{MailQueue, UnprotectedPeriod};
         let unprotected = [(2_000, 3_500), (8_000_000, 9_000_000)];
         let unprotected =
             unprotected.map(|(from_ms, until_ms)| UnprotectedPeriod { from_ms, until_ms }).into();
         let queues = vec![MailQueue { unprotected, ..Default::default() }];
+        let removed_spools =
+            vec![OpenLoss { after_ms: 7_000, until_ms: 9_000, ..Default::default() }];
         let found = of(
-            &GetStatusResponse { queues, ..Default::default() },
+            &GetStatusResponse { queues, removed_spools, ..Default::default() },
             &homes(),
             Period::between(0, 5_000),
         );
         assert_eq!(
             Vec::from_iter(found.iter().map(|it| (it.from, it.until))),
-            [(Some(Time(2)), Time(4))]
+            [(Some(Time(2)), Time(4)), (Some(Time(7)), Time(9))]
         );
     }
 }

@@ -44,6 +44,9 @@ impl Node {
             }
         }
         for past in &state.past_losses {
+            if past.is_of_spool {
+                status.removed_spools.extend(show_losses("", &[past.loss]));
+            }
             let Some(database) = state.database(DatabaseId(past.loss.database)) else { continue };
             let shown = show_losses(&database.name, &[past.loss]).remove(0);
             status.past_losses.push(api::OpenLoss { incomplete: past.is_incomplete, ..shown });

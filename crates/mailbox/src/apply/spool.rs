@@ -259,7 +259,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Traces a new hold, and the first deferral of each recipient.
+    /// Traces a hold, its end, and the first deferral of each recipient.
     fn trace_waiting(&mut self, old: &ShadowRecord, new: &ShadowRecord) {
         let known = deferrals(old);
         self.trace(TraceKind::Deferred, new, |it| {
@@ -268,6 +268,8 @@ impl Queue {
         });
         if new.envelope.is_held && !old.envelope.is_held {
             self.trace(TraceKind::Held, new, |_| Some(""));
+        } else if old.envelope.is_held && !new.envelope.is_held {
+            self.trace(TraceKind::Queued, new, |_| Some("released"));
         }
     }
 

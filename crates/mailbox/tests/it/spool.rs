@@ -111,6 +111,9 @@ fn the_trace_follows_a_message_and_nothing_else_is_left_of_it() {
     assert!(run(&mut world, shadow(&N1, "Q1")), "a late repetition changes nothing");
     let taken = shadows(&world, &N2).remove(0);
     assert!(taken.record.envelope.is_held && taken.record.entry.is_empty());
+    let envelope = Some(ShadowEnvelope { is_held: false, ..taken.record.envelope });
+    let release = ShadowChange { shadow_id: bytes(&taken.id), entry: "Q2".into(), envelope };
+    run(&mut world, UpdateQueue { changed: vec![release], ..update(&N2) });
     for queue in [N1, N2] {
         let removed = shadows(&world, &queue).iter().map(|it| bytes(&it.id)).collect();
         assert!(!run(&mut world, UpdateQueue { removed, ..update(&queue) }));
@@ -120,8 +123,14 @@ fn the_trace_follows_a_message_and_nothing_else_is_left_of_it() {
     let events = query::search_trace(&world.view, &filter, None, 100).unwrap().0;
     let events =
         events.iter().map(|it| format!("{:?} {}", it.record.kind(), it.record.places[0].detail));
-    let expected =
-        ["Queued n1", "Deferred n1: busy", "Held n1", "TakenOver n2: from n1", "Dequeued n2"];
+    let expected = [
+        "Queued n1",
+        "Deferred n1: busy",
+        "Held n1",
+        "TakenOver n2: from n1",
+        "Queued n2: released",
+        "Dequeued n2",
+    ];
     assert_eq!(Vec::from_iter(events), expected);
     world.sweep_all();
     assert_eq!([table::SHADOW, table::BODY, table::BODY_RECORD].map(|it| world.rows(it)), [0; 3]);

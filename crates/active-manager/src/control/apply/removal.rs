@@ -1,12 +1,13 @@
 //! A database is removed. That it is empty, and stays so, was seen to in its own log before.
 
-use dag_types::StateView;
 use dag_types::change::{Change, Fault};
+use dag_types::{LogId, StateView};
 
 use super::Verdict;
 use super::seed::{copy_object, nothing_runs};
 use crate::control::activation::{CopyPolicy, DATABASE_POLICIES};
-use crate::control::command::RemoveDatabase;
+use crate::control::command::{Command, RemoveDatabase};
+use crate::control::merge::{LossRecord, PAST_LOSSES, PastLoss};
 use crate::control::record::{DATABASES, NAMES, number_key, text_key};
 use crate::control::response::{FailedCheck, NoDag, Rejection};
 use crate::control::state::ControlState;
@@ -15,6 +16,8 @@ use crate::control::state::ControlState;
 /// trash.
 pub(super) fn remove<V: StateView>(
     change: &mut Change<'_, V>,
+    at: LogId,
+    command: &Command,
     order: &RemoveDatabase,
 ) -> Result<Verdict, Fault<V::Error>> {
     let Some(state) = ControlState::read(change.before())? else {
@@ -36,6 +39,16 @@ pub(super) fn remove<V: StateView>(
         }
         change.delete(CopyPolicy::key(database.database, copy.node));
     }
+    if database.spool {
+        let loss = LossRecord {
+            round: at.index,
+            database: database.database,
+            after_ms: database.created_at_ms,
+            until_ms: command.at_ms,
+        };
+        let past = PastLoss { loss, is_incomplete: true, is_of_spool: true };
+        change.put(number_key(PAST_LOSSES, loss.round), &past);
+    }
     change.delete(number_key(DATABASES, database.database));
     change.delete(text_key(NAMES, &database.name.to_ascii_lowercase()));
     change.delete(number_key(DATABASE_POLICIES, database.database));
@@ -44,8 +57,8 @@ pub(super) fn remove<V: StateView>(
 
 #[cfg(test)]
 mod tests {
-    use crate::control::Order;
     use crate::control::command::{RemoveDatabase, SeedCopy};
+    use crate::control::{CreateDatabase, Order};
     use crate::scene::Scene;
 
     #[test]
@@ -60,6 +73,23 @@ mod tests {
         assert!(scene.control.next_replica > database.replicas[0].replica);
         scene.run(Order::RemoveDatabase(RemoveDatabase { database: 0 }));
         assert!(scene.control.databases.len() > 2, "the control group and the directory stay");
+    }
+
+    #[test]
+    fn a_removed_spool_stays_on_record_as_a_possible_loss() {
+        let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
+        scene.run(Order::CreateDatabase(CreateDatabase {
+            request_id: "r".into(),
+            name: "spool".into(),
+            spool: true,
+            ..CreateDatabase::default()
+        }));
+        let spool = scene.database("spool");
+        for database in [scene.database("DB1").database, spool.database] {
+            scene.run(Order::RemoveDatabase(RemoveDatabase { database }));
+        }
+        let [past] = scene.control.past_losses[..] else { panic!("not one loss") };
+        assert!(past.is_of_spool && past.loss.after_ms == spool.created_at_ms);
     }
 
     #[test]
