@@ -41,8 +41,8 @@ pub use filters::{
 pub use folders::{DeleteFolder, RenameInbox, SetRights, SubscribeName, UpdateFolder};
 pub use jump::{JumpDatabase, JumpMailbox};
 pub use merge::{
-    CommonPast, MergeEmail, MergeExpunge, MergeFolder, MergeProperties, OldPlacement, OldValue,
-    ReadHistories,
+    CommonPast, MergeEmail, MergeExpunge, MergeFolder, MergeProperties, OldPlacement, OldRequest,
+    OldValue, ReadHistories,
 };
 pub use messages::{
     AppendItem, AppendMany, CompressBodies, CopyMessages, MoveMessages, PurgeItems, RestoreItems,
@@ -91,6 +91,8 @@ pub const NUMBERS_ARE_GUARDED: u32 = 12;
 pub(crate) const LOST_MESSAGES_ARE_SPARED: u32 = 12;
 /// From this version on a redirected message that no folder has becomes a recoverable item when it is sent.
 pub(crate) const REDIRECTS_ARE_KEPT: u32 = 13;
+/// From this version on a merge recognises an appended message by its request; see [`OldRequest`].
+pub const REQUESTS_IDENTIFY: u32 = 13;
 
 /// The version of the commands that are proposed in a DAG of this version.
 pub fn version_in(dag: DagVersion) -> u32 {

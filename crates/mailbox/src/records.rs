@@ -13,6 +13,7 @@ use prost::Message;
 
 use crate::keys::{self, BodyDigest};
 use crate::limits;
+use crate::response::{Outcome, Response, StoredAt};
 
 pub use filters::{FilterAction, FilterNote, MarkRecord, OutboxRecord, OutgoingKind, ScriptRecord};
 pub use spool::{
@@ -683,6 +684,17 @@ pub struct RequestRecord {
     /// The encoded response.
     #[prost(bytes = "bytes", tag = "2")]
     pub response: Bytes,
+}
+
+impl RequestRecord {
+    /// The first message that it appended, and their number. Their email IDs follow one another.
+    pub(crate) fn appended(&self) -> Option<(StoredAt, u32)> {
+        match Response::decode_from(self.response.clone()).ok()?.outcome? {
+            Outcome::Appended(at) => Some((at, 1)),
+            Outcome::AppendedMany(many) => Some((many.first, many.messages)),
+            _ => None,
+        }
+    }
 }
 
 /// Where a delivery id was stored.

@@ -15,8 +15,8 @@
 //! | came | discarded or rejected by a script | stored, like an unknown one |
 //! | put on hold | expunged permanently | it returns as a recoverable item |
 //!
-//! The same email is known by its id in the common past, else by its delivery id, else by body and first arrival.
-//! One whose content is gone is known by its delivery id or its request id.
+//! The same email is known by its id in the common past, else by its delivery id or its request id, else by body and
+//! first arrival.
 
 pub(super) mod folders;
 pub(super) mod properties;
@@ -37,7 +37,8 @@ use super::{
 };
 use crate::command::{
     CommonPast, Content, Expunge, FlagAction, LOST_MESSAGES_ARE_SPARED, MergeEmail, MergeExpunge,
-    OldPlacement, PROPERTIES_MERGE, ReadHistories, StoreFlags, Transfer, UidRange, id_bytes,
+    OldPlacement, OldRequest, PROPERTIES_MERGE, ReadHistories, StoreFlags, Transfer, UidRange,
+    id_bytes,
 };
 use crate::flags::DELETED;
 use crate::keys::{self, Due, IdHash, table};
@@ -45,7 +46,7 @@ use crate::records::{
     ChangeRecord, DeliveryRecord, EmailRecord, FolderProfile, KeywordTable, MailboxRecord, Marker,
     MergedRecord, MessageRecord, OutboxRecord, Placement, RequestRecord,
 };
-use crate::response::{EmailMerged, Histories, Merged, Outcome, Response, StoredAt};
+use crate::response::{EmailMerged, Histories, Merged, StoredAt};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
 use crate::{keywords, limits, lost_numbers, query, special_use};
@@ -208,6 +209,11 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         {
             return Ok(known(seen.email, seen.modseq));
         }
+        if let Some(request) = &old.request
+            && let Some(repeated) = self.find_repeated(request, old.common)?
+        {
+            return Ok(Some(repeated));
+        }
         let Some((id, twin)) = self.twin(old)? else { return Ok(None) };
         if !old.outgoing.is_empty() {
             let mut mailbox = live_mailbox(self.transaction, self.mailbox)?;
@@ -241,13 +247,28 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
                 || email.is_some_and(|it| crate::delivery_id::is_bound(&it.delivery_id));
             return Ok(is_same.then(|| known(seen.email, seen.modseq)));
         }
-        let request = self.transaction.get::<RequestRecord>(&keys::request(self.mailbox, &id))?;
-        let request = request.filter(|request| request.digest == old.request_digest);
-        let response = request.and_then(|request| Response::decode_from(request.response).ok());
-        let Some(Outcome::Appended(at)) = response.and_then(|it| it.outcome) else {
-            return Ok(None);
+        let request = OldRequest {
+            id_hash: old.id_hash.clone(),
+            digest: old.request_digest.clone(),
+            position: old.position,
         };
-        Ok(self.claim(at.email_id, Some(old.common))?.then(|| known(at.email_id, at.modseq)))
+        self.find_repeated(&request, old.common)
+    }
+
+    /// The email that the same request has appended here, whatever has become of it.
+    fn find_repeated(
+        &mut self,
+        old: &OldRequest,
+        common: CommonPast,
+    ) -> Result<Option<MergedRecord>, V> {
+        let Ok(id) = IdHash::try_from(old.id_hash.as_ref()) else { return Ok(None) };
+        let request = self.transaction.get::<RequestRecord>(&keys::request(self.mailbox, &id))?;
+        let request = request.filter(|request| request.digest == old.digest);
+        let Some((first, _)) = request.and_then(|it| it.appended()) else { return Ok(None) };
+        let id = first.email_id + u64::from(old.position);
+        let known =
+            MergedRecord { id, modseq: first.modseq, placements: 1, ..MergedRecord::default() };
+        Ok(self.claim(id, Some(common))?.then_some(known))
     }
 
     /// Identifies an old email without its body. Two old copies can give one id to different emails only if at least

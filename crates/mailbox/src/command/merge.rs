@@ -203,6 +203,9 @@ pub struct MergeEmail {
     /// Its redirects that the old copy has not sent.
     #[prost(message, repeated, tag = "20")]
     pub outgoing: Vec<OutboxRecord>,
+    /// The request that appended it, if the old copy still has that.
+    #[prost(message, optional, tag = "21")]
+    pub request: Option<OldRequest>,
     /// Sent only after the answer that it is needed.
     #[prost(message, optional, tag = "15")]
     pub content: Option<Content>,
@@ -233,6 +236,21 @@ pub struct MergeExpunge {
     /// The digest of the request, if it was appended.
     #[prost(bytes = "bytes", tag = "7")]
     pub request_digest: Bytes,
+    /// As in [`OldRequest`].
+    #[prost(uint32, tag = "8")]
+    pub position: u32,
+}
+
+/// The request that appended a message to an old copy. A client that got no response repeats it after the failover.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct OldRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id_hash: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub digest: Bytes,
+    /// The message's place in a multiple append, from 0.
+    #[prost(uint32, tag = "3")]
+    pub position: u32,
 }
 
 /// A message of an old copy.

@@ -18,8 +18,8 @@ use super::{Body, need, read};
 use crate::apply::INBOX;
 use crate::command::{
     CommonPast, Content, MergeEmail, MergeExpunge, MergeFolder, MergeProperties, OldPlacement,
-    OldValue, Operation, Parsed, ReadHistories, SettingsChange, StageChunk, UpdateMailbox,
-    id_bytes,
+    OldRequest, OldValue, Operation, Parsed, ReadHistories, SettingsChange, StageChunk,
+    UpdateMailbox, id_bytes,
 };
 use crate::keys::{self, table};
 use crate::properties::{OF_MAILBOX, Property};
@@ -138,6 +138,8 @@ pub struct OldMailbox {
     /// The commands for those, and the value that identifies this mailbox in them; see [`Self::with_expunges`].
     expunges: VecDeque<MergeExpunge>,
     origin_ms: u64,
+    /// See [`Self::with_requests`].
+    requests: BTreeMap<u64, OldRequest>,
     /// The body of the first email, and that email with its content.
     upload: VecDeque<Operation>,
     /// So far.
@@ -172,6 +174,7 @@ impl OldMailbox {
             gone: BTreeSet::new(),
             expunges: VecDeque::new(),
             origin_ms: 0,
+            requests: BTreeMap::new(),
             upload: VecDeque::new(),
             count: MergeCount::default(),
             unmerged: Vec::new(),
@@ -323,6 +326,31 @@ impl OldMailbox {
             }
         })?;
         self.expunges = commands.into_values().collect();
+        Ok(self)
+    }
+
+    /// Also identifies appended emails by their requests. This needs commands of version
+    /// [`crate::command::REQUESTS_IDENTIFY`], and comes after [`Self::with_expunges`].
+    pub fn with_requests<V: MailboxView>(mut self, view: &V) -> Result<Self, V::Error> {
+        if self.emails.is_empty() && self.expunges.is_empty() {
+            return Ok(self);
+        }
+        let all = keys::of_mailbox(table::REQUEST, self.id);
+        for_each(view, all.clone(), &all, |key, request: RequestRecord| {
+            let appended = request.appended().filter(|it| it.0.email_id > self.common.last_email);
+            let Some((first, count)) = appended else { return };
+            let id_hash = Bytes::copy_from_slice(&key[all.len()..]);
+            let old = OldRequest { id_hash, digest: request.digest, position: 0 };
+            let identities = (0..count).map(|position| OldRequest { position, ..old.clone() });
+            self.requests.extend((first.email_id..).zip(identities));
+        })?;
+        for expunge in &mut self.expunges {
+            if let Some(request) = self.requests.remove(&expunge.email) {
+                expunge.id_hash = request.id_hash;
+                expunge.request_digest = request.digest;
+                expunge.position = request.position;
+            }
+        }
         Ok(self)
     }
 
@@ -574,6 +602,7 @@ impl OldMailbox {
         Ok(Some(MergeEmail {
             wanted_folder: self.folders.ids.get(&delivery.wanted_folder).copied().unwrap_or(INBOX),
             outgoing,
+            request: self.requests.get(&id).cloned(),
             is_held,
             expunged_from: was_in.map_or(0, |it| *self.folders.ids.get(it).unwrap_or(&NO_FOLDER)),
             recipient: String::new(),

@@ -3,8 +3,8 @@
 use dag_types::Millis;
 use mailbox::command::{
     CommonPast, CopyMessages, CreateFolder, CreateMailbox, DeleteFolder, Deliver, Expunge,
-    FlagAction, JumpDatabase, MoveMessages, PROPERTIES_MERGE, SettingsChange, StoreFlags, Sweep,
-    Transfer, id_bytes,
+    FlagAction, JumpDatabase, MoveMessages, PROPERTIES_MERGE, REQUESTS_IDENTIFY, SettingsChange,
+    StoreFlags, Sweep, Transfer, id_bytes,
 };
 use mailbox::flags::{DELETED, FLAGGED, SEEN};
 use mailbox::query::{self, MergeCount, OldMailbox};
@@ -69,6 +69,9 @@ pub fn merge_into(
     let mut mailbox = mailbox.with_expunges(&old.view).unwrap();
     if version >= PROPERTIES_MERGE {
         mailbox = mailbox.with_properties(&old.view, false).unwrap();
+    }
+    if version >= REQUESTS_IDENTIFY {
+        mailbox = mailbox.with_requests(&old.view).unwrap();
     }
     while let Some(operation) = mailbox.next(&old.view).unwrap() {
         let command =
@@ -376,6 +379,28 @@ fn what_was_expunged_on_the_lost_site_stays_expunged_with_and_without_retention(
         let expected = ["INBOX kept 0", "INBOX other 0", "INBOX touched 4"];
         assert_eq!(shown(&serving), expected, "{retention_ms} {lagging_first}");
     }
+}
+
+#[test]
+fn a_repeated_append_is_known_wherever_it_has_gone_since() {
+    let (mut dallas, mut serving) = parted();
+    let first = serving.folder(ANNA, INBOX).uid_next;
+    serving.now_ms += 20_000;
+    for world in [&mut dallas, &mut serving] {
+        world.run_as("one", append(ANNA, INBOX, "expunged"));
+        world.run_as("many", append_many(ANNA, INBOX, &["moved", "dropped"]));
+    }
+    act(&mut dallas, expunge(ANNA, &[(7, 7)]));
+    act(&mut serving, expunge(ANNA, &[(first, first)]));
+    act(&mut serving, archive(first + 1));
+    let merged = |version| {
+        let mut serving = serving.clone();
+        merge_by(&dallas, &mut serving, version);
+        shown(&serving)
+    };
+    let expected = [vec!["Archive moved 0".to_owned()], shown(&parted().1)].concat();
+    assert_eq!(merged(COMMAND_VERSION), expected);
+    assert_eq!(merged(REQUESTS_IDENTIFY - 1).len(), expected.len() + 3, "the earlier rule");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use directory::Altered;
 use directory::merge::OldEntry;
 use directory::report::{ChangeKind, UnmergedChange};
 use mailbox::Outcome;
-use mailbox::command::{CreateMailbox, JumpMailbox, id_bytes};
+use mailbox::command::{CreateMailbox, JumpMailbox, REQUESTS_IDENTIFY, id_bytes, version_in};
 use mailbox::query::{self, MergeCount, OldMailbox};
 use mailbox::response::{EmailMerged, History, Presence, Unmerged, UnmergedKind};
 use mailbox::salvage::Fidelity;
@@ -134,6 +134,9 @@ impl OldCopy<'_> {
             .with_expunges(&self.view)?
             .with_properties(&self.view, self.state.ignores_eras())?
             .with_lost_rows(&self.view, &now)?;
+        if version_in(self.state.dag.version()) >= REQUESTS_IDENTIFY {
+            mailbox = mailbox.with_requests(&self.view)?;
+        }
         mailbox.count.conflicts += entry_conflicts;
         loop {
             *count = mailbox.count;
