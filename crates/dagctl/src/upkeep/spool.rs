@@ -3,9 +3,11 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`setup`] | the settings that Postfix needs |
+//! | [`checks`] | the operator's rules that keep mail from the milter |
 //! | [`reconcile`] | compares the queue with its shadows, and corrects either |
 //! | [`entries`], [`submit`] | reads a message from the queue; puts one into it |
 
+mod checks;
 mod entries;
 mod queue_file;
 mod reconcile;
@@ -24,6 +26,7 @@ use dag_client::{Client, Options};
 use files::Access;
 use tokio::sync::watch;
 
+use self::checks::Checks;
 use self::reconcile::Reconciler;
 use super::holdings::Holdings;
 use super::postfix::{is_running, lookup_socket, settings};
@@ -168,6 +171,7 @@ struct Session {
     postfix: Postfix,
     changed: [Option<SystemTime>; 2],
     obstacle: Option<String>,
+    checks: Checks,
     holdings: Holdings,
     reconciler: Reconciler,
 }
@@ -224,7 +228,7 @@ impl Worker {
             _ if self.has_lapsed => {
                 Some("the gateway was not Postfix's last milter, and is now again".into())
             }
-            0 => session.obstacle.clone(),
+            0 => session.obstacle.clone().or_else(|| session.checks.obstacle()),
             count => Some(format!("{count} of its messages have no shadow yet")),
         };
         let report = QueueReport {
@@ -282,7 +286,15 @@ impl Worker {
             failures: Default::default(),
         };
         let holdings = Holdings::find(&self.place);
-        Ok(Some(Session { postfix, changed, obstacle: plan.obstacle, holdings, reconciler }))
+        let checks = Checks::find().await?;
+        Ok(Some(Session {
+            postfix,
+            changed,
+            obstacle: plan.obstacle,
+            checks,
+            holdings,
+            reconciler,
+        }))
     }
 }
 

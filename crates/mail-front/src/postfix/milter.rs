@@ -31,7 +31,7 @@ const DATA_STAGE: u32 = 4;
 const DATA_MACROS: &[u8] = b"i j {auth_authen}\0";
 
 /// The parameters of MAIL and RCPT that still apply when a message is queued again.
-const KEPT_PARAMETERS: [&str; 6] = ["BODY", "SMTPUTF8", "RET", "ENVID", "NOTIFY", "ORCPT"];
+const KEPT_PARAMETERS: [&str; 7] = ["BODY", "SMTPUTF8", "XVERP", "RET", "ENVID", "NOTIFY", "ORCPT"];
 const TOO_LARGE: &[u8] = b"552 5.3.4 The message is too large for the mail store\0";
 const UNAVAILABLE: &[u8] = b"451 4.3.0 The message cannot be stored safely now; try again later\0";
 

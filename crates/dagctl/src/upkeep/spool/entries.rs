@@ -101,10 +101,11 @@ fn envelope(old: &ShadowEnvelope, file: QueueFile, queued: &Queued) -> ShadowEnv
     }
     recipients.sort_by(|one, other| one.address.cmp(&other.address));
     recipients.dedup_by(|one, other| one.address == other.address);
+    let kept = old.parameters.iter().filter(|it| !it.to_ascii_uppercase().starts_with("XVERP"));
     ShadowEnvelope {
         delivery_id: old.delivery_id.clone(),
         sender: file.sender,
-        parameters: old.parameters.clone(),
+        parameters: kept.cloned().chain(file.verp).collect(),
         recipients,
         expanded: true,
         held: queued.is_held(),

@@ -24,6 +24,8 @@ pub struct QueueFile {
     pub recipients: Vec<ShadowRecipient>,
     /// The ID that Postfix announces with XFORWARD, if any.
     pub announced_id: Option<String>,
+    /// The parameter `XVERP`, if each recipient gets a sender address of its own.
+    pub verp: Option<String>,
     /// It only tests an address, and is never delivered.
     pub is_probe: bool,
 }
@@ -43,6 +45,7 @@ impl QueueFile {
                     file.seek(SeekFrom::Start(number(&data, 0)?))?;
                 }
                 b'S' => found.sender = quoted(&data)?,
+                b'V' => found.verp = Some(format!("XVERP={}", data.escape_ascii())),
                 b'A' => found.note_attribute(&data, &mut parameters)?,
                 b'R' => found.recipients.push(ShadowRecipient {
                     address: quoted(&data)?,
@@ -78,7 +81,7 @@ impl QueueFile {
                 parameters.extend((!names.is_empty()).then(|| format!("NOTIFY={names}")));
             }
             Some((b"dsn_orig_rcpt", original)) if original.contains(&b';') => {
-                parameters.push(format!("ORCPT={}", xtext(original)));
+                parameters.push(format!("ORCPT={}", encode_original(original)));
             }
             _ => {}
         }
@@ -118,8 +121,15 @@ fn quoted(address: &[u8]) -> io::Result<String> {
     Ok(format!("\"{}\"{domain}", local.replace('\\', "\\\\").replace('"', "\\\"")))
 }
 
-/// RFC 3461, section 4.
-fn xtext(bytes: &[u8]) -> String {
+/// The value of ORCPT: RFC 6533, section 3, for the address type `utf-8`, and otherwise RFC 3461, section 4.
+fn encode_original(bytes: &[u8]) -> String {
+    if bytes.get(..6).is_some_and(|kind| kind.eq_ignore_ascii_case(b"utf-8;")) {
+        let encode = |it: char| match it.is_ascii_graphic() && !"+=\\".contains(it) {
+            true => it.to_string(),
+            false => format!("\\x{{{:02X}}}", u32::from(it)),
+        };
+        return String::from_utf8_lossy(bytes).chars().map(encode).collect();
+    }
     let encode = |byte: &u8| match byte.is_ascii_graphic() && !b"+=".contains(byte) {
         true => char::from(*byte).to_string(),
         false => format!("+{byte:02X}"),
@@ -134,6 +144,12 @@ fn unreadable() -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_original_recipient_is_encoded_as_its_type_demands() {
+        assert_eq!(encode_original("rfc822;ö+a".as_bytes()), "rfc822;+C3+B6+2Ba");
+        assert_eq!(encode_original("UTF-8;ö+\n".as_bytes()), r"UTF-8;\x{F6}\x{2B}\x{0A}");
+    }
 
     /// Each text is a record, with its type first. The content looks like a recipient.
     fn file(before: &[&str], after: &[&str]) -> Vec<u8> {

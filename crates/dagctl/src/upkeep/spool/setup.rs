@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 pub const RECEIVED: &str = "holdfast-received";
 /// The service for a message to which a Postfix has already applied its aliases and checks.
 pub const EXPANDED: &str = "holdfast-expanded";
+/// The service for a message that this Postfix's checks reject. It skips them, and applies its aliases.
+pub const UNCHECKED: &str = "holdfast-unchecked";
 const CLEANUP: &str = "holdfast-cleanup";
 /// The names for EHLO. The second puts the message on hold.
 pub const CLIENT_NAME: &str = "takeover.invalid";
@@ -16,11 +18,12 @@ pub const HEADER_CHECKS: (&str, &str) =
 
 const MILTER: &str = "$holdfast_milter";
 /// Only root can reach these services, and the mail has passed all checks on the other server.
-const SMTPD_OPTIONS: [&str; 21] = [
+const SMTPD_OPTIONS: [&str; 22] = [
     "syslog_name=postfix/takeover",
     "mynetworks=static:all",
     "local_header_rewrite_clients=",
     "smtpd_authorized_xforward_hosts=static:all",
+    "smtpd_authorized_verp_clients=static:all",
     "smtpd_milters=",
     "smtpd_milter_maps=",
     "smtpd_proxy_filter=",
@@ -39,11 +42,8 @@ const SMTPD_OPTIONS: [&str; 21] = [
     "smtpd_reject_unlisted_recipient=no",
     "smtpd_recipient_limit=100000",
 ];
-const EXPANDED_OPTIONS: [&str; 3] = [
-    "receive_override_options=no_address_mappings",
-    "cleanup_service_name=holdfast-cleanup",
-    "message_size_limit=0",
-];
+const UNCHECKED_OPTIONS: [&str; 2] =
+    ["cleanup_service_name=holdfast-cleanup", "message_size_limit=0"];
 const CLEANUP_OPTIONS: [&str; 8] = [
     "syslog_name=postfix/takeover",
     "header_checks=regexp:$config_directory/holdfast-takeover",
@@ -100,10 +100,12 @@ pub fn plan(sockets: &str, main: &str, master: &str) -> Plan {
     if present("enable_long_queue_ids") != "yes" {
         settings.push("enable_long_queue_ids=yes".into());
     }
-    let expanded = [&SMTPD_OPTIONS[..], &EXPANDED_OPTIONS].concat();
+    let unchecked = [&SMTPD_OPTIONS[..], &UNCHECKED_OPTIONS].concat();
+    let expanded = [&unchecked[..], &["receive_override_options=no_address_mappings"]].concat();
     for (service, fields, wanted) in [
         (CLEANUP, "n - y - 0 cleanup", &CLEANUP_OPTIONS[..]),
         (RECEIVED, "- - y - - smtpd", &SMTPD_OPTIONS[..]),
+        (UNCHECKED, "- - y - - smtpd", &unchecked[..]),
         (EXPANDED, "- - y - - smtpd", &expanded[..]),
     ] {
         let wanted: Vec<String> = wanted.iter().map(|it| format!("{service}/unix/{it}")).collect();
@@ -137,7 +139,7 @@ impl Plan {
     }
 }
 
-fn parse(settings: &str) -> BTreeMap<&str, &str> {
+pub fn parse(settings: &str) -> BTreeMap<&str, &str> {
     let pairs = settings.lines().filter_map(|line| line.split_once('='));
     pairs.map(|(name, value)| (name.trim(), value.trim())).collect()
 }

@@ -9,18 +9,19 @@ use dag_client::v1::ShadowEnvelope;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
-use super::setup::{CLIENT_NAME, EXPANDED, HOLDING_CLIENT_NAME, RECEIVED};
+use super::setup::{CLIENT_NAME, EXPANDED, HOLDING_CLIENT_NAME, RECEIVED, UNCHECKED};
 
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
 /// Returns the ID of the new queue entry. The sender has had its 250, so a message that this server's checks reject
 /// skips them and is put on hold.
 pub async fn submit(queue: &Path, envelope: &ShadowEnvelope, content: &[u8]) -> io::Result<String> {
-    match attempt(queue, envelope, content).await {
+    let service = if envelope.expanded { EXPANDED } else { RECEIVED };
+    match attempt(&queue.join("private").join(service), envelope, content).await {
         Err(error) if error.kind() == ErrorKind::PermissionDenied && !envelope.expanded => {
             tracing::warn!(id = envelope.delivery_id, %error, "putting a rejected message on hold");
-            let held = ShadowEnvelope { expanded: true, held: true, ..envelope.clone() };
-            attempt(queue, &held, content).await
+            let held = ShadowEnvelope { held: true, ..envelope.clone() };
+            attempt(&queue.join("private").join(UNCHECKED), &held, content).await
         }
         result => result,
     }
@@ -31,8 +32,7 @@ pub fn is_postfix_stopped(error: &io::Error) -> bool {
 }
 
 /// If Postfix rejects any recipient, it queues nothing.
-async fn attempt(queue: &Path, envelope: &ShadowEnvelope, content: &[u8]) -> io::Result<String> {
-    let service = queue.join("private").join(if envelope.expanded { EXPANDED } else { RECEIVED });
+async fn attempt(service: &Path, envelope: &ShadowEnvelope, content: &[u8]) -> io::Result<String> {
     let name = if envelope.held { HOLDING_CLIENT_NAME } else { CLIENT_NAME };
     let commands = commands(envelope);
     let exchange = async {
