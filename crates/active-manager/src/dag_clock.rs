@@ -192,6 +192,12 @@ impl DagClock {
         self.has_majority
     }
 
+    /// A node that responds, and has not heard of the last [acceptance](Self::accept).
+    pub fn uninformed_node(&self) -> Option<NodeId> {
+        let acceptances = |it: &ClockReading| it.steady.map_or(0, |steady| steady.acceptances);
+        self.readings.iter().find(|(_, it)| acceptances(it) < self.acceptances).map(|it| *it.0)
+    }
+
     /// The time of the majority, once a majority has been heard. This node's own clock is used only while it agrees.
     pub fn agreed(&self, local: LocalClocks) -> Option<Millis> {
         if Mutant::ExpiryByOneClock.planted() {

@@ -158,7 +158,9 @@ fn expiry_catches_up_after_an_outage_or_when_an_operator_accepts_the_time() {
         assert_eq!(cluster.error(0, DagClock::horizon), -2 * DAY);
         if accepts {
             assert!(cluster.nodes[2].clock.accept());
-            cluster.pass(1_000);
+            assert!(cluster.nodes[2].clock.uninformed_node().is_some());
+            (0..2).for_each(|_| cluster.pass(1_000));
+            assert_eq!(cluster.nodes[2].clock.uninformed_node(), None);
         } else {
             (0..8 * 24).for_each(|_| cluster.pass(HOUR));
         }

@@ -24,6 +24,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const SAVE_STEP_MS: u64 = 30_000;
 /// How long the first write after a start waits for the other nodes' clocks.
 const PATIENCE: Duration = Duration::from_millis(500);
+/// An acceptance asks the other nodes this often whether they have heard of it, with a pause of [`PATIENCE`].
+const ACCEPTANCE_CHECKS: u32 = 12;
 const UNPOISONED: &str = "no holder of this lock panics";
 
 /// A node's knowledge of the time.
@@ -254,6 +256,27 @@ impl ClusterNode {
             tracing::warn!(from_ms = steady, to_ms = now.0, "an operator accepted the time");
             self.audit_done(caller, "accept time", &[format!("node {}", self.id())]).await;
         }
+        if !plan_only {
+            self.await_acceptance().await?;
+        }
         Ok(api::AcceptTimeResponse { time_ms: now.0, expiry_time_ms: steady, differs, changed })
+    }
+
+    /// The operator's next command, such as an erasure, may go by the time of any node.
+    async fn await_acceptance(&self) -> Result<(), Problem> {
+        let mut checks = 0;
+        loop {
+            let Some(node) = self.time.lock().uninformed_node() else { return Ok(()) };
+            checks += 1;
+            if checks > ACCEPTANCE_CHECKS || !self.pause(PATIENCE).await {
+                let text = format!(
+                    "node {node} still goes by the old time, because it does not hear this node; \
+                     repair their connection, then run the command again"
+                );
+                let problem = Problem::new(Reason::CheckFailed, text).check("time-accepted");
+                return Err(problem.next("dagctl status"));
+            }
+            self.ask_for_clocks().await;
+        }
     }
 }
