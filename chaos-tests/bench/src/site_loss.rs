@@ -100,7 +100,7 @@ fn earliest_after(plan: &Value) -> anyhow::Result<SystemTime> {
     let mut earliest = SystemTime::now();
     for line in plan["databases"].as_array().context("a plan has databases")? {
         let after = line["missing_after"].as_str().with_context(|| format!("no AFTER: {line}"))?;
-        earliest = earliest.min(after.parse::<jiff::Timestamp>()?.into());
+        earliest = earliest.min(after.parse::<jiff::Timestamp>()?.try_into()?);
     }
     Ok(earliest)
 }

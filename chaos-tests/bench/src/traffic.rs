@@ -110,7 +110,7 @@ async fn send(
     let pool = Arc::new(Pool::new(run, SIZE));
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    for count in 0_u64.. {
+    for count in 0..u64::MAX {
         ticks.tick().await;
         let address = addresses[count as usize % addresses.len()].clone();
         let (client, seen, pool) = (client.clone(), seen.clone(), pool.clone());

@@ -120,7 +120,7 @@ impl<'a> Repair<'a> {
                 mailbox_id: MailboxId::from_slice(&message.mailbox_id)
                     .unwrap_or_default()
                     .to_string(),
-                folder: Some(message.folder).filter(|_| message.uid != 0),
+                folder: (message.uid != 0).then_some(message.folder),
                 uid: Some(message.uid).filter(|uid| *uid != 0),
                 size: message.size,
                 blake3: hex(&message.hash),

@@ -30,6 +30,7 @@ use crate::details::Details;
 const LOG_TARGET: &str = "server_tls";
 
 /// The cryptography of every TLS connection.
+#[expect(deprecated, reason = "ring lacks post-quantum algorithms, but tonic and rcgen use it too")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

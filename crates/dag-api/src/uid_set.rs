@@ -44,7 +44,7 @@ impl UidRuns {
 
     /// The first and last UID of each run.
     pub fn ranges(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
-        self.lengths.chunks_exact(2).scan(0_u32, |end, run| {
+        self.lengths.as_chunks::<2>().0.iter().scan(0_u32, |end, run| {
             let first = end.checked_add(run[0])?.checked_add(1)?;
             *end = first.checked_add(run[1].checked_sub(1)?)?;
             Some((first, *end))

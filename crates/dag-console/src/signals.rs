@@ -29,7 +29,7 @@ pub fn start(console: &Arc<Console>) {
 
 async fn send(console: Arc<Console>) {
     let mut complaints = BTreeSet::new();
-    for serial in now_ms().. {
+    for serial in now_ms()..u64::MAX {
         let dag_id = console.watch.current().best().map(|it| it.dag_id.clone()).unwrap_or_default();
         let report = ServiceReport {
             usual_peak: console.history.usual_peak(),

@@ -46,7 +46,7 @@ impl Intake {
 
     /// Returns what to wait for, unless a turn is spare.
     fn request_turn(&self) -> Option<oneshot::Receiver<()>> {
-        self.spare.fetch_update(Relaxed, Relaxed, |spare| spare.checked_sub(1)).err()?;
+        self.spare.try_update(Relaxed, Relaxed, |spare| spare.checked_sub(1)).err()?;
         let (waiter, turn) = oneshot::channel();
         self.waiters.send(waiter).ok().map(|()| turn)
     }

@@ -56,7 +56,7 @@ fn parse_hex(text: &str) -> Option<[u8; 16]> {
         return None;
     }
     let mut id = [0; 16];
-    for (byte, pair) in id.iter_mut().zip(digits.chunks_exact(2)) {
+    for (byte, pair) in id.iter_mut().zip(digits.as_chunks::<2>().0) {
         let high = char::from(pair[0]).to_digit(16)?;
         let low = char::from(pair[1]).to_digit(16)?;
         *byte = (high * 16 + low) as u8;

@@ -506,7 +506,7 @@ proptest! {
             site.now.ms = if is_set_back && !is_here { 0 } else { PARTED_MS + 100 * number as u64 };
             if kind >= names.len() {
                 let to = format!("{number}@far.example");
-                let effect = set(site, Some(&to[..]).filter(|_| kind > names.len()));
+                let effect = set(site, (kind > names.len()).then_some(&to[..]));
                 has_changed[usize::from(is_here)] |= effect != accounts::Effect::Unchanged;
             } else if is_here == renames_here && keeps_names {
                 site.readdress(1, &[names[kind]], &[]);

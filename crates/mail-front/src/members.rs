@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Asks one node until it fails, and then the next, until the process ends.
 pub async fn learn(gateway: Arc<Gateway>) {
-    for turn in 0_usize.. {
+    for turn in 0..usize::MAX {
         let nodes = gateway.nodes();
         if let Err(error) = follow(&gateway, &nodes[turn % nodes.len()]).await {
             tracing::debug!(error = format!("{error:#}"), "cannot list the nodes");

@@ -134,10 +134,15 @@ impl Outages {
         let subject = Subject::Database(place.database.0);
         // The console's probes start no monitor, but reveal an outage of a database that users' mail has gone to.
         let monitor = self.monitors().get(&subject).cloned();
-        let overdue = async { Some(monitor?.request_probes().await) };
+        let overdue = async {
+            match monitor {
+                Some(monitor) => monitor.request_probes().await,
+                None => std::future::pending().await,
+            }
+        };
         let result = tokio::select! {
             result = timeout(probe::PATIENCE, delivery) => result,
-            Some(never) = overdue => match never {},
+            never = overdue => match never {},
         };
         result
             .map(|(result, _)| result)

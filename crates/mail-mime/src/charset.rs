@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use mail_parser::decoders::charsets::map::charset_decoder;
+use mail_parser::Charset;
 use memchr::memmem;
 
 use crate::encoded_words;
@@ -35,7 +35,8 @@ pub(crate) fn decode(name: &[u8], bytes: &[u8]) -> Option<String> {
         return Some(from_iso_2022_jp(bytes));
     }
     let alias = ALIASES.iter().find(|(alias, _)| alias.as_bytes().eq_ignore_ascii_case(name));
-    charset_decoder(alias.map_or(name, |(_, known)| known.as_bytes())).map(|decode| decode(bytes))
+    let charset = Charset::from_label(alias.map_or(name, |(_, known)| known.as_bytes()))?;
+    (charset != Charset::Utf8).then(|| charset.decode(bytes).into_owned())
 }
 
 /// The decoder for search terms in a named charset; none if that is unknown or does not contain ASCII.
@@ -126,8 +127,7 @@ fn to_euc_kr(mut bytes: &[u8]) -> Vec<u8> {
 }
 
 /// ISO-2022-JP and its extensions switch between sets by escapes (RFC 1468, RFC 1554). With their high bits set, the
-/// bytes of each set are those of an EUC charset. The library's decoder knows only the first sets, and rejects two
-/// escapes in a row, which joined pieces have.
+/// bytes of each set are those of an EUC charset. The library's decoder knows only the first sets.
 fn from_iso_2022_jp(bytes: &[u8]) -> String {
     /// An escape, the charset, and the byte that it puts before each character of that set.
     const SETS: [(&str, &str, &[u8]); 10] = [

@@ -1,11 +1,11 @@
 //! The header fields that front ends show (RFC 9051 7.5.2, ENVELOPE).
 
 use dag_api::mailbox::v1::{EmailAddress, Envelope};
-use mail_parser::HeaderValue;
+use mail_parser::HeaderName;
 use prost::Message as _;
 
 use crate::address::{self, Address};
-use crate::header::{Field, Header};
+use crate::header::Header;
 use crate::{decode_text, limits};
 
 /// Bytes of a text that are kept: a line's length (RFC 5322 2.1.1).
@@ -19,26 +19,25 @@ const IDS: usize = 20;
 
 /// The envelope of a header, with more than is stored.
 pub(crate) fn of_header(header: &Header<'_>) -> Envelope {
-    let raw = |field: Field| header.first(field).as_text().unwrap_or_default();
     let mut truncated = false;
-    let mut list = |field: Field| {
-        let mut found = addresses(raw(field).as_bytes(), ADDRESSES + 1);
+    let mut list = |field: HeaderName<'static>| {
+        let mut found = addresses(header.raw(field).as_bytes(), ADDRESSES + 1);
         truncated |= found.len() > ADDRESSES;
         found.truncate(ADDRESSES);
         found
     };
     Envelope {
-        date: cut(raw(Field::Date).trim(), TEXT_BYTES),
-        subject: cut(&decode_text(raw(Field::Subject).as_bytes()), TEXT_BYTES),
-        from: list(Field::From),
-        sender: list(Field::Sender),
-        reply_to: list(Field::ReplyTo),
-        to: list(Field::To),
-        cc: list(Field::Cc),
-        bcc: list(Field::Bcc),
-        message_id: cut(raw(Field::MessageId), TEXT_BYTES),
-        in_reply_to: ids(header.first(Field::InReplyTo)),
-        references: ids(header.first(Field::References)),
+        date: cut(header.raw(HeaderName::Date).trim(), TEXT_BYTES),
+        subject: cut(&decode_text(header.raw(HeaderName::Subject).as_bytes()), TEXT_BYTES),
+        from: list(HeaderName::From),
+        sender: list(HeaderName::Sender),
+        reply_to: list(HeaderName::ReplyTo),
+        to: list(HeaderName::To),
+        cc: list(HeaderName::Cc),
+        bcc: list(HeaderName::Bcc),
+        message_id: cut(header.text(HeaderName::MessageId), TEXT_BYTES),
+        in_reply_to: ids(&header.list(HeaderName::InReplyTo)),
+        references: ids(&header.list(HeaderName::References)),
         truncated,
     }
 }
@@ -79,8 +78,7 @@ pub(crate) fn cut(text: &str, bytes: usize) -> String {
     }
 }
 
-fn ids(value: &HeaderValue<'_>) -> Vec<String> {
-    let all = value.as_text_list().unwrap_or_default();
+fn ids(all: &[&str]) -> Vec<String> {
     let beginning = all.len().saturating_sub(IDS - 1).max(1);
     let kept = all.iter().enumerate().filter(|(at, _)| *at == 0 || *at >= beginning);
     kept.map(|(_, id)| cut(id, TEXT_BYTES)).collect()

@@ -1,12 +1,10 @@
 //! The text of an HTML document that arrives in pieces.
 //!
 //! `mail-parser` supplies the character references. Its converter is not used here, because it needs the whole
-//! document in memory and joins the words of adjacent table cells and `div` elements.
+//! document in memory.
 
-use mail_parser::decoders::html::add_html_token;
+use mail_parser::add_html_token;
 use memchr::{memchr, memchr2};
-
-use crate::charset;
 
 /// No element or character reference has a longer name.
 const NAME_BYTES: usize = 32;
@@ -146,8 +144,6 @@ impl HtmlReader {
         // Without a semicolon, only numbers and the names of Latin-1 count, so `&lang=en` stays as it is.
         let counts = |it: &char| has_semicolon || *it <= '\u{ff}' || self.name.starts_with('#');
         match decoded.parse::<char>().ok().filter(counts) {
-            // These numbers stand for the characters of Windows-1252 (13.2.5.80).
-            Some(control @ '\u{80}'..='\u{9f}') => text.push_str(&charset::guess(&[control as u8])),
             Some(character) => text.push(character),
             None => text.extend(["&", &self.name, if has_semicolon { ";" } else { "" }]),
         }

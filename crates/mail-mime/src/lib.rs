@@ -95,8 +95,8 @@ pub mod limits {
     pub const WORDS: usize = 256;
 }
 
-/// Increases when the tree or the envelope of some message changes, so that stored ones can be recognised as
-/// outdated. The first releases have none.
+/// Increases when stored trees or envelopes need a correction, which then slows every read of them. The first releases
+/// have none.
 pub const REVISION: u32 = 2;
 
 /// The header fields of an IMAP envelope: four texts, then six lists of addresses.

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use dag_api::mailbox::v1::BodyPart;
-use mail_parser::decoders::html::html_to_text;
+use mail_parser::html_to_text;
 
 use crate::{limits, lines, transfer};
 

@@ -19,7 +19,7 @@ use crate::text::{self, PIECE_BYTES};
 use crate::{charset, lines};
 
 /// Increase this whenever the sections of any message change, also through an update of `mail-parser`.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
 /// Identifies the rule, including the parser and the Unicode tables. An index of another rule must not be used.
 pub const RULE: u32 = VERSION << 24

@@ -10,10 +10,10 @@
 use std::ops::Range;
 
 use dag_api::mailbox::v1::{BodyParameter, BodyPart, Envelope};
-use mail_parser::HeaderValue;
+use mail_parser::HeaderName;
 
 use crate::boundary::pieces;
-use crate::header::{Field, Header};
+use crate::header::Header;
 use crate::parameters::MimeValue;
 use crate::{envelope, limits, lines};
 
@@ -53,7 +53,7 @@ pub fn confirms<B: AsRef<[u8]>, E>(
         let end = part.end_offset.min(header_end + limits::LOOK_AHEAD_BYTES as u64);
         let bytes = read(part.header_offset..end)?;
         let header = Header::read(bytes.as_ref(), (header_end - part.header_offset) as usize);
-        let now = described(&header, &header.with_parameters(Field::Type), usual);
+        let now = described(&header, &header.with_parameters(HeaderName::ContentType), usual);
         let said = |it: &BodyPart| {
             let texts = [&it.r#type, &it.subtype, &it.encoding, &it.disposition, &it.description];
             let names = (it.content_id.clone(), it.location.clone(), it.languages.clone());
@@ -119,7 +119,7 @@ impl<'m> Reading<'m> {
         usual: (&str, &str),
     ) -> BodyPart {
         self.parts += 1;
-        let kind = entity.header.with_parameters(Field::Type);
+        let kind = entity.header.with_parameters(HeaderName::ContentType);
         let mut part = BodyPart {
             header_offset: entity.range.start as u64,
             body_offset: entity.body as u64,
@@ -209,32 +209,26 @@ fn usual_in(part: &BodyPart) -> (&'static str, &'static str) {
 
 /// What a header says of its part. `kind` is its `Content-Type`.
 fn described(header: &Header<'_>, kind: &MimeValue, usual: (&str, &str)) -> BodyPart {
-    let text = |field: Field| envelope::cut(header.text(field), TEXT_BYTES);
-    let disposition = header.with_parameters(Field::Disposition);
+    let text = |field: HeaderName<'static>| envelope::cut(header.text(field), TEXT_BYTES);
+    let disposition = header.with_parameters(HeaderName::ContentDisposition);
     let names = if kind.kind.is_empty() { usual } else { (&*kind.kind, &*kind.subtype) };
     BodyPart {
         r#type: lower(names.0),
         subtype: lower(names.1),
         parameters: parameters(kind),
-        content_id: text(Field::ContentId),
-        description: text(Field::Description),
+        content_id: text(HeaderName::ContentId),
+        description: text(HeaderName::ContentDescription),
         encoding: lower(Some(header.encoding()).filter(|it| !it.is_empty()).unwrap_or("7bit")),
         disposition: lower(&disposition.kind),
         disposition_parameters: parameters(&disposition),
-        languages: languages(header.first(Field::Language)),
-        location: text(Field::Location),
+        languages: languages(&header.list(HeaderName::ContentLanguage)),
+        location: text(HeaderName::ContentLocation),
         ..BodyPart::default()
     }
 }
 
-fn languages(value: &HeaderValue<'_>) -> Vec<String> {
-    match value {
-        HeaderValue::Text(language) => vec![envelope::cut(language, TEXT_BYTES)],
-        HeaderValue::TextList(languages) => {
-            languages.iter().take(PARAMETERS).map(|one| envelope::cut(one, TEXT_BYTES)).collect()
-        }
-        _ => Vec::new(),
-    }
+fn languages(all: &[&str]) -> Vec<String> {
+    all.iter().take(PARAMETERS).map(|it| envelope::cut(it, TEXT_BYTES)).collect()
 }
 
 fn parameters(value: &MimeValue) -> Vec<BodyParameter> {

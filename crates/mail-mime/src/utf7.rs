@@ -1,7 +1,15 @@
 //! Folder names in modified UTF-7, as IMAP and Maildirs have them.
 
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::prelude::*;
-use mail_parser::decoders::base64::base64_decode;
+
+/// Some programs pad a name, or leave bits set behind its last letter.
+const LENIENT_BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    GeneralPurposeConfig::new()
+        .with_decode_allow_trailing_bits(true)
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
 
 /// RFC 3501 5.1.3.
 pub fn utf7(name: &str) -> String {
@@ -38,9 +46,8 @@ pub fn from_utf7(name: &str) -> String {
 }
 
 fn utf16(letters: &str) -> Option<String> {
-    let padded = letters.replace(',', "/") + &"===="[..(4 - letters.len() % 4) % 4];
-    let bytes = base64_decode(padded.as_bytes())?;
-    let units = bytes.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
+    let bytes = LENIENT_BASE64.decode(letters.replace(',', "/")).ok()?;
+    let units = bytes.as_chunks().0.iter().map(|pair| u16::from_be_bytes(*pair));
     String::from_utf16(&units.collect::<Vec<_>>()).ok()
 }
 

@@ -70,7 +70,7 @@ impl MailboxServer {
         let Seen { value, token, staleness } = read.await?;
         Ok(api::GetChangesResponse {
             changes: value.changes.iter().map(api_change).collect(),
-            next_page_token: page.write(Some(Position(value.next)).filter(|_| value.more)),
+            next_page_token: page.write(value.more.then_some(Position(value.next))),
             modseq: value.next.known,
             token,
             staleness,
@@ -100,7 +100,7 @@ impl MailboxServer {
         let Seen { value: (changes, next, more), token, staleness } = read.await?;
         Ok(api::GetFolderChangesResponse {
             changes,
-            next_page_token: page.write(Some(next).filter(|_| more)),
+            next_page_token: page.write(more.then_some(next)),
             modseq: next,
             token,
             staleness,

@@ -79,7 +79,7 @@ impl MailboxServer {
             actor: super::actor(request.mailbox.as_ref()),
             expected_uid_validity: request.expected_uid_validity,
             view: view_wanted,
-            section: Some(request.section).filter(|_| with_content),
+            section: with_content.then_some(request.section),
             decoded: request.decoded,
             offset,
             length: request.length,

@@ -24,7 +24,7 @@ pub(crate) async fn run<R: AsyncRuntime>(
     timeouts: SharedTimeouts,
 ) {
     let beats = async {
-        for beat in 0_u64.. {
+        for beat in 0..u64::MAX {
             let timeouts = timeouts.get();
             let interval = Duration::from_millis(timeouts.heartbeat);
             peers.clock.wind(interval);

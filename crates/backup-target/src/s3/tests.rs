@@ -9,8 +9,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
-use tokio_rustls::rustls::{ServerConfig, crypto};
 
 use super::*;
 
@@ -373,7 +373,7 @@ fn certificate() -> rcgen::CertifiedKey<rcgen::KeyPair> {
 async fn trusted_server() -> Server {
     let own = certificate();
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-    let tls = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+    let tls = ServerConfig::builder_with_provider(certificates::provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

@@ -240,7 +240,7 @@ async fn a_segment_with_a_huge_number_is_one_gap() {
     let writer = world.repository.segment_writer(Some(previous)).unwrap();
     world.repository.put_all(&writer.finish(header(3)).unwrap()).await.unwrap();
     let repository = world.open().await;
-    assert_eq!(repository.due_rollups(&[2], 0), [1..=2]);
+    assert_eq!(repository.due_rollups(&[2], 0), std::slice::from_ref(&(1..=2)));
     assert!(matches!(repository.problems(0)[..], [Problem::Gap { first: 3, .. }]));
     assert_eq!(repository.point_at(None).await.unwrap_err().code(), "SEGMENTS_MISSING");
 }
@@ -253,7 +253,7 @@ async fn trust_until_selects_no_later_point_of_a_directory_whose_clock_was_behin
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, world.target.content(&name).unwrap()).unwrap();
         let file = std::fs::File::options().write(true).open(&path).unwrap();
-        file.set_modified(time_of(0).into()).unwrap();
+        file.set_modified(time_of(0).try_into().unwrap()).unwrap();
     }
     let target = Arc::new(backup_target::Directory::new(folder.path()));
     let repository = Repository::open(target, world.key.clone(), Some(time_of(2))).await.unwrap();

@@ -132,7 +132,7 @@ async fn a_lost_segment_affects_only_its_own_mailboxes_and_points() {
     assert_eq!(repository.highest_counters().await.unwrap().unreadable, [gap]);
     let (after, before) = (Some(time_of(2)), Some(time_of(4)));
     assert_eq!(repository.problems(0), [Problem::Gap { first: 3, last: 3, after, before }]);
-    assert_eq!(repository.due_rollups(&[2], 0), [1..=2]);
+    assert_eq!(repository.due_rollups(&[2], 0), std::slice::from_ref(&(1..=2)));
 }
 
 #[tokio::test]

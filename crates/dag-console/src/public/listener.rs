@@ -78,7 +78,7 @@ pub async fn serve(
 ) {
     let total = http::connection_limit(CONNECTIONS_MAX);
     let seats = Arc::new(Mutex::new(Seats::default()));
-    for number in 0.. {
+    for number in 0..u64::MAX {
         let (stream, peer) =
             http::accept(&listener, |error| tracing::warn!(%error, "cannot accept a connection"))
                 .await;

@@ -25,7 +25,7 @@ pub fn format(time: u64, pattern: &str) -> String {
 
 /// The start of a day such as `2026-12-27`.
 pub fn start_of(date: &str) -> Option<u64> {
-    let start = date.parse::<jiff::civil::Date>().ok()?.to_zoned(TimeZone::UTC).ok()?;
+    let start = date.parse::<jiff::civil::Date>().ok()?.to_zoned_datetime(TimeZone::UTC).ok()?;
     u64::try_from(start.timestamp().as_second()).ok().filter(|time| *time < END)
 }
 

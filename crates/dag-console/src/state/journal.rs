@@ -95,12 +95,12 @@ impl Journal {
         let mut file =
             OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
         let before = file.metadata()?.len();
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         if before > 0 {
             file.read_exact_at(&mut last, before - 1)?;
         }
         // A torn line must not swallow the record that follows it.
-        let separator: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
+        let separator: &[u8] = if last == *b"\n" { b"" } else { b"\n" };
         let mut written = file.write_all(&[separator, lines].concat());
         if sync {
             written = written

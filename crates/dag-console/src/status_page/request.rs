@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use service_health::incident::{
     Draft, Id, Level, Note, Scope, Stage, Subject, Window, private_words,
 };
@@ -200,8 +200,10 @@ fn instant(text: &str, now_ms: u64) -> Result<u64, String> {
     }
     let in_zone = || {
         let parser = jiff::fmt::temporal::DateTimeParser::new();
-        let zoned: Zoned =
-            parser.disambiguation(jiff::tz::Disambiguation::Reject).parse_zoned(text).ok()?;
+        let zoned: ZonedDateTime = parser
+            .disambiguation(jiff::tz::Disambiguation::Reject)
+            .parse_zoned_datetime(text)
+            .ok()?;
         Some(zoned.timestamp())
     };
     let in_utc = || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok()?).ok();

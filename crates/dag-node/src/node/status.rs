@@ -124,7 +124,7 @@ impl Node {
         }
         if self.member().is_ok() {
             // Clients prefer the youngest response, and a node that has just started has nothing older.
-            response.age = Some(self.age()).filter(|_| !response.starting);
+            response.age = (!response.starting).then(|| self.age());
             response.lineage = Some(self.lineage().into());
         }
         response

@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn the_command_line_takes_precedence() {
         let profile = saved(TEXT).unwrap().unwrap();
-        let file = |name: &str| Some(PathBuf::from(name)).filter(|_| !name.is_empty());
+        let file = |name: &str| (!name.is_empty()).then(|| PathBuf::from(name));
         for (given, expected) in [
             (["", "", ""], ["/a", "/c", "/k"]),
             (["", "x", "y"], ["/a", "x", "y"]),

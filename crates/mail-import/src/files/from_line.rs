@@ -35,7 +35,7 @@ pub fn date(line: &[u8]) -> Option<Timestamp> {
         }
     }
     let date = Date::new(year?, month, day).ok()?;
-    let zoned = date.to_datetime(time).to_zoned(TimeZone::fixed(offset)).ok()?;
+    let zoned = date.to_datetime(time).to_zoned_datetime(TimeZone::fixed(offset)).ok()?;
     Some(zoned.timestamp())
 }
 

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use jiff::Timestamp;
-use mail_parser::{DateTime, HeaderName, HeaderValue, Message, MessageParser};
+use mail_parser::{DateTime, HeaderForm, Message, MessageParser};
 
 use crate::files::form::{field_name, split_line};
 
@@ -114,8 +114,7 @@ pub struct Kept {
 }
 
 static PARSER: LazyLock<MessageParser> = LazyLock::new(|| {
-    let parser =
-        MessageParser::new().header_date(HeaderName::Date).header_text(HeaderName::Subject);
+    let parser = MessageParser::new().unknown_headers(HeaderForm::Ignore);
     let own = [
         "Status",
         "X-Status",
@@ -123,9 +122,10 @@ static PARSER: LazyLock<MessageParser> = LazyLock::new(|| {
         "X-Mozilla-Status",
         "X-Mozilla-Keys",
         "X-Gmail-Labels",
+        "X-IMAP",
+        "X-IMAPbase",
     ];
-    let parser = own.into_iter().fold(parser, |parser, name| parser.header_text(name));
-    parser.header_text("X-IMAP").header_text("X-IMAPbase").default_header_ignore()
+    own.into_iter().fold(parser, |parser, name| parser.header(name, HeaderForm::Text))
 });
 
 /// Bytes of a header that are read.
@@ -182,7 +182,7 @@ pub(crate) fn dates_in_header(mail: &[u8]) -> impl Iterator<Item = Timestamp> + 
 }
 
 fn text<'h>(header: &'h Message<'_>, name: &'static str) -> &'h str {
-    header.header(name).and_then(HeaderValue::as_text).unwrap_or_default()
+    header.headers().value(name).and_then(|it| it.as_text()).unwrap_or_default()
 }
 
 /// What the topmost `Received` says: the last server writes it, with the date behind the last semicolon.
@@ -204,10 +204,10 @@ fn taken(mail: &[u8]) -> Option<Timestamp> {
     }
     let text = String::from_utf8_lossy(&field);
     let (_, date) = text.rsplit_once(';')?;
-    timestamp(DateTime::parse_rfc822(date.trim()).as_ref())
+    timestamp(DateTime::parse_rfc822(date.trim()))
 }
 
-fn timestamp(date: Option<&DateTime>) -> Option<Timestamp> {
+fn timestamp(date: Option<DateTime>) -> Option<Timestamp> {
     let date = date.filter(|date| date.is_valid())?;
     Timestamp::from_second(date.to_timestamp()).ok()
 }

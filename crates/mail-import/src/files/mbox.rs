@@ -292,7 +292,10 @@ pub fn write(
 ) -> io::Result<()> {
     let is_word = !sender.is_empty() && !sender.contains(|letter: char| letter.is_whitespace());
     let sender = if is_word { sender } else { "MAILER-DAEMON" };
-    let date = date.to_zoned(jiff::tz::TimeZone::UTC).strftime("%a %b %e %H:%M:%S %Y").to_string();
+    let date = date
+        .to_zoned_datetime(jiff::tz::TimeZone::UTC)
+        .strftime("%a %b %e %H:%M:%S %Y")
+        .to_string();
     writeln!(output, "From {sender} {date}")?;
     for line in mail.split_inclusive(|byte| *byte == b'\n') {
         let quotes = line.iter().take_while(|byte| **byte == b'>').count();

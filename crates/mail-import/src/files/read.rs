@@ -4,7 +4,7 @@ use std::io::{self, BufRead as _, Read as _};
 use std::path::Path;
 
 use jiff::Timestamp;
-use mail_parser::{MessageParser, MimeHeaders as _};
+use mail_parser::MessageParser;
 
 use crate::files::check::{Defect, check_message};
 use crate::files::form::Form;
@@ -396,7 +396,8 @@ fn is_unfinished(content: &[u8]) -> bool {
     }
     let has = |text: &[u8]| memchr::memmem::find(content, text).is_some();
     let header = MessageParser::new().parse_headers(content);
-    let boundary = header.as_ref().and_then(|it| it.content_type()?.attribute("boundary"));
+    let boundary =
+        header.as_ref().and_then(|it| it.root_part().content_type()?.attribute("boundary"));
     !(has(b"\n\n") || has(b"\n\r\n"))
         || boundary.is_some_and(|boundary| !has(format!("--{boundary}--").as_bytes()))
 }

@@ -222,7 +222,7 @@ impl<'a> Account<'a> {
             {
                 Ok(responses) => {
                     let text = |value: &Value| value.text().unwrap_or("#").to_owned();
-                    let pairs = responses.iter().flat_map(|values| values.chunks_exact(2));
+                    let pairs = responses.iter().flat_map(|values| values.as_chunks::<2>().0);
                     all.rights
                         .insert(levels, pairs.map(|it| (text(&it[0]), text(&it[1]))).collect());
                 }
@@ -239,8 +239,8 @@ impl<'a> Account<'a> {
                     .iter()
                     .take(1)
                     .flatten()
-                    .flat_map(|it| it.items().chunks_exact(3))
-                    .filter_map(quota),
+                    .flat_map(|it| it.items().as_chunks::<3>().0)
+                    .filter_map(|it| quota(it)),
             ),
             Err(error) => errors.push(("the quota".into(), error)),
         }

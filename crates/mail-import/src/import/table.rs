@@ -87,7 +87,7 @@ impl Table {
         let mut some = vec![0; SLOTS_MIN as usize * SLOT];
         for first in (0..self.slots).step_by(SLOTS_MIN as usize) {
             self.read(first, &mut some)?;
-            for bytes in some.chunks_exact(SLOT) {
+            for bytes in some.as_chunks::<SLOT>().0 {
                 if let Some(key) = bytes.first_chunk().filter(|key| **key != Key::default()) {
                     grown.write(grown.find(*key)?.0, bytes)?;
                 }

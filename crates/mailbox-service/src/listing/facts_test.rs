@@ -9,7 +9,6 @@ use fuzzing::Dice;
 use mail_index::Header;
 use mail_index::summary::{Builder, Segment};
 use mailbox::query::Email;
-use prost::Message as _;
 
 use super::*;
 

@@ -76,7 +76,7 @@ impl FusedDisk {
 
     fn spend(&self) -> io::Result<()> {
         let spent =
-            self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+            self.left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         spent.map(|_| ()).map_err(|_| io::Error::other("the process was killed here"))
     }
 }

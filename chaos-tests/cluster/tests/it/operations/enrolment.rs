@@ -25,7 +25,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use testkit::process::TestProcess;
 use testkit::scratch::bins;
-use tokio_rustls::rustls::{self, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 /// Is added to every port.
 const OFFSET: u16 = 10_000;
@@ -197,7 +197,7 @@ impl Fleet {
     fn serves(&self, machine: &str, authority: &Path) -> Result<()> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(pem::chain(&fs::read(authority)?).unwrap_or_default());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = certificates::provider();
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

@@ -309,7 +309,7 @@ fn throttling_pauses_the_import(to: &Destination) -> anyhow::Result<()> {
     let refusals = Arc::new(AtomicU32::new(2));
     let left = refusals.clone();
     server.stage().script = Box::new(move |_, command| {
-        let take = || left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |it| it.checked_sub(1));
+        let take = || left.try_update(Ordering::SeqCst, Ordering::SeqCst, |it| it.checked_sub(1));
         (command.contains("BODY.PEEK[]") && take().is_ok()).then(|| format!("TAG BAD {reason}\r\n"))
     });
     let resumed = to.import(port, "throttled@example.org", "", Some(0))?;

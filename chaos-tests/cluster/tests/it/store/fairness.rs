@@ -74,7 +74,7 @@ async fn a_flooded_mailbox_causes_no_refusal_for_another() -> anyhow::Result<()>
     for sender in 0..700 {
         let (session, content) = (session.clone(), content.clone());
         flood.spawn(async move {
-            for number in 0_u64.. {
+            for number in 0..u64::MAX {
                 let mail = Delivery::new(format!("{sender}-{number}"), [ANN], content.clone());
                 drop(session.deliver(mail).await);
             }

@@ -67,7 +67,7 @@ pub(super) fn keep(values: &mut Values, header: &[u8], in_utf8: &[u8]) {
     let all = fields::all(header).chain(fields::all(if is_different { in_utf8 } else { &[] }));
     let others = all.map(fields::RawField::name).filter(|name| !is_kept(name));
     let others: BTreeSet<Vec<u8>> = others.map(<[u8]>::to_ascii_lowercase).collect();
-    let terminated = others.into_iter().flat_map(|name| name.into_iter().chain([b':']));
+    let terminated = others.into_iter().flat_map(|name| name.into_iter().chain(*b":"));
     values.set(Column::OtherNames, terminated.collect());
 }
 

@@ -49,7 +49,6 @@ pub struct ImportArgs {
     /// Also import messages that were deleted from the mailbox after an earlier import
     #[arg(long)]
     again: bool,
-    #[arg(long)]
     /// Show what would be imported and skipped without changing anything
     #[arg(long)]
     plan: bool,

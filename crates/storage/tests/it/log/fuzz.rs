@@ -295,7 +295,7 @@ fn a_segment_that_says_anything_is_opened_or_refused() {
     fuzzing::run(target, |input| {
         let Some((fits, changes)) = input.split_first() else { return 0 };
         let mut image = pristine.clone();
-        for change in changes.chunks_exact(3) {
+        for change in changes.as_chunks::<3>().0 {
             let record = &found[usize::from(change[0]) % found.len()];
             let length = record::HEADER_BYTES + record.payload;
             image[record.at + usize::from(change[1]) % length] = change[2];

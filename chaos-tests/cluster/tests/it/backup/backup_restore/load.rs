@@ -28,7 +28,7 @@ type Log = Arc<Mutex<Vec<Sent>>>;
 
 /// A time as reports show it.
 pub fn instant(text: &str) -> anyhow::Result<SystemTime> {
-    Ok(text.parse::<jiff::Timestamp>()?.into())
+    Ok(text.parse::<jiff::Timestamp>()?.try_into()?)
 }
 
 fn address(index: usize) -> String {
@@ -97,7 +97,7 @@ async fn live_and_die() -> anyhow::Result<(Backup, Vec<Sent>)> {
     for (index, address) in addresses.into_iter().enumerate() {
         let (mail, log) = (mail.clone(), log.clone());
         senders.spawn(async move {
-            for number in (index as u64 * 1_000_000).. {
+            for number in index as u64 * 1_000_000..u64::MAX {
                 // The log has what was acknowledged.
                 drop(send(&mail, &address, number, &log).await);
                 tokio::time::sleep(Duration::from_millis(50)).await;

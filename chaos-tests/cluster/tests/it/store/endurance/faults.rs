@@ -190,7 +190,7 @@ async fn lose_site(provider: &mut Provider, crowd: &Crowd, length: Duration) -> 
             let from =
                 line["missing_after"].as_str().with_context(|| format!("no bound: {line}"))?;
             eprintln!("{} may lack what was acknowledged after {from}", line["database"]);
-            crowd.accept_loss(Period { from: from.parse::<jiff::Timestamp>()?.into(), until });
+            crowd.accept_loss(Period { from: from.parse::<jiff::Timestamp>()?.try_into()?, until });
         }
         let done = ask::json(cluster, &apply)?;
         ensure!(done["active"] == true, "{done:#}");
