@@ -195,7 +195,16 @@ async fn is_erased(mut sample: Sample) -> anyhow::Result<()> {
     // Expiry has not advanced since the sample was recorded, and an erasure waits for it.
     ask::json(&sample.cluster, "dag time --accept")?;
     mail::purge(&sample.cluster, EVE)?;
-    ask::json(&sample.cluster, "db erase --apply --timeout 120")?;
+    let erase = || ask::json(&sample.cluster, "db erase --apply --timeout 120");
+    // A scheduled snapshot may have been taken before the purge. The manual says to delete it, and to erase again.
+    let erased = erase()?;
+    for snapshot in ask::items(&erased["snapshots"]) {
+        let command = snapshot["command"].as_str().context("a command")?;
+        ask::json(&sample.cluster, command.trim_start_matches("dagctl "))?;
+    }
+    if !erased["snapshots"][0].is_null() {
+        erase()?;
+    }
     let files = files_with_secret(&sample)?;
     ensure!(files.is_empty(), "erased content is left: {files:#?}");
     sample.expected.as_object_mut().context("mailboxes by address")?.remove(EVE);
