@@ -25,29 +25,52 @@ impl Checks {
 
     /// Reads the files each time, because they change without Postfix's configuration.
     pub fn obstacle(&self) -> Option<String> {
-        let tables = self.0.iter().flat_map(|it| it.split([',', ' ']));
+        let tables = self.0.iter().flat_map(|it| it.split([',', ' ', '{', '}']));
         let paths = tables.filter_map(|it| it.rsplit_once(':')).map(|it| it.1);
-        let files = paths.filter_map(|path| {
+        let mut files = paths.filter_map(|path| {
             Some((path, String::from_utf8_lossy(&fs::read(path).ok()?).into_owned()))
         });
-        let inline = self.0.iter().map(|it| ("Postfix's configuration", it.clone()));
-        let (place, action) =
-            files.chain(inline).find_map(|(place, rules)| Some((place, bypass(&rules)?)))?;
+        let mut inline =
+            self.0.iter().flat_map(|it| it.match_indices('{').map(move |(at, _)| &it[at + 1..]));
+        let (place, action) = files
+            .find_map(|(path, rules)| Some((path, bypass_in_file(&rules)?)))
+            .or_else(|| Some(("Postfix's configuration", inline.find_map(bypass)?)))?;
         Some(format!("the action {action} in {place} keeps mail from the milter"))
     }
 }
 
-/// An action is the word after a pattern, which ends with its delimiter and some flags.
-fn bypass(rules: &str) -> Option<&'static str> {
-    let lines = rules.lines().filter(|it| !it.trim_start().starts_with('#'));
-    let words = lines.flat_map(str::split_whitespace);
-    let ends_pattern = |word: &str| {
-        word.trim_end_matches(char::is_alphabetic).ends_with(['/', '~', '%', '|', '#', '!'])
-    };
-    let mut actions = words.clone().zip(words.skip(1)).filter(|it| ends_pattern(it.0));
-    actions.find_map(|(_, word)| {
-        ACTIONS.into_iter().find(|it| it.eq_ignore_ascii_case(word.trim_end_matches(['}', ','])))
-    })
+/// A line that starts with white space continues a rule.
+fn bypass_in_file(text: &str) -> Option<&'static str> {
+    let mut rules = String::new();
+    for line in text.lines().filter(|it| !it.trim_start().starts_with('#') && !it.trim().is_empty())
+    {
+        rules.extend([if line.starts_with([' ', '\t']) { "" } else { "\n" }, line]);
+    }
+    rules.lines().find_map(bypass)
+}
+
+/// A rule is `/pattern/flags action`, with any delimiter. A pattern can be negated, or be followed by a negated one.
+fn bypass(rule: &str) -> Option<&'static str> {
+    let mut rest = skip_pattern(rule.trim_start())?;
+    if rest.starts_with('!') {
+        rest = skip_pattern(rest)?;
+    }
+    let action = rest.trim_start().split([' ', '\t', '}']).next()?;
+    ACTIONS.into_iter().find(|it| it.eq_ignore_ascii_case(action))
+}
+
+fn skip_pattern(text: &str) -> Option<&str> {
+    let mut letters = text.trim_start_matches(['!', ' ']).chars();
+    let delimiter = letters.next().filter(|it| !it.is_alphanumeric())?;
+    loop {
+        match letters.next()? {
+            '\\' => _ = letters.next(),
+            letter if letter == delimiter => {
+                return Some(letters.as_str().trim_start_matches(char::is_alphabetic));
+            }
+            _ => {}
+        }
+    }
 }
 
 #[cfg(test)]
@@ -56,8 +79,23 @@ mod tests {
 
     #[test]
     fn only_an_action_counts() {
-        assert_eq!(bypass("/a/ WARN\n/^To: b/i\n  redirect c@d"), Some("REDIRECT"));
-        assert_eq!(bypass("regexp:{ {~a~ PASS} }"), Some("PASS"));
-        assert_eq!(bypass("# /a/ PASS\n/^Subject: pass it/ REJECT do not redirect"), None);
+        for (rules, action) in [
+            ("/a/ WARN\n/^To: b/i\n  redirect c@d", Some("REDIRECT")),
+            ("if /a/\n!@b\\@c@ PASS\nendif", Some("PASS")),
+            ("\"a\"!/b/ PASS", Some("PASS")),
+            ("# /a/ PASS\n/(free| pass |win)/ REJECT No spam! Pass it on", None),
+        ] {
+            assert_eq!(bypass_in_file(rules), action, "{rules}");
+        }
+    }
+
+    #[test]
+    fn inline_and_nested_tables_are_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "/a/ PASS").unwrap();
+        let obstacle = |tables: &str| Checks(vec![tables.into()]).obstacle();
+        assert!(obstacle(&format!("pipemap:{{regexp:{}}}", file.path().display())).is_some());
+        assert!(obstacle("regexp:{ {/b/ WARN}, {~a{2}~ PASS} }").is_some());
+        assert_eq!(obstacle("regexp:{ {/b/ REJECT pass} }"), None);
     }
 }

@@ -18,7 +18,7 @@ pub const HEADER_CHECKS: (&str, &str) =
 
 const MILTER: &str = "$holdfast_milter";
 /// Only root can reach these services, and the mail has passed all checks on the other server.
-const SMTPD_OPTIONS: [&str; 22] = [
+const SMTPD_OPTIONS: [&str; 25] = [
     "syslog_name=postfix/takeover",
     "mynetworks=static:all",
     "local_header_rewrite_clients=",
@@ -41,6 +41,10 @@ const SMTPD_OPTIONS: [&str; 22] = [
     "smtpd_end_of_data_restrictions=",
     "smtpd_reject_unlisted_recipient=no",
     "smtpd_recipient_limit=100000",
+    "smtpd_soft_error_limit=1000000",
+    "smtpd_hard_error_limit=1000000",
+    // An encoded ORCPT can be six times as long as the one that the sender wrote.
+    "line_length_limit=16384",
 ];
 const UNCHECKED_OPTIONS: [&str; 2] =
     ["cleanup_service_name=holdfast-cleanup", "message_size_limit=0"];

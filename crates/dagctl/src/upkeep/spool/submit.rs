@@ -13,27 +13,49 @@ use super::setup::{CLIENT_NAME, EXPANDED, HOLDING_CLIENT_NAME, RECEIVED, UNCHECK
 
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
-/// Returns the ID of the new queue entry. The sender has had its 250, so a message that this server's checks reject
-/// skips them and is put on hold.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// If Postfix rejects anything, it queues nothing.
+    Exact,
+    /// The message is put on hold, and each command that Postfix rejects is replaced with its next alternative.
+    Rescue,
+}
+
+/// Returns the ID of the new queue entry. The sender has had its 250, so a message that this server rejects is put on
+/// hold instead.
 pub async fn submit(queue: &Path, envelope: &ShadowEnvelope, content: &[u8]) -> io::Result<String> {
-    let service = if envelope.expanded { EXPANDED } else { RECEIVED };
-    match attempt(&queue.join("private").join(service), envelope, content).await {
-        Err(error) if error.kind() == ErrorKind::PermissionDenied && !envelope.expanded => {
-            tracing::warn!(id = envelope.delivery_id, %error, "putting a rejected message on hold");
-            let held = ShadowEnvelope { held: true, ..envelope.clone() };
-            attempt(&queue.join("private").join(UNCHECKED), &held, content).await
+    match attempt(queue, envelope, content, Mode::Exact).await {
+        Err(error) if is_rejection(&error) => {
+            let entry = attempt(queue, envelope, content, Mode::Rescue).await?;
+            tracing::warn!(id = envelope.delivery_id, %error, "put a rejected message on hold");
+            Ok(entry)
         }
         result => result,
     }
+}
+
+fn is_rejection(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::PermissionDenied
 }
 
 pub fn is_postfix_stopped(error: &io::Error) -> bool {
     error.kind() == ErrorKind::ConnectionRefused
 }
 
-/// If Postfix rejects any recipient, it queues nothing.
-async fn attempt(service: &Path, envelope: &ShadowEnvelope, content: &[u8]) -> io::Result<String> {
-    let name = if envelope.held { HOLDING_CLIENT_NAME } else { CLIENT_NAME };
+async fn attempt(
+    queue: &Path,
+    envelope: &ShadowEnvelope,
+    content: &[u8],
+    mode: Mode,
+) -> io::Result<String> {
+    let service = match mode {
+        _ if envelope.expanded => EXPANDED,
+        Mode::Exact => RECEIVED,
+        Mode::Rescue => UNCHECKED,
+    };
+    let service = queue.join("private").join(service);
+    let name =
+        if envelope.held || mode == Mode::Rescue { HOLDING_CLIENT_NAME } else { CLIENT_NAME };
     let commands = commands(envelope);
     let exchange = async {
         let (reader, mut writer) = UnixStream::connect(service).await?.into_split();
@@ -41,8 +63,25 @@ async fn attempt(service: &Path, envelope: &ShadowEnvelope, content: &[u8]) -> i
         replies(&mut reader, 1).await?;
         writer.write_all(format!("EHLO {name}\r\n").as_bytes()).await?;
         replies(&mut reader, 1).await?;
-        let text = commands.join("\r\n") + "\r\n";
-        tokio::try_join!(writer.write_all(text.as_bytes()), replies(&mut reader, commands.len()))?;
+        if mode == Mode::Exact {
+            let text: String = commands.iter().map(|alternatives| &*alternatives[0]).collect();
+            tokio::try_join!(
+                writer.write_all(text.as_bytes()),
+                replies(&mut reader, commands.len())
+            )?;
+        } else {
+            for alternatives in &commands {
+                for (position, line) in alternatives.iter().enumerate() {
+                    writer.write_all(line.as_bytes()).await?;
+                    match replies(&mut reader, 1).await {
+                        Ok(_) => break,
+                        Err(error) if is_rejection(&error) && position + 1 < alternatives.len() => {
+                        }
+                        Err(error) => return Err(error),
+                    }
+                }
+            }
+        }
         writer.write_all(format!("BDAT {} LAST\r\n", content.len()).as_bytes()).await?;
         writer.write_all(content).await?;
         let reply = replies(&mut reader, 1).await?;
@@ -57,22 +96,27 @@ async fn attempt(service: &Path, envelope: &ShadowEnvelope, content: &[u8]) -> i
     tokio::time::timeout(TIME_LIMIT, exchange).await?
 }
 
-fn commands(envelope: &ShadowEnvelope) -> Vec<String> {
+/// Each command, followed by its alternatives. The `sendmail` command accepts addresses that SMTP rejects, and that no
+/// mail or bounce could reach.
+fn commands(envelope: &ShadowEnvelope) -> Vec<Vec<String>> {
     let command = |verb, address: &str, parameters: &[String]| {
-        parameters.iter().fold(format!("{verb}:<{address}>"), |line, it| line + " " + it)
+        parameters.iter().fold(format!("{verb}:<{address}>"), |line, it| line + " " + it) + "\r\n"
     };
-    let mut mail = command("MAIL FROM", &envelope.sender, &envelope.parameters);
+    let mut parameters = envelope.parameters.clone();
     let is_ascii =
         envelope.sender.is_ascii() && envelope.recipients.iter().all(|it| it.address.is_ascii());
-    if !is_ascii && !envelope.parameters.iter().any(|it| it.eq_ignore_ascii_case("SMTPUTF8")) {
-        mail += " SMTPUTF8";
+    if !is_ascii && !parameters.iter().any(|it| it.eq_ignore_ascii_case("SMTPUTF8")) {
+        parameters.push("SMTPUTF8".into());
     }
-    let recipients =
-        envelope.recipients.iter().map(|it| command("RCPT TO", &it.address, &it.parameters));
-    [format!("XFORWARD IDENT={}", envelope.delivery_id), mail]
-        .into_iter()
-        .chain(recipients)
-        .collect()
+    let mut mail = vec![command("MAIL FROM", &envelope.sender, &parameters)];
+    parameters.retain(|it| ["SMTPUTF8", "BODY=8BITMIME"].contains(&&*it.to_ascii_uppercase()));
+    mail.extend([&*envelope.sender, ""].map(|it| command("MAIL FROM", it, &parameters)));
+    let recipients = envelope.recipients.iter().map(|it| {
+        let exact = command("RCPT TO", &it.address, &it.parameters);
+        vec![exact, command("RCPT TO", &it.address, &[]), command("RCPT TO", "postmaster", &[])]
+    });
+    let identity = vec![format!("XFORWARD IDENT={}\r\n", envelope.delivery_id)];
+    [identity, mail].into_iter().chain(recipients).collect()
 }
 
 /// Reads this many replies, all of which must be positive. Returns the last line.
