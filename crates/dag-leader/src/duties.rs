@@ -26,6 +26,7 @@ struct Duties {
     seeds: seed::Waiting,
     lost: active_manager::reform::LostSince,
     whole: site_return::WholeSince,
+    next_spool_seed_ms: u64,
     balance: balance::Waiting,
     in_office: rehearsal::InOffice,
     tenure: reach::Tenure,
@@ -80,7 +81,7 @@ impl Duties {
         raise_version::look(&look);
         timeouts::look(&look, &mut self.adoption);
         witness::look(&look);
-        spool::look(&look);
+        spool::look(&look, &mut self.next_spool_seed_ms);
         access::look(&look);
         backups::look(&look);
         reach::look(&look, &mut self.tenure, &mut self.applicants);

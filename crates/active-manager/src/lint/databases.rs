@@ -99,7 +99,7 @@ impl Lint<'_> {
     fn preferences(&mut self) {
         let state = self.state;
         let mut preferred: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for database in state.databases.iter().filter(|db| db.is_mailbox_database()) {
+        for database in state.databases.iter().filter(|db| db.is_mailbox_database() && !db.spool) {
             if let Some(first) = state.preference(database).first() {
                 *preferred.entry(*first).or_default() += 1;
             }
