@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use dag_types::change::{Change, Fault, read, read_table};
 use dag_types::{DagVersion, LogId, Mutant, Role, Roles, StateView};
 
-use super::apply::Verdict;
+use super::apply::{Ruling, Stop, Verdict};
 use super::audit;
 use super::command::Command;
 use super::record::{AuditRow, DAG, DagRecord, text_key};
@@ -299,12 +299,11 @@ pub(super) fn apply<V: StateView>(
     at: LogId,
     command: &Command,
     order: &ChangeAccess,
-) -> Result<Verdict, Fault<V::Error>> {
-    let AccessPlan { changed, after } = match plan(change.before(), &command.who, order)? {
-        Ok(plan) if plan.changed.is_empty() => return Ok(Verdict::was_so()),
-        Ok(plan) => plan,
-        Err(failed) => return Ok(Verdict::failed(failed)),
-    };
+) -> Ruling<V> {
+    let AccessPlan { changed, after } = plan(change.before(), &command.who, order)??;
+    if changed.is_empty() {
+        return Ok(Verdict::was_so());
+    }
     change.put(ACCESS, &AccessRecord { revision: at.index, ..after });
     for (old, new) in changed {
         match new.is_empty() {
@@ -338,7 +337,11 @@ pub(super) fn revoke_server<V: StateView>(
     let names = [gateway].into_iter().chain((!is_last).then_some(root));
     let entries = names.map(|name| AccessEntry { name, roles: 0 }).collect();
     let order = ChangeAccess { change: AccessChange::Revoke.into(), entries, by_settings: true };
-    apply(change, at, command, &order).map(drop)
+    match apply(change, at, command, &order) {
+        // The removal of the server stands even if its roles cannot be revoked.
+        Ok(_) | Err(Stop::Rejected(_)) => Ok(()),
+        Err(Stop::Fault(fault)) => Err(fault),
+    }
 }
 
 /// What a name had before the change that a row of [`apply`] records. None for any other row.

@@ -53,73 +53,74 @@ pub fn apply<V: StateView>(
 ) -> Result<Applied<Response>, Fault<V::Error>> {
     let mut change = Change::new(view);
     let order = command.order.as_ref().ok_or(Fault::UnknownCommand)?;
-    let verdict = match order {
-        Order::CreateDag(order) => create_dag(&mut change, command, order)?,
-        Order::RegisterBoot(order) => register_boot(&mut change, order)?,
-        Order::CreateDatabase(order) => create_database(&mut change, command, order)?,
-        Order::BeginOperation(order) => operation::begin(&mut change, command, order)?,
-        Order::BeginStep(order) => operation::begin_step(&mut change, at, command, order)?,
-        Order::EndStep(order) => operation::end_step(&mut change, at, command, order)?,
-        Order::EndOperation(order) => operation::end(&mut change, command, order)?,
-        Order::SeedCopy(order) => seed::begin(&mut change, at, command, order)?,
-        Order::AdvanceSeed(order) => seed::advance(&mut change, at, command, order)?,
-        Order::EndSeed(order) => seed::end(&mut change, at, command, order)?,
-        Order::RemoveCopy(order) => seed::remove(&mut change, order)?,
-        Order::RetireNode(order) => members::retire(&mut change, at, order)?,
-        Order::PlaceControlVoters(order) => members::place_voters(&mut change, at, order)?,
-        Order::RemoveNode(order) => members::remove(&mut change, at, command, order)?,
-        Order::AdmitNode(order) => joining::admit(&mut change, at, order)?,
-        Order::SettleNode(order) => joining::settle(&mut change, at, order)?,
-        Order::DismissNode(order) => joining::dismiss(&mut change, at, order)?,
-        Order::ReformDatabase(order) => reform::reform(&mut change, at, command, order)?,
-        Order::EndReform(order) => reform::end(&mut change, at, order)?,
-        Order::NoteSnapshot(order) => note_snapshot(&mut change, order)?,
-        Order::RemoveDatabase(order) => removal::remove(&mut change, at, command, order)?,
-        Order::RestoreDatabase(order) => reform::restore(&mut change, at, command, order)?,
+    let ruling = match order {
+        Order::CreateDag(order) => create_dag(&mut change, command, order),
+        Order::RegisterBoot(order) => register_boot(&mut change, order),
+        Order::CreateDatabase(order) => create_database(&mut change, command, order),
+        Order::BeginOperation(order) => operation::begin(&mut change, command, order),
+        Order::BeginStep(order) => operation::begin_step(&mut change, at, command, order),
+        Order::EndStep(order) => operation::end_step(&mut change, at, command, order),
+        Order::EndOperation(order) => operation::end(&mut change, command, order),
+        Order::SeedCopy(order) => seed::begin(&mut change, at, command, order),
+        Order::AdvanceSeed(order) => seed::advance(&mut change, at, command, order),
+        Order::EndSeed(order) => seed::end(&mut change, at, command, order),
+        Order::RemoveCopy(order) => seed::remove(&mut change, order),
+        Order::RetireNode(order) => members::retire(&mut change, at, order),
+        Order::PlaceControlVoters(order) => members::place_voters(&mut change, at, order),
+        Order::RemoveNode(order) => members::remove(&mut change, at, command, order),
+        Order::AdmitNode(order) => joining::admit(&mut change, at, order),
+        Order::SettleNode(order) => joining::settle(&mut change, at, order),
+        Order::DismissNode(order) => joining::dismiss(&mut change, at, order),
+        Order::ReformDatabase(order) => reform::reform(&mut change, at, command, order),
+        Order::EndReform(order) => reform::end(&mut change, at, order),
+        Order::NoteSnapshot(order) => note_snapshot(&mut change, order),
+        Order::RemoveDatabase(order) => removal::remove(&mut change, at, command, order),
+        Order::RestoreDatabase(order) => reform::restore(&mut change, at, command, order),
         Order::ReformFromOldCopy(order) => {
-            reform::from_old_copy(&mut change, at, command, (order, false))?
+            reform::from_old_copy(&mut change, at, command, (order, false))
         }
         Order::SalvageDatabase(order) => {
-            reform::from_old_copy(&mut change, at, command, (order, true))?
+            reform::from_old_copy(&mut change, at, command, (order, true))
         }
-        Order::RebuildControlCopy(order) => members::rebuild_copy(&mut change, at, order)?,
-        Order::RaiseVersion(order) => version::raise(&mut change, at, command.at_ms, order)?,
-        Order::ActivateSite(order) => site::activate(&mut change, at, command, order)?,
-        Order::StartSite(order) => site::start(&mut change, at, order)?,
-        Order::SettleVoters(order) => site::settle_voters(&mut change, at, order)?,
-        Order::ConfirmLink(order) => site::confirm_link(&mut change, at, order)?,
-        Order::EndMerge(order) => merge::end(&mut change, order)?,
-        Order::ReleaseOldCopies(_) => merge::release(&mut change)?,
-        Order::SetSurvive(order) => witness::set_survive(&mut change, order)?,
-        Order::PlaceWitness(order) => witness::place(&mut change, command, order)?,
-        Order::ChangeAccess(order) => access::apply(&mut change, at, command, order)?,
-        Order::NoteEvents(order) => audit::note_events(&mut change, at, order)?,
-        Order::SetAddresses(order) => addresses::set(&mut change, order)?,
-        Order::AcceptDifference(order) => super::drift::accept(&mut change, command, order)?,
-        Order::RevokeAcceptance(order) => super::drift::revoke(&mut change, order)?,
-        Order::ForgetGateway(order) => super::drift::forget_gateway(&mut change, order)?,
-        Order::NoteBackup(order) => backup::note(&mut change, order)?,
-        Order::ForgetBackup(order) => backup::forget(&mut change, order)?,
-        Order::NoteRehearsal(record) => super::rehearsal::note(&mut change, record)?,
-        Order::BeginRehearsal(order) => super::rehearsal::begin(&mut change, command, order)?,
-        Order::FenceDatabase(order) => super::fence::apply(&mut change, at, command, order)?,
-        Order::DeferAddresses(order) => super::deferral::apply(&mut change, order)?,
-        Order::ChangeTimeouts(order) => super::timing::change(&mut change, at, *order)?,
-        Order::SettleTimeouts(order) => super::timing::settle(&mut change, at, order)?,
-        Order::SetRestoring(order) => restoring::set(&mut change, order)?,
-        other => activation::change(&mut change, at, command, other)?,
+        Order::RebuildControlCopy(order) => members::rebuild_copy(&mut change, at, order),
+        Order::RaiseVersion(order) => version::raise(&mut change, at, command.at_ms, order),
+        Order::ActivateSite(order) => site::activate(&mut change, at, command, order),
+        Order::StartSite(order) => site::start(&mut change, at, order),
+        Order::SettleVoters(order) => site::settle_voters(&mut change, at, order),
+        Order::ConfirmLink(order) => site::confirm_link(&mut change, at, order),
+        Order::EndMerge(order) => merge::end(&mut change, order),
+        Order::ReleaseOldCopies(_) => merge::release(&mut change),
+        Order::SetSurvive(order) => witness::set_survive(&mut change, order),
+        Order::PlaceWitness(order) => witness::place(&mut change, command, order),
+        Order::ChangeAccess(order) => access::apply(&mut change, at, command, order),
+        Order::NoteEvents(order) => audit::note_events(&mut change, at, order),
+        Order::SetAddresses(order) => addresses::set(&mut change, order),
+        Order::AcceptDifference(order) => super::drift::accept(&mut change, command, order),
+        Order::RevokeAcceptance(order) => super::drift::revoke(&mut change, order),
+        Order::ForgetGateway(order) => super::drift::forget_gateway(&mut change, order),
+        Order::NoteBackup(order) => backup::note(&mut change, order),
+        Order::ForgetBackup(order) => backup::forget(&mut change, order),
+        Order::NoteRehearsal(record) => super::rehearsal::note(&mut change, record),
+        Order::BeginRehearsal(order) => super::rehearsal::begin(&mut change, command, order),
+        Order::FenceDatabase(order) => super::fence::apply(&mut change, at, command, order),
+        Order::DeferAddresses(order) => super::deferral::apply(&mut change, order),
+        Order::ChangeTimeouts(order) => super::timing::change(&mut change, at, *order),
+        Order::SettleTimeouts(order) => super::timing::settle(&mut change, at, order),
+        Order::SetRestoring(order) => restoring::set(&mut change, order),
+        other => activation::change(&mut change, at, command, other),
     };
-    let response = match verdict {
-        Verdict::Done(outcome) => {
+    let response = match ruling {
+        Ok(Verdict::Done(outcome)) => {
             audit::record(&mut change, at, command, order, true)?;
             outcome.into()
         }
-        Verdict::AlreadyDone(outcome) => outcome.into(),
-        Verdict::Audited => Outcome::Changed(Changed { was_so: false }).into(),
-        Verdict::Refused(rejection) => {
+        Ok(Verdict::AlreadyDone(outcome)) => outcome.into(),
+        Ok(Verdict::Audited) => Outcome::Changed(Changed { was_so: false }).into(),
+        Err(Stop::Rejected(rejection)) => {
             audit::record(&mut change, at, command, order, false)?;
             rejection.into()
         }
+        Err(Stop::Fault(fault)) => return Err(fault),
     };
     change.finish(response)
 }
@@ -129,25 +130,16 @@ pub fn digest<V: StateView>(view: &V) -> Result<Digest, Fault<V::Error>> {
     read_digest(view)
 }
 
-/// What a command comes to.
+/// What an accepted command comes to.
 pub(super) enum Verdict {
     Done(Outcome),
     /// An equal command did it before: nothing is changed, and the audit has its row already.
     AlreadyDone(Outcome),
     /// It changed something, and has written its rows of the audit itself, if it has any.
     Audited,
-    Refused(Rejection),
 }
 
 impl Verdict {
-    pub(super) fn refused(rejection: Rejection) -> Self {
-        Self::Refused(rejection)
-    }
-
-    pub(super) fn failed(check: FailedCheck) -> Self {
-        Self::Refused(Rejection::Check(check))
-    }
-
     pub(super) fn changed() -> Self {
         Self::Done(Outcome::Changed(Changed { was_so: false }))
     }
@@ -157,23 +149,62 @@ impl Verdict {
     }
 }
 
+/// Why a command stops before its end.
+pub(super) enum Stop<E> {
+    /// Every copy rejects the command, and audits the rejection.
+    Rejected(Rejection),
+    /// This copy cannot apply the command.
+    Fault(Fault<E>),
+}
+
+impl<E> From<Rejection> for Stop<E> {
+    fn from(rejection: Rejection) -> Self {
+        Self::Rejected(rejection)
+    }
+}
+
+impl<E> From<FailedCheck> for Stop<E> {
+    fn from(check: FailedCheck) -> Self {
+        Self::Rejected(Rejection::Check(check))
+    }
+}
+
+impl<E> From<Fault<E>> for Stop<E> {
+    fn from(fault: Fault<E>) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+/// The result of a command, or of one of its steps.
+pub(super) type Ruling<V, T = Verdict> = Result<T, Stop<<V as StateView>::Error>>;
+
+/// Reads the state from before the command. Rejects the command if the DAG does not exist yet.
+pub(super) fn read_state<V: StateView>(change: &Change<'_, V>) -> Ruling<V, ControlState> {
+    Ok(ControlState::read(change.before())?.ok_or(Rejection::NoDag(NoDag {}))?)
+}
+
+/// Rejects the command if a check has failed.
+pub(super) fn reject_if(failed: Option<FailedCheck>) -> Result<(), FailedCheck> {
+    failed.map_or(Ok(()), Err)
+}
+
 // --- CreateDag ---------------------------------------------------------------------------------
 
 fn create_dag<V: StateView>(
     change: &mut Change<'_, V>,
     command: &Command,
     order: &CreateDag,
-) -> Result<Verdict, Fault<V::Error>> {
+) -> Ruling<V> {
     if let Some(dag) = read::<V, DagRecord>(change.before(), DAG, "the DAG's record")? {
-        return Ok(match dag.dag == order.dag {
-            true => Verdict::AlreadyDone(Outcome::DagCreated(DagCreated { replayed: true })),
-            false => Verdict::refused(Rejection::DagExists(DagExists { dag: dag.dag })),
-        });
+        return match dag.dag == order.dag {
+            true => Ok(Verdict::AlreadyDone(Outcome::DagCreated(DagCreated { replayed: true }))),
+            false => Err(Rejection::DagExists(DagExists { dag: dag.dag }).into()),
+        };
     }
     let definition = order.definition.clone().unwrap_or_default();
     let problems = creation_problems(order, &definition);
     if !problems.is_empty() {
-        return Ok(Verdict::refused(Rejection::InvalidDefinition(Problems { problems })));
+        return Err(Rejection::InvalidDefinition(Problems { problems }).into());
     }
     put_dag(change, command, order, &definition);
     let nodes = definition.nodes.iter().map(|node| node_record(node, &order.founders));
@@ -363,21 +394,16 @@ fn store_on(nodes: &[NodeRecord], id: NodeId) -> Bytes {
 
 // --- RegisterBoot ------------------------------------------------------------------------------
 
-fn register_boot<V: StateView>(
-    change: &mut Change<'_, V>,
-    order: &RegisterBoot,
-) -> Result<Verdict, Fault<V::Error>> {
+fn register_boot<V: StateView>(change: &mut Change<'_, V>, order: &RegisterBoot) -> Ruling<V> {
     if read::<V, DagRecord>(change.before(), DAG, "the DAG's record")?.is_none() {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
+        return Err(Rejection::NoDag(NoDag {}).into());
     }
     let key = number_key(NODES, order.node);
-    let Some(mut node) = read::<V, NodeRecord>(change.before(), &key, "a node")? else {
-        let unknown = UnknownNode { node: order.node };
-        return Ok(Verdict::refused(Rejection::UnknownNode(unknown)));
-    };
+    let node = read::<V, NodeRecord>(change.before(), &key, "a node")?;
+    let mut node = node.ok_or(Rejection::UnknownNode(UnknownNode { node: order.node }))?;
     if node.store != order.store {
         let unknown = UnknownStore { node: order.node, registered: node.store };
-        return Ok(Verdict::refused(Rejection::UnknownStore(unknown)));
+        return Err(Rejection::UnknownStore(unknown).into());
     }
     let boot = Boot { counter: order.boot_counter, id: order.boot_id };
     if boot == node.boot() && boot.counter > 0 {
@@ -385,11 +411,12 @@ fn register_boot<V: StateView>(
         return Ok(Verdict::AlreadyDone(Outcome::BootRegistered(done)));
     }
     if boot.counter <= node.boot_counter {
-        return Ok(Verdict::refused(Rejection::BootTurnedBack(BootTurnedBack {
+        return Err(Rejection::BootTurnedBack(BootTurnedBack {
             node: order.node,
             counter: boot.counter,
             registered_counter: node.boot_counter,
-        })));
+        })
+        .into());
     }
     node.boot_counter = boot.counter;
     node.boot_id = boot.id;
@@ -403,29 +430,24 @@ fn create_database<V: StateView>(
     change: &mut Change<'_, V>,
     command: &Command,
     order: &CreateDatabase,
-) -> Result<Verdict, Fault<V::Error>> {
+) -> Ruling<V> {
     let content = order.encode_to_vec();
     if !request::is_request_id(&order.request_id) {
-        return Ok(Verdict::refused(Rejection::RequestIdReused(RequestIdReused {})));
+        return Err(Rejection::RequestIdReused(RequestIdReused {}).into());
     }
     match request::seen(change.before(), &order.request_id, &content)? {
         Seen::Replay(first) => {
-            let mut first: DatabaseCreated = decode("a remembered answer", first)?;
+            let mut first: DatabaseCreated = decode::<V::Error, _>("a remembered answer", first)?;
             first.replayed = true;
             return Ok(Verdict::AlreadyDone(Outcome::DatabaseCreated(first)));
         }
         Seen::Reused => {
-            return Ok(Verdict::refused(Rejection::RequestIdReused(RequestIdReused {})));
+            return Err(Rejection::RequestIdReused(RequestIdReused {}).into());
         }
         Seen::New => {}
     }
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
-    let placed = match check_new_database(&state, order) {
-        Ok(placed) => placed,
-        Err(rejection) => return Ok(Verdict::Refused(rejection)),
-    };
+    let state = read_state(change)?;
+    let placed = check_new_database(&state, order)?;
     let mut counters: Counters =
         read(change.before(), COUNTERS, "the counters")?.expect("written with the DAG");
     let id = DatabaseId(counters.next_database);
@@ -437,9 +459,7 @@ fn create_database<V: StateView>(
     database.spool = order.spool;
     if state.dag.version() >= DagVersion::WITNESS_VOTES {
         witness::equip(&mut database, order.survive(), &state.nodes, &mut counters);
-        if let Some(check) = refusal(&layout::checks(&state, &database), &order.name) {
-            return Ok(Verdict::failed(check));
-        }
+        reject_if(refusal(&layout::checks(&state, &database), &order.name))?;
         if !order.canary {
             witness::raise_directory(change, &state, database.survive());
         }
@@ -481,29 +501,22 @@ fn check_new_database(
 // --- NoteSnapshot ------------------------------------------------------------------------------
 
 /// The audit's row is all that it is for; what has no sense is refused, and stands there too.
-fn note_snapshot<V: StateView>(
-    change: &mut Change<'_, V>,
-    order: &NoteSnapshot,
-) -> Result<Verdict, Fault<V::Error>> {
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
+fn note_snapshot<V: StateView>(change: &mut Change<'_, V>, order: &NoteSnapshot) -> Ruling<V> {
+    let state = read_state(change)?;
     if state.node(NodeId(order.node)).is_none() {
-        return Ok(Verdict::refused(Rejection::UnknownNode(UnknownNode { node: order.node })));
+        return Err(Rejection::UnknownNode(UnknownNode { node: order.node }).into());
     }
     let digits = |text: &str| text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     if order.snapshot.len() != 32 || !digits(&order.snapshot) {
         let id = &order.snapshot;
         let needed = "32 hexadecimal digits";
-        return Ok(Verdict::failed(FailedCheck::new("snapshot-id", "snapshot", id, needed)));
+        return Err(FailedCheck::new("snapshot-id", "snapshot", id, needed).into());
     }
     match order.what() {
-        SnapshotNote::Unspecified => Ok(Verdict::failed(FailedCheck::new(
-            "snapshot-note",
-            "snapshot",
-            "nothing",
-            "what was done with it",
-        ))),
+        SnapshotNote::Unspecified => {
+            let needed = "what was done with it";
+            Err(FailedCheck::new("snapshot-note", "snapshot", "nothing", needed).into())
+        }
         _ => Ok(Verdict::changed()),
     }
 }

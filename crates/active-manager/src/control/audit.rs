@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dag_types::change::{Change, Fault, read};
 use dag_types::{LogId, StateView};
 
-use super::apply::Verdict;
+use super::apply::{Ruling, Verdict};
 use super::command::{
     Command, EndReform, NoteSnapshot, Order, RecordMove, ReformDatabase, SnapshotNote,
 };
@@ -65,7 +65,7 @@ pub(super) fn note_events<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &NoteEvents,
-) -> Result<Verdict, Fault<V::Error>> {
+) -> Ruling<V> {
     let key = number_key(NOTED, order.node);
     let last = read::<V, LastNoted>(change.before(), &key, "the last event of a node")?;
     let last = last.filter(|last| last.store == order.store);

@@ -8,10 +8,10 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::change::{Change, Fault, read, read_table};
+use dag_types::change::{Change, read, read_table};
 use dag_types::{DatabaseId, StateView};
 
-use super::apply::Verdict;
+use super::apply::{Ruling, Verdict, reject_if};
 use super::record::text_key;
 use super::response::FailedCheck;
 
@@ -280,15 +280,13 @@ pub fn no_room(recorded: &[BackupRecord], repository: &str) -> Option<FailedChec
 pub(super) fn note<V: StateView>(
     change: &mut Change<'_, V>,
     NoteBackup { record, only_if_known }: &NoteBackup,
-) -> Result<Verdict, Fault<V::Error>> {
+) -> Ruling<V> {
     let recorded: Vec<BackupRecord> = read_table(change.before(), BACKUPS, "a backup")?;
     let before = recorded.iter().find(|known| known.repository == record.repository);
     if before.is_none() && *only_if_known {
         return Ok(Verdict::was_so());
     }
-    if let Some(failed) = no_room(&recorded, &record.repository) {
-        return Ok(Verdict::failed(failed));
-    }
+    reject_if(no_room(&recorded, &record.repository))?;
     let progress = newest(&record.repository, before.into_iter().chain([record])).cloned();
     let repository = record.repository.clone();
     let first = BackupRecord { repository, ..BackupRecord::default() };
@@ -306,10 +304,7 @@ pub(super) fn note<V: StateView>(
     Ok(Verdict::Audited)
 }
 
-pub(super) fn forget<V: StateView>(
-    change: &mut Change<'_, V>,
-    order: &ForgetBackup,
-) -> Result<Verdict, Fault<V::Error>> {
+pub(super) fn forget<V: StateView>(change: &mut Change<'_, V>, order: &ForgetBackup) -> Ruling<V> {
     let key = text_key(BACKUPS, &order.repository);
     if read::<V, BackupRecord>(change.before(), &key, "a backup")?.is_none() {
         return Ok(Verdict::was_so());

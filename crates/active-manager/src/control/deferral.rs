@@ -8,13 +8,12 @@
 //!
 //! A time that is set replaces the period of the losses before it, and does not affect later ones.
 
-use dag_types::change::{Change, Fault};
+use dag_types::change::Change;
 use dag_types::{DagVersion, DatabaseId, StateView};
 
-use super::apply::Verdict;
+use super::apply::{Ruling, Verdict, read_state};
 use super::merge::LossRecord;
 use super::record::{DAG, DagRecord};
-use super::response::{NoDag, Rejection};
 use super::state::ControlState;
 
 /// How long a deferral lasts unless an operator decides. Most mail servers retry for at least four days.
@@ -97,13 +96,8 @@ impl ControlState {
     }
 }
 
-pub(super) fn apply<V: StateView>(
-    change: &mut Change<'_, V>,
-    order: &DeferAddresses,
-) -> Result<Verdict, Fault<V::Error>> {
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
+pub(super) fn apply<V: StateView>(change: &mut Change<'_, V>, order: &DeferAddresses) -> Ruling<V> {
+    let state = read_state(change)?;
     let round = state.unmerged_directory_loss().map_or(0, |loss| loss.round);
     let deferral = Some(DeferralRecord { until_ms: order.until_ms, round });
     if state.dag.deferral == deferral {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dag_types::StateView;
 use dag_types::change::{Change, Fault, read, read_table};
 
-use super::apply::Verdict;
+use super::apply::{Ruling, Verdict, reject_if};
 use super::command::Command;
 use super::record::text_key;
 use super::response::FailedCheck;
@@ -114,14 +114,12 @@ pub(super) fn accept<V: StateView>(
     change: &mut Change<'_, V>,
     command: &Command,
     order: &Acceptance,
-) -> Result<Verdict, Fault<V::Error>> {
+) -> Ruling<V> {
     let before = DriftDecisions::read(change.before())?;
     if before.acceptance(&order.id) == Some(order) {
         return Ok(Verdict::was_so());
     }
-    if let Some(failed) = before.refusal(order, command.at_ms) {
-        return Ok(Verdict::failed(failed));
-    }
+    reject_if(before.refusal(order, command.at_ms))?;
     let others = before.acceptances.iter().filter(|it| it.id != order.id);
     for expired in others.filter(|it| it.until_ms <= command.at_ms) {
         change.delete(text_key(ACCEPTANCES, &expired.id));
@@ -130,10 +128,7 @@ pub(super) fn accept<V: StateView>(
     Ok(Verdict::changed())
 }
 
-pub(super) fn revoke<V: StateView>(
-    change: &mut Change<'_, V>,
-    order: &Revocation,
-) -> Result<Verdict, Fault<V::Error>> {
+pub(super) fn revoke<V: StateView>(change: &mut Change<'_, V>, order: &Revocation) -> Ruling<V> {
     let key = text_key(ACCEPTANCES, &order.id);
     if read::<V, Acceptance>(change.before(), &key, "an acceptance")?.is_none() {
         return Ok(Verdict::was_so());
@@ -145,7 +140,7 @@ pub(super) fn revoke<V: StateView>(
 pub(super) fn forget_gateway<V: StateView>(
     change: &mut Change<'_, V>,
     order: &ForgottenGateway,
-) -> Result<Verdict, Fault<V::Error>> {
+) -> Ruling<V> {
     let mut others = DriftDecisions::read(change.before())?.forgotten;
     others.retain(|it| it.name != order.name);
     if others.len() >= ROWS_MAX

@@ -8,15 +8,15 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::change::{Change, Fault};
+use dag_types::change::Change;
 use dag_types::{DagVersion, DatabaseId, LogId, NodeId, StateView};
 
-use super::apply::operation::wrong_term;
+use super::apply::operation::check_term;
 use super::apply::reform::give_up;
-use super::apply::{Verdict, put_database};
+use super::apply::{Ruling, Verdict, put_database, read_state};
 use super::command::{Command, SeenOpening};
 use super::record::{DatabaseRecord, number_key};
-use super::response::{FailedCheck, NoDag, Rejection};
+use super::response::FailedCheck;
 use super::{ControlState, last_opening};
 
 pub(crate) const FENCES: u8 = 0x33;
@@ -66,19 +66,15 @@ pub(super) fn apply<V: StateView>(
     at: LogId,
     command: &Command,
     order: &FenceDatabase,
-) -> Result<Verdict, Fault<V::Error>> {
+) -> Ruling<V> {
     let (id, subject) = (DatabaseId(order.database), format!("database {}", order.database));
-    if let Some(check) = wrong_term(&subject, at, order.term) {
-        return Ok(Verdict::failed(check));
-    }
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
+    check_term(&subject, at, order.term)?;
+    let state = read_state(change)?;
     if state.is_fenced(id) {
         return Ok(Verdict::was_so());
     }
     let failed = |check, found: &str, needed: &str| {
-        Ok(Verdict::failed(FailedCheck::new(check, subject.as_str(), found, needed)))
+        Err(FailedCheck::new(check, subject.as_str(), found, needed).into())
     };
     if state.dag.version() < DagVersion::FENCES {
         return failed("dag-version", "an earlier version", "version 4");

@@ -11,11 +11,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::change::{Change, Fault, read, read_table};
+use dag_types::change::{Change, read, read_table};
 use dag_types::{DagVersion, DatabaseId, Generation, NodeId, StateView};
 
 use super::LinkKind;
-use super::apply::Verdict;
+use super::apply::{Ruling, Verdict};
 use super::command::EndMerge;
 use super::record::number_key;
 use super::response::FailedCheck;
@@ -277,29 +277,22 @@ pub(super) fn note_loss<V: StateView>(
     change.put(number_key(LOSSES, loss.round), &loss);
 }
 
-pub(super) fn end<V: StateView>(
-    change: &mut Change<'_, V>,
-    order: &EndMerge,
-) -> Result<Verdict, Fault<V::Error>> {
+pub(super) fn end<V: StateView>(change: &mut Change<'_, V>, order: &EndMerge) -> Ruling<V> {
     let key = number_key(MERGES, order.node);
     let merge = read::<V, MergeRecord>(change.before(), &key, "a merge")?;
-    Ok(match merge.filter(|merge| merge.round == order.round) {
-        None => {
-            let (subject, value) =
-                (format!("node {}", order.node), format!("round {}", order.round));
-            Verdict::failed(FailedCheck::new("merge-round", subject, value, "the last round"))
-        }
-        Some(MergeRecord { result: Some(_), .. }) => Verdict::was_so(),
-        Some(merge) => {
-            change.put(key, &MergeRecord { result: Some(order.result.clone()), ..merge });
-            Verdict::changed()
-        }
-    })
+    let Some(merge) = merge.filter(|merge| merge.round == order.round) else {
+        let subject = format!("node {}", order.node);
+        let value = format!("round {}", order.round);
+        return Err(FailedCheck::new("merge-round", subject, value, "the last round").into());
+    };
+    if merge.result.is_some() {
+        return Ok(Verdict::was_so());
+    }
+    change.put(key, &MergeRecord { result: Some(order.result.clone()), ..merge });
+    Ok(Verdict::changed())
 }
 
-pub(super) fn release<V: StateView>(
-    change: &mut Change<'_, V>,
-) -> Result<Verdict, Fault<V::Error>> {
+pub(super) fn release<V: StateView>(change: &mut Change<'_, V>) -> Ruling<V> {
     let mut verdict = Verdict::was_so();
     for mut merge in read_table::<V, MergeRecord>(change.before(), MERGES, "a merge")? {
         if let Some(result) = merge.result.as_mut().filter(|result| result.awaits_release()) {

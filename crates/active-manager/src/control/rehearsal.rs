@@ -7,11 +7,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::change::{Change, Fault, read_table};
+use dag_types::change::{Change, read_table};
 use dag_types::{DagVersion, StateView};
 
-use super::apply::Verdict;
 use super::apply::operation as operations;
+use super::apply::{Ruling, Verdict};
 use super::command::{BeginOperation, Command};
 use super::operation::{Operation, OperationKind, parent_of};
 use super::record::number_key;
@@ -218,13 +218,11 @@ impl RehearsalRecord {
     }
 }
 
-type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
-
 pub(super) fn begin<V: StateView>(
     change: &mut Change<'_, V>,
     command: &Command,
     order: &BeginRehearsal,
-) -> Result<Verdict, V> {
+) -> Ruling<V> {
     let verdict = operations::begin(change, command, &order.operation)?;
     if let Verdict::Done(Outcome::OperationBegun(begun)) = &verdict {
         let known: Vec<RehearsalRecord> = read_table(change.before(), REHEARSALS, "a rehearsal")?;
@@ -237,7 +235,7 @@ pub(super) fn begin<V: StateView>(
 pub(super) fn note<V: StateView>(
     change: &mut Change<'_, V>,
     record: &RehearsalRecord,
-) -> Result<Verdict, V> {
+) -> Ruling<V> {
     let known: Vec<RehearsalRecord> = read_table(change.before(), REHEARSALS, "a rehearsal")?;
     if record.number == 0 {
         add(change, &known, record.clone());

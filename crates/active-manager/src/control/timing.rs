@@ -14,13 +14,13 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::change::{Change, Fault};
+use dag_types::change::Change;
 use dag_types::{DagVersion, LogId, Millis, StateView};
 
-use super::apply::Verdict;
+use super::apply::{Ruling, Verdict, read_state};
 use super::definition::Definition;
 use super::record::{DAG, DagRecord, Timeouts};
-use super::response::{FailedCheck, NoDag, Rejection};
+use super::response::FailedCheck;
 use super::state::ControlState;
 
 /// The timeouts of one node.
@@ -119,18 +119,11 @@ pub(super) fn change<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     wanted: Timeouts,
-) -> Result<Verdict, Fault<V::Error>> {
-    let Some(ControlState { dag, .. }) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
+) -> Ruling<V> {
+    let dag = read_state(change)?.dag;
     if dag.version() < DagVersion::GROWTH || !wanted.problems().is_empty() {
         let limit = format!("valid timeouts, and DAG version {}", DagVersion::GROWTH);
-        return Ok(Verdict::failed(FailedCheck::new(
-            "timeouts",
-            "dag",
-            format!("{wanted}"),
-            limit,
-        )));
+        return Err(FailedCheck::new("timeouts", "dag", format!("{wanted}"), limit).into());
     }
     let is_present = [dag.database_timeouts, dag.control_timeouts] == [Some(wanted); 2];
     let next_timeouts = (!is_present).then_some(wanted);
@@ -145,7 +138,7 @@ pub(super) fn settle<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &SettleTimeouts,
-) -> Result<Verdict, Fault<V::Error>> {
+) -> Ruling<V> {
     let state = ControlState::read(change.before())?;
     // A node that has joined since the leader looked has not adopted the change.
     let is_due =

@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 use dag_types::change::{Change, Fault};
 use dag_types::{DatabaseId, LogId, NodeId, StateView};
 
-use super::Verdict;
 use super::seed::none_joins;
+use super::{Ruling, Verdict, read_state};
 use crate::control::activation::{
     ActivationPolicy, COPY_POLICIES, CopyPolicy, DATABASE_POLICIES, DatabasePolicy, Decided,
     Maintenance, MoveCause, NODE_POLICIES, NodePolicy, OPENINGS, OpeningRecord, SETTINGS, Settings,
@@ -21,10 +21,8 @@ use crate::control::command::{
     SetNodePolicy, SetPreference,
 };
 use crate::control::record::{DATABASES, DatabaseRecord, NodeRecord, ReplicaRecord, number_key};
-use crate::control::response::{FailedCheck, NoDag, Rejection, UnknownNode};
+use crate::control::response::{FailedCheck, Rejection, UnknownNode};
 use crate::control::state::ControlState;
-
-type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
 /// Applies an order about activation.
 pub(super) fn change<V: StateView>(
@@ -32,10 +30,8 @@ pub(super) fn change<V: StateView>(
     at: LogId,
     command: &Command,
     order: &Order,
-) -> Result<Verdict, V> {
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
+) -> Ruling<V> {
+    let state = read_state(change)?;
     let decided = decided(command);
     let verdict = match order {
         Order::SetNodePolicy(order) => set_node_policy(change, &state, decided, order),
@@ -49,9 +45,9 @@ pub(super) fn change<V: StateView>(
         Order::OpenGate(order) => open_gate(change, &state, at, command, order),
         Order::RecordMove(order) => record_move(change, &state, command, order),
         Order::PlaceVoters(order) => place_voters(change, &state, order),
-        _ => return Err(Fault::UnknownCommand),
+        _ => return Err(Fault::UnknownCommand.into()),
     };
-    Ok(verdict.unwrap_or_else(Verdict::refused))
+    Ok(verdict?)
 }
 
 pub(super) fn decided(command: &Command) -> Decided {
@@ -63,13 +59,13 @@ pub(super) fn decided(command: &Command) -> Decided {
     }
 }
 
-type Decision = core::result::Result<Verdict, Rejection>;
+type Decision = Result<Verdict, Rejection>;
 
 fn failed(check: FailedCheck) -> Rejection {
     Rejection::Check(check)
 }
 
-fn data_node(state: &ControlState, id: NodeId) -> core::result::Result<&NodeRecord, Rejection> {
+fn data_node(state: &ControlState, id: NodeId) -> Result<&NodeRecord, Rejection> {
     let node = state.node(id).ok_or(Rejection::UnknownNode(UnknownNode { node: id.0 }))?;
     match node.witness {
         false => Ok(node),
@@ -80,7 +76,7 @@ fn data_node(state: &ControlState, id: NodeId) -> core::result::Result<&NodeReco
     }
 }
 
-fn database(state: &ControlState, id: u64) -> core::result::Result<&DatabaseRecord, Rejection> {
+fn database(state: &ControlState, id: u64) -> Result<&DatabaseRecord, Rejection> {
     let found = state.database(DatabaseId(id)).filter(|_| DatabaseId(id) != DatabaseId::CONTROL);
     found.ok_or_else(|| {
         failed(FailedCheck::new(
@@ -92,7 +88,7 @@ fn database(state: &ControlState, id: u64) -> core::result::Result<&DatabaseReco
     })
 }
 
-fn policy(number: i32) -> core::result::Result<ActivationPolicy, Rejection> {
+fn policy(number: i32) -> Result<ActivationPolicy, Rejection> {
     ActivationPolicy::try_from(number).map_err(|_| {
         failed(FailedCheck::new(
             "policy-known",
@@ -219,7 +215,7 @@ fn others_vote(
     state: &ControlState,
     record: &DatabaseRecord,
     node: NodeId,
-) -> core::result::Result<(), Rejection> {
+) -> Result<(), Rejection> {
     let voters = record.voters();
     let rests = |copy: &&ReplicaRecord| state.copy_policy(record.id(), copy.node()).suspended;
     let left = voters.clone().filter(|copy| copy.node() != node && !rests(copy)).count();

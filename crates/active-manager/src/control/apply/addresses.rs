@@ -1,16 +1,13 @@
 //! A node's addresses change, as an operator gave them after a renumbering.
 
 use dag_types::StateView;
-use dag_types::change::{Change, Fault, read};
+use dag_types::change::{Change, read};
 
-use super::Verdict;
+use super::{Ruling, Verdict};
 use crate::control::command::SetAddresses;
 use crate::control::record::{NODES, NodeRecord, number_key};
 
-pub(super) fn set<V: StateView>(
-    change: &mut Change<'_, V>,
-    order: &SetAddresses,
-) -> Result<Verdict, Fault<V::Error>> {
+pub(super) fn set<V: StateView>(change: &mut Change<'_, V>, order: &SetAddresses) -> Ruling<V> {
     let key = number_key(NODES, order.node);
     let node = read::<V, NodeRecord>(change.before(), &key, "a node")?;
     let Some(moved) = node.and_then(|node| order.moved(&node)) else {

@@ -16,44 +16,36 @@
 use alloc::format;
 use alloc::string::String;
 
-use dag_types::change::{Change, Fault};
+use dag_types::change::Change;
 use dag_types::{LogId, NodeId, StateView, StoreId};
 
 use super::members::{control, forget, is_free, member, unsettled};
-use super::operation::wrong_term;
+use super::operation::check_term;
 use super::reform::last_opening;
-use super::{Verdict, node_record, put_database};
+use super::{Ruling, Verdict, node_record, put_database, read_state, reject_if};
 use crate::control::activation::OPENINGS;
 use crate::control::command::{AdmitNode, DismissNode, Founder, SettleNode};
 use crate::control::definition::{NodeDefinition, is_host_and_port, is_name};
 use crate::control::record::{
     COUNTERS, Counters, NODES, NodeRecord, ReplicaRecord, SITES, SiteRecord, number_key, text_key,
 };
-use crate::control::response::{FailedCheck, NoDag, Rejection};
+use crate::control::response::FailedCheck;
 use crate::control::state::ControlState;
-
-type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
 /// A node begins to join, or a new store takes the place of a lost one.
 pub(super) fn admit<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &AdmitNode,
-) -> Result<Verdict, V> {
+) -> Ruling<V> {
     let node = order.node.clone().unwrap_or_default();
-    if let Some(check) = wrong_term(&format!("node {}", node.node), at, order.term) {
-        return Ok(Verdict::failed(check));
-    }
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
+    check_term(&format!("node {}", node.node), at, order.term)?;
+    let state = read_state(change)?;
     let known = state.node(NodeId(node.node));
     if known.is_some_and(|known| known.store == order.store) {
         return Ok(Verdict::was_so());
     }
-    if let Some(check) = cannot_join(&state, &node, order) {
-        return Ok(Verdict::failed(check));
-    }
+    reject_if(cannot_join(&state, &node, order))?;
     let founder = Founder { node: node.node, store: order.store.clone() };
     let mut record = NodeRecord {
         joining_since: at.index,
@@ -215,11 +207,8 @@ pub(super) fn settle<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &SettleNode,
-) -> Result<Verdict, V> {
-    let (_, mut node) = match member(change, at, order.node, order.term)? {
-        Ok(found) => found,
-        Err(verdict) => return Ok(verdict),
-    };
+) -> Ruling<V> {
+    let (_, mut node) = member(change, at, order.node, order.term)?;
     if !node.is_joining() {
         return Ok(Verdict::was_so());
     }
@@ -233,18 +222,13 @@ pub(super) fn dismiss<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &DismissNode,
-) -> Result<Verdict, V> {
-    let (state, node) = match member(change, at, order.node, order.term)? {
-        Ok(found) => found,
-        Err(verdict) => return Ok(verdict),
-    };
+) -> Ruling<V> {
+    let (state, node) = member(change, at, order.node, order.term)?;
     if !node.is_new() || node.store != order.store {
         let check = FailedCheck::new("joining", &node.name, "a member", "a node that is joining");
-        return Ok(Verdict::failed(check));
+        return Err(check.into());
     }
-    if let Some(check) = is_free(&state, &node) {
-        return Ok(Verdict::failed(check));
-    }
+    reject_if(is_free(&state, &node))?;
     forget(change, &state, &node);
     if let Some(witness) = state.node(NodeId(order.keeps)).filter(|known| known.witness) {
         let stays = NodeRecord { leaving_since: 0, ..witness.clone() };

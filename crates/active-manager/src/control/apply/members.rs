@@ -15,11 +15,11 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use dag_types::change::{Change, Fault};
+use dag_types::change::Change;
 use dag_types::{DagVersion, DatabaseId, LogId, NodeId, StateView};
 
-use super::operation::wrong_term;
-use super::{Verdict, put_database};
+use super::operation::check_term;
+use super::{Ruling, Verdict, put_database, read_state, reject_if};
 use crate::control::access;
 use crate::control::activation::{CopyPolicy, NODE_POLICIES, OPENINGS};
 use crate::control::command::{
@@ -29,29 +29,22 @@ use crate::control::record::{
     COUNTERS, Counters, DatabaseRecord, NODES, NodeRecord, ReplicaRecord, SITES, number_key,
     text_key,
 };
-use crate::control::response::{FailedCheck, NoDag, Rejection, UnknownNode};
+use crate::control::response::{FailedCheck, Rejection, UnknownNode};
 use crate::control::state::ControlState;
 use crate::placement::VOTERS_MAX;
-
-type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
 /// A node begins to leave, or stays after all.
 pub(super) fn retire<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &RetireNode,
-) -> Result<Verdict, V> {
-    let (state, mut node) = match member(change, at, order.node, order.term)? {
-        Ok(found) => found,
-        Err(verdict) => return Ok(verdict),
-    };
+) -> Ruling<V> {
+    let (state, mut node) = member(change, at, order.node, order.term)?;
     if node.is_leaving() != order.stays {
         return Ok(Verdict::was_so());
     }
-    if !order.stays
-        && let Some(check) = cannot_leave(&state, &node, order.with_site)
-    {
-        return Ok(Verdict::failed(check));
+    if !order.stays {
+        reject_if(cannot_leave(&state, &node, order.with_site))?;
     }
     node.leaving_since = if order.stays { 0 } else { at.index };
     change.put(number_key(NODES, node.node), &node);
@@ -63,13 +56,9 @@ pub(super) fn place_voters<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &PlaceControlVoters,
-) -> Result<Verdict, V> {
-    if let Some(check) = wrong_term("control group", at, order.term) {
-        return Ok(Verdict::failed(check));
-    }
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
+) -> Ruling<V> {
+    check_term("control group", at, order.term)?;
+    let state = read_state(change)?;
     let before = control(&state);
     let unknown = order.nodes.iter().find(|node| before.replica_on(NodeId(**node)).is_none());
     let count = order.nodes.len();
@@ -77,7 +66,7 @@ pub(super) fn place_voters<V: StateView>(
         let limit = format!("1 to {VOTERS_MAX} nodes of this DAG");
         let value = format!("nodes {:?}", order.nodes);
         let check = FailedCheck::new("control-voters", "control group", value, limit);
-        return Ok(Verdict::failed(check));
+        return Err(check.into());
     }
     let mut after = before.clone();
     for copy in &mut after.replicas {
@@ -96,14 +85,9 @@ pub(super) fn remove<V: StateView>(
     at: LogId,
     command: &Command,
     order: &RemoveNode,
-) -> Result<Verdict, V> {
-    let (state, node) = match member(change, at, order.node, order.term)? {
-        Ok(found) => found,
-        Err(verdict) => return Ok(verdict),
-    };
-    if let Some(check) = cannot_go(&state, &node) {
-        return Ok(Verdict::failed(check));
-    }
+) -> Ruling<V> {
+    let (state, node) = member(change, at, order.node, order.term)?;
+    reject_if(cannot_go(&state, &node))?;
     forget(change, &state, &node);
     if state.dag.version() >= DagVersion::GROWTH {
         access::revoke_server(change, at, command, &node.name)?;
@@ -133,23 +117,16 @@ pub(super) fn forget<V: StateView>(
 }
 
 /// The node that an order of the control leader of this term is about.
-#[allow(clippy::type_complexity)]
 pub(super) fn member<V: StateView>(
     change: &Change<'_, V>,
     at: LogId,
     node: u64,
     term: u64,
-) -> Result<core::result::Result<(ControlState, NodeRecord), Verdict>, V> {
-    if let Some(check) = wrong_term(&format!("node {node}"), at, term) {
-        return Ok(Err(Verdict::failed(check)));
-    }
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Err(Verdict::refused(Rejection::NoDag(NoDag {}))));
-    };
-    Ok(match state.node(NodeId(node)).cloned() {
-        Some(found) => Ok((state, found)),
-        None => Err(Verdict::refused(Rejection::UnknownNode(UnknownNode { node }))),
-    })
+) -> Ruling<V, (ControlState, NodeRecord)> {
+    check_term(&format!("node {node}"), at, term)?;
+    let state = read_state(change)?;
+    let found = state.node(NodeId(node)).cloned();
+    Ok((state, found.ok_or(Rejection::UnknownNode(UnknownNode { node }))?))
 }
 
 pub(super) fn control(state: &ControlState) -> &DatabaseRecord {
@@ -240,19 +217,16 @@ pub(super) fn rebuild_copy<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &RebuildControlCopy,
-) -> Result<Verdict, V> {
-    let (state, node) = match member(change, at, order.node, order.term)? {
-        Ok(found) => found,
-        Err(verdict) => return Ok(verdict),
-    };
+) -> Ruling<V> {
+    let (state, node) = member(change, at, order.node, order.term)?;
     let (found, needed) = (state.dag.version(), DagVersion::CONTROL_COPIES_REBUILD);
     if found < needed {
         let (value, limit) = (format!("version {found}"), format!("version {needed}"));
-        return Ok(Verdict::failed(FailedCheck::new("dag-version", &node.name, value, limit)));
+        return Err(FailedCheck::new("dag-version", &node.name, value, limit).into());
     }
     if node.is_joining() {
         let check = FailedCheck::new("joining", &node.name, "a node that is joining", "a member");
-        return Ok(Verdict::failed(check));
+        return Err(check.into());
     }
     let mut group = control(&state).clone();
     let has_failed =

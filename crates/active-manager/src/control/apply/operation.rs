@@ -9,18 +9,16 @@ use dag_types::request::{self, Seen};
 use dag_types::{LogId, StateView};
 use prost::Message;
 
-use super::Verdict;
 use super::activation::decided;
 use super::seed::{move_object, none_joins};
+use super::{Ruling, Verdict, read_state, reject_if};
 use crate::control::command::{BeginOperation, BeginStep, Command, EndOperation, EndStep, Ending};
 use crate::control::operation::{
     OPERATIONS, OPERATIONS_KEPT, Operation, OperationKind, OperationState, StepRecord,
 };
 use crate::control::record::{COUNTERS, Counters, DatabaseRecord, number_key};
 use crate::control::rehearsal;
-use crate::control::response::{
-    FailedCheck, NoDag, OperationBegun, Outcome, Rejection, RequestIdReused,
-};
+use crate::control::response::{FailedCheck, OperationBegun, Outcome, Rejection, RequestIdReused};
 use crate::control::state::ControlState;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
@@ -29,17 +27,13 @@ pub(in crate::control) fn begin<V: StateView>(
     change: &mut Change<'_, V>,
     command: &Command,
     order: &BeginOperation,
-) -> Result<Verdict, V> {
+) -> Ruling<V> {
     let content = order.encode_to_vec();
     if let Some(verdict) = begun_before(change, &order.request_id, &content)? {
         return Ok(verdict);
     }
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
-    if let Some(check) = cannot_begin(&state, order) {
-        return Ok(Verdict::failed(check));
-    }
+    let state = read_state(change)?;
+    reject_if(cannot_begin(&state, order))?;
     if rehearsal::is_real_activation(&state, order) {
         rehearsal::supersede(change, &state, command);
     }
@@ -69,20 +63,20 @@ pub(super) fn begun_before<V: StateView>(
     change: &Change<'_, V>,
     request_id: &str,
     content: &[u8],
-) -> Result<Option<Verdict>, V> {
-    let reused = || Verdict::refused(Rejection::RequestIdReused(RequestIdReused {}));
+) -> Ruling<V, Option<Verdict>> {
+    let reused = || Rejection::RequestIdReused(RequestIdReused {}).into();
     if !request::is_request_id(request_id) {
-        return Ok(Some(reused()));
+        return Err(reused());
     }
-    Ok(match request::seen(change.before(), request_id, content)? {
+    match request::seen(change.before(), request_id, content)? {
         Seen::Replay(first) => {
-            let mut first: OperationBegun = decode("a remembered answer", first)?;
+            let mut first: OperationBegun = decode::<V::Error, _>("a remembered answer", first)?;
             first.replayed = true;
-            Some(Verdict::AlreadyDone(Outcome::OperationBegun(first)))
+            Ok(Some(Verdict::AlreadyDone(Outcome::OperationBegun(first))))
         }
-        Seen::Reused => Some(reused()),
-        Seen::New => None,
-    })
+        Seen::Reused => Err(reused()),
+        Seen::New => Ok(None),
+    }
 }
 
 /// The operation that a request began within the last day.
@@ -178,11 +172,17 @@ pub(super) fn find<V: StateView>(
 
 /// The term that a step names must be that of the entry: what a deposed leader proposed and a later
 /// one committed on its behalf has no effect.
-pub(in crate::control) fn wrong_term(subject: &str, at: LogId, term: u64) -> Option<FailedCheck> {
-    (term != at.term).then(|| {
-        FailedCheck::new("control-term", subject, format!("{term}"), format!("{}", at.term))
-            .advice("the sender is no longer the control leader")
-    })
+pub(in crate::control) fn check_term(
+    subject: &str,
+    at: LogId,
+    term: u64,
+) -> core::result::Result<(), FailedCheck> {
+    if term == at.term {
+        return Ok(());
+    }
+    let check =
+        FailedCheck::new("control-term", subject, format!("{term}"), format!("{}", at.term));
+    Err(check.advice("the sender is no longer the control leader"))
 }
 
 pub(super) fn begin_step<V: StateView>(
@@ -190,14 +190,9 @@ pub(super) fn begin_step<V: StateView>(
     at: LogId,
     command: &Command,
     order: &BeginStep,
-) -> Result<Verdict, V> {
-    let mut operation = match find(change, order.operation)? {
-        Ok(operation) => operation,
-        Err(check) => return Ok(Verdict::failed(check)),
-    };
-    if let Some(check) = cannot_step(&operation, at, order) {
-        return Ok(Verdict::failed(check));
-    }
+) -> Ruling<V> {
+    let mut operation = find(change, order.operation)??;
+    reject_if(cannot_step(&operation, at, order))?;
     let step = StepRecord {
         step: order.step,
         term: order.term,
@@ -222,9 +217,8 @@ fn cannot_step(operation: &Operation, at: LogId, order: &BeginStep) -> Option<Fa
     let found = |check: &str, value: String, limit: String| {
         Some(FailedCheck::new(check, subject.clone(), value, limit))
     };
-    let wrong = wrong_term(&subject, at, order.term);
-    if wrong.is_some() {
-        return wrong;
+    if let Err(check) = check_term(&subject, at, order.term) {
+        return Some(check);
     }
     if operation.is_over() {
         return found("operation-running", format!("{:?}", operation.state()), "Running".into());
@@ -258,19 +252,14 @@ pub(super) fn end_step<V: StateView>(
     at: LogId,
     command: &Command,
     order: &EndStep,
-) -> Result<Verdict, V> {
-    let mut operation = match find(change, order.operation)? {
-        Ok(operation) => operation,
-        Err(check) => return Ok(Verdict::failed(check)),
-    };
+) -> Ruling<V> {
+    let mut operation = find(change, order.operation)??;
     let subject = format!("operation {} step {}", order.operation, order.step);
-    if let Some(check) = wrong_term(&subject, at, order.term) {
-        return Ok(Verdict::failed(check));
-    }
+    check_term(&subject, at, order.term)?;
     let last = operation.steps.last_mut().filter(|last| last.step == order.step);
     let Some(last) = last.filter(|last| last.term == order.term && !last.ended()) else {
         let limit = "begun in this term and not ended";
-        return Ok(Verdict::failed(FailedCheck::new("step-begun", subject, "not so", limit)));
+        return Err(FailedCheck::new("step-begun", subject, "not so", limit).into());
     };
     // Zero would say that it has not ended.
     last.ended_ms = command.at_ms.max(1);
@@ -284,16 +273,13 @@ pub(super) fn end<V: StateView>(
     change: &mut Change<'_, V>,
     command: &Command,
     order: &EndOperation,
-) -> Result<Verdict, V> {
-    let mut operation = match find(change, order.operation)? {
-        Ok(operation) => operation,
-        Err(check) => return Ok(Verdict::failed(check)),
-    };
+) -> Ruling<V> {
+    let mut operation = find(change, order.operation)??;
     let ending = Ending::try_from(order.ending).unwrap_or(Ending::Unspecified);
     if operation.kind() == OperationKind::SeedCopy && ending != Ending::Cancel {
         let subject = format!("operation {}", order.operation);
         let check = FailedCheck::new("seed-ends-itself", subject, "a seed", "cancelled only");
-        return Ok(Verdict::failed(check.advice("a seed ends with its own records")));
+        return Err(check.advice("a seed ends with its own records").into());
     }
     let after = match ending {
         Ending::Done => OperationState::Done,
@@ -303,7 +289,7 @@ pub(super) fn end<V: StateView>(
         Ending::Unspecified => {
             let limit = "done, failed, cancel or cancelled";
             let check = FailedCheck::new("ending-known", "ending", "unknown", limit);
-            return Ok(Verdict::failed(check));
+            return Err(check.into());
         }
     };
     if operation.state() == after {
@@ -314,7 +300,7 @@ pub(super) fn end<V: StateView>(
         let value = if open { "a step without an answer" } else { "over" };
         let subject = format!("operation {}", order.operation);
         let check = FailedCheck::new("operation-running", subject, value, "every step answered");
-        return Ok(Verdict::failed(check));
+        return Err(check.into());
     }
     operation.state = after.into();
     operation.outcome.clone_from(&order.outcome);

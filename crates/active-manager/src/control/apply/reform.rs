@@ -22,19 +22,17 @@ use bytes::Bytes;
 use dag_types::change::{Change, Fault};
 use dag_types::{DagVersion, DatabaseId, LogId, NodeId, StateView};
 
-use super::operation::{self as operations, wrong_term};
+use super::operation::{self as operations, check_term};
 use super::seed::place_voters;
-use super::{Verdict, put_database};
+use super::{Ruling, Verdict, put_database, read_state};
 use crate::control::command::{
     Command, EndReform, ReformDatabase, ReformFromOldCopy, RestoreDatabase, SeenOpening,
 };
 use crate::control::merge::{self, LossRecord};
 use crate::control::record::{COUNTERS, Counters, DatabaseRecord, ReplicaRecord};
-use crate::control::response::{FailedCheck, NoDag, Rejection};
+use crate::control::response::FailedCheck;
 use crate::control::seed::SeedRecord;
 use crate::control::state::ControlState;
-
-type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
 /// What is held against a copy of an earlier generation.
 pub const LEFT_BEHIND: &str = "its database went on without it";
@@ -44,7 +42,7 @@ pub(super) fn reform<V: StateView>(
     at: LogId,
     command: &Command,
     order: &ReformDatabase,
-) -> Result<Verdict, V> {
+) -> Ruling<V> {
     begin(change, at, command, (order, &Origin::Copy))
 }
 
@@ -53,7 +51,7 @@ pub(super) fn restore<V: StateView>(
     at: LogId,
     command: &Command,
     order: &RestoreDatabase,
-) -> Result<Verdict, V> {
+) -> Ruling<V> {
     let origin = Origin::Snapshot(order.snapshot.clone());
     begin(change, at, command, (&order.reform.clone().unwrap_or_default(), &origin))
 }
@@ -64,7 +62,7 @@ pub(super) fn from_old_copy<V: StateView>(
     at: LogId,
     command: &Command,
     (order, salvaged): (&ReformFromOldCopy, bool),
-) -> Result<Verdict, V> {
+) -> Ruling<V> {
     let ReformFromOldCopy { generation, replica, missed, .. } = *order;
     let origin = Origin::OldCopy { generation, replica, missed, salvaged };
     begin(change, at, command, (&order.reform.clone().unwrap_or_default(), &origin))
@@ -85,18 +83,10 @@ fn begin<V: StateView>(
     at: LogId,
     command: &Command,
     (order, origin): (&ReformDatabase, &Origin),
-) -> Result<Verdict, V> {
-    if let Some(check) = wrong_term(&format!("database {}", order.database), at, order.term) {
-        return Ok(Verdict::failed(check));
-    }
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
-    let database = match reformable(&state, order, origin) {
-        Ok(Some(database)) => database,
-        Ok(None) => return Ok(Verdict::was_so()),
-        Err(check) => return Ok(Verdict::failed(check)),
-    };
+) -> Ruling<V> {
+    check_term(&format!("database {}", order.database), at, order.term)?;
+    let state = read_state(change)?;
+    let Some(database) = reformable(&state, order, origin)? else { return Ok(Verdict::was_so()) };
     let mut counters = change.pending_or_before::<Counters>(COUNTERS, "the counters")?;
     let mut anew = database.clone();
     anew.generation = state.next_generation(database).0;
@@ -129,7 +119,7 @@ fn reformable<'a>(
     state: &'a ControlState,
     order: &ReformDatabase,
     origin: &Origin,
-) -> core::result::Result<Option<&'a DatabaseRecord>, FailedCheck> {
+) -> Result<Option<&'a DatabaseRecord>, FailedCheck> {
     let id = DatabaseId(order.database);
     let found = state.database(id).filter(|_| id != DatabaseId::CONTROL);
     let database = found.ok_or_else(|| {
@@ -234,7 +224,7 @@ pub(in crate::control) fn give_up<V: StateView>(
     command: &Command,
     seed: &SeedRecord,
     why: &str,
-) -> Result<(), V> {
+) -> Result<(), Fault<V::Error>> {
     change.delete(SeedRecord::key(seed.database, seed.node));
     if let Ok(operation) = operations::find(change, seed.operation)? {
         operations::abort(change, command, operation, why.to_string());
@@ -246,13 +236,9 @@ pub(super) fn end<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &EndReform,
-) -> Result<Verdict, V> {
-    if let Some(check) = wrong_term(&format!("database {}", order.database), at, order.term) {
-        return Ok(Verdict::failed(check));
-    }
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
+) -> Ruling<V> {
+    check_term(&format!("database {}", order.database), at, order.term)?;
+    let state = read_state(change)?;
     let database = state.database(DatabaseId(order.database));
     let same = |database: &&DatabaseRecord| {
         database.generation == order.generation && database.reforming != 0

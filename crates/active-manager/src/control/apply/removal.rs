@@ -1,16 +1,15 @@
 //! A database is removed. That it is empty, and stays so, was seen to in its own log before.
 
-use dag_types::change::{Change, Fault};
+use dag_types::change::Change;
 use dag_types::{LogId, StateView};
 
-use super::Verdict;
 use super::seed::{copy_object, nothing_runs};
+use super::{Ruling, Verdict, read_state};
 use crate::control::activation::{CopyPolicy, DATABASE_POLICIES};
 use crate::control::command::{Command, RemoveDatabase};
 use crate::control::merge::{LossRecord, PAST_LOSSES, PastLoss};
 use crate::control::record::{DATABASES, NAMES, number_key, text_key};
-use crate::control::response::{FailedCheck, NoDag, Rejection};
-use crate::control::state::ControlState;
+use crate::control::response::FailedCheck;
 
 /// What had its name and its place in the control log has neither any more; nodes put its copies into the
 /// trash.
@@ -19,10 +18,8 @@ pub(super) fn remove<V: StateView>(
     at: LogId,
     command: &Command,
     order: &RemoveDatabase,
-) -> Result<Verdict, Fault<V::Error>> {
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
+) -> Ruling<V> {
+    let state = read_state(change)?;
     let found = state.databases.iter().find(|database| database.database == order.database);
     // A repetition finds it gone.
     let Some(database) = found.filter(|database| database.is_mailbox_database()) else {
@@ -31,12 +28,10 @@ pub(super) fn remove<V: StateView>(
     if database.reforming != 0 {
         let name = database.name.as_str();
         let check = FailedCheck::new("nothing-runs", name, "it is formed anew", "no operation");
-        return Ok(Verdict::failed(check));
+        return Err(check.into());
     }
     for copy in &database.replicas {
-        if let Err(check) = nothing_runs(&state, copy_object(database.database, copy.node)) {
-            return Ok(Verdict::failed(check));
-        }
+        nothing_runs(&state, copy_object(database.database, copy.node))?;
         change.delete(CopyPolicy::key(database.database, copy.node));
     }
     if database.spool {

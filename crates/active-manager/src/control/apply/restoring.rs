@@ -1,19 +1,16 @@
 //! The flag that marks a DAG while it is restored from a backup.
 
 use dag_types::StateView;
-use dag_types::change::{Change, Fault, read};
+use dag_types::change::{Change, read};
 
-use super::Verdict;
+use super::{Ruling, Verdict};
 use crate::control::command::SetRestoring;
 use crate::control::record::{DAG, DagRecord};
 use crate::control::response::{NoDag, Rejection};
 
-pub(super) fn set<V: StateView>(
-    change: &mut Change<'_, V>,
-    order: &SetRestoring,
-) -> Result<Verdict, Fault<V::Error>> {
+pub(super) fn set<V: StateView>(change: &mut Change<'_, V>, order: &SetRestoring) -> Ruling<V> {
     let Some(dag) = read::<V, DagRecord>(change.before(), DAG, "the DAG's record")? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
+        return Err(Rejection::NoDag(NoDag {}).into());
     };
     let restoring = order.restoring;
     let directory_complete = restoring && order.directory_complete;

@@ -12,18 +12,16 @@ use dag_types::{DatabaseId, LogId, NodeId, StateView, StoreId, request};
 use prost::Message;
 
 use super::activation::decided;
-use super::{Verdict, operation as operations, put_database};
+use super::{Ruling, Verdict, operation as operations, put_database, read_state};
 use crate::control::activation::CopyPolicy;
 use crate::control::command::{AdvanceSeed, Command, EndSeed, RemoveCopy, SeedCopy};
 use crate::control::operation::{Operation, OperationKind, OperationState, StepRecord};
 use crate::control::record::{COUNTERS, Counters, DatabaseRecord, ReplicaRecord};
-use crate::control::response::{FailedCheck, NoDag, OperationBegun, Outcome, Rejection};
+use crate::control::response::{FailedCheck, OperationBegun, Outcome};
 use crate::control::seed::{SeedPhase, SeedRecord};
 use crate::control::state::ControlState;
 use crate::placement::{self, Wish};
 use crate::witness::layout;
-
-type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
 /// What operations about the copy on a node are about; one of them at a time.
 pub fn copy_object(database: u64, node: u64) -> String {
@@ -40,26 +38,18 @@ pub(super) fn begin<V: StateView>(
     at: LogId,
     command: &Command,
     order: &SeedCopy,
-) -> Result<Verdict, V> {
+) -> Ruling<V> {
     let content = order.encode_to_vec();
     if let Some(verdict) = operations::begun_before(change, &order.request_id, &content)? {
         return Ok(verdict);
     }
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
-    let begun = match new_seed(&state, order) {
-        Ok(seed) => record(change, &state, at, command, seed)?,
-        Err(check) => return Ok(Verdict::failed(check)),
-    };
+    let state = read_state(change)?;
+    let begun = record(change, &state, at, command, new_seed(&state, order)?)?;
     request::remember(change, command.at_ms, &order.request_id, &content, &begun)?;
     Ok(Verdict::Done(Outcome::OperationBegun(begun)))
 }
 
-fn new_seed(
-    state: &ControlState,
-    order: &SeedCopy,
-) -> core::result::Result<SeedRecord, FailedCheck> {
+fn new_seed(state: &ControlState, order: &SeedCopy) -> Result<SeedRecord, FailedCheck> {
     let database = seedable(state, order.database)?;
     let node = NodeId(order.node);
     let subject = format!("{} on node {node}", database.name);
@@ -111,7 +101,7 @@ fn new_seed(
     })
 }
 
-fn seedable(state: &ControlState, id: u64) -> core::result::Result<&DatabaseRecord, FailedCheck> {
+fn seedable(state: &ControlState, id: u64) -> Result<&DatabaseRecord, FailedCheck> {
     let found = state.database(DatabaseId(id)).filter(|_| DatabaseId(id) != DatabaseId::CONTROL);
     found.ok_or_else(|| {
         let subject = format!("database {id}");
@@ -120,11 +110,7 @@ fn seedable(state: &ControlState, id: u64) -> core::result::Result<&DatabaseReco
 }
 
 /// A folder belongs to one database: none lies in that of another, nor around it.
-fn path_is_free(
-    state: &ControlState,
-    order: &SeedCopy,
-    path: &str,
-) -> core::result::Result<(), FailedCheck> {
+fn path_is_free(state: &ControlState, order: &SeedCopy, path: &str) -> Result<(), FailedCheck> {
     let Some(own) = parts(path) else { return Ok(()) };
     let others = state.databases.iter().filter(|other| other.database != order.database);
     let copies = others.clone().flat_map(|other| {
@@ -152,10 +138,7 @@ fn parts(path: &str) -> Option<Vec<&str>> {
 }
 
 /// Two administrators cannot work on one copy at once.
-pub(super) fn nothing_runs(
-    state: &ControlState,
-    object: String,
-) -> core::result::Result<(), FailedCheck> {
+pub(super) fn nothing_runs(state: &ControlState, object: String) -> Result<(), FailedCheck> {
     let Some(running) = state.running().find(|operation| operation.object == object) else {
         return Ok(());
     };
@@ -171,7 +154,7 @@ fn record<V: StateView>(
     at: LogId,
     command: &Command,
     mut seed: SeedRecord,
-) -> Result<OperationBegun, V> {
+) -> Result<OperationBegun, Fault<V::Error>> {
     let mut counters = change.pending_or_before::<Counters>(COUNTERS, "the counters")?;
     counters.operations += 1;
     (seed.operation, seed.replica) = (counters.operations, counters.next_replica);
@@ -257,20 +240,18 @@ fn find<V: StateView>(
     at: LogId,
     (database, node, replica): (u64, u64, u64),
     term: u64,
-) -> Result<core::result::Result<Found, FailedCheck>, V> {
+) -> Ruling<V, Found> {
     let subject = format!("the seed of replica {replica}");
-    if let Some(check) = operations::wrong_term(&subject, at, term) {
-        return Ok(Err(check));
-    }
+    operations::check_term(&subject, at, term)?;
     let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Err(FailedCheck::new("seed-runs", subject, "no DAG", "a seed under way")));
+        return Err(FailedCheck::new("seed-runs", subject, "no DAG", "a seed under way").into());
     };
     let seed = state.seed(DatabaseId(database), NodeId(node));
     let Some(seed) = seed.filter(|seed| seed.replica == replica).cloned() else {
-        return Ok(Err(FailedCheck::new("seed-runs", subject, "not so", "a seed under way")));
+        return Err(FailedCheck::new("seed-runs", subject, "not so", "a seed under way").into());
     };
-    let operation = operations::find(change, seed.operation)?;
-    Ok(operation.map(|operation| Found { state, seed, operation }))
+    let operation = operations::find(change, seed.operation)??;
+    Ok(Found { state, seed, operation })
 }
 
 /// The new copy takes the place of the old one. From here on the seed only goes forward.
@@ -279,27 +260,19 @@ pub(super) fn advance<V: StateView>(
     at: LogId,
     command: &Command,
     order: &AdvanceSeed,
-) -> Result<Verdict, V> {
+) -> Ruling<V> {
     let about = (order.database, order.node, order.replica);
-    let Found { state, mut seed, mut operation } = match find(change, at, about, order.term)? {
-        Ok(found) => found,
-        Err(check) => return Ok(Verdict::failed(check)),
-    };
+    let Found { state, mut seed, mut operation } = find(change, at, about, order.term)?;
     if seed.phase() != SeedPhase::Building {
         return Ok(Verdict::was_so());
     }
     if operation.state() != OperationState::Running {
         let subject = format!("operation {}", seed.operation);
         let value = format!("{:?}", operation.state());
-        return Ok(Verdict::failed(FailedCheck::new("seed-runs", subject, value, "Running")));
+        return Err(FailedCheck::new("seed-runs", subject, value, "Running").into());
     }
-    let mut database = match seedable(&state, order.database) {
-        Ok(database) => database.clone(),
-        Err(check) => return Ok(Verdict::failed(check)),
-    };
-    if let Err(check) = may_give_place(&state, &database, &seed, &order.voters) {
-        return Ok(Verdict::failed(check));
-    }
+    let mut database = seedable(&state, order.database)?.clone();
+    may_give_place(&state, &database, &seed, &order.voters)?;
     let new = ReplicaRecord {
         replica: seed.replica,
         node: seed.node,
@@ -333,7 +306,7 @@ fn may_give_place(
     database: &DatabaseRecord,
     seed: &SeedRecord,
     voters: &[u64],
-) -> core::result::Result<(), FailedCheck> {
+) -> Result<(), FailedCheck> {
     // A step of a move names copies by their nodes, and makes them vote.
     nothing_runs(state, move_object(seed.database))?;
     none_joins(state, database)?;
@@ -346,7 +319,7 @@ fn may_give_place(
 pub(super) fn none_joins(
     state: &ControlState,
     database: &DatabaseRecord,
-) -> core::result::Result<(), FailedCheck> {
+) -> Result<(), FailedCheck> {
     let Some(seed) = state.joining(database.id()).next() else { return Ok(()) };
     let value = format!("replica {} on node {} is compared", seed.replica, seed.node);
     let check = FailedCheck::new("seed-joins", database.name.clone(), value, "none is compared");
@@ -356,11 +329,7 @@ pub(super) fn none_joins(
 
 /// Whether a majority stays when the copy on a node stops: of those who vote in the group itself, and of
 /// those who vote here, to whom the group changes with the agreement of both.
-fn votes_suffice(
-    database: &DatabaseRecord,
-    voting: &[u64],
-    node: u64,
-) -> core::result::Result<(), FailedCheck> {
+fn votes_suffice(database: &DatabaseRecord, voting: &[u64], node: u64) -> Result<(), FailedCheck> {
     let copies = database.members();
     let named: Vec<u64> =
         copies.clone().filter(|copy| copy.voter).map(|copy| copy.replica).collect();
@@ -387,17 +356,14 @@ pub(super) fn end<V: StateView>(
     at: LogId,
     command: &Command,
     order: &EndSeed,
-) -> Result<Verdict, V> {
+) -> Ruling<V> {
     let about = (order.database, order.node, order.replica);
-    let Found { state, seed, mut operation } = match find(change, at, about, order.term)? {
-        Ok(found) => found,
-        Err(check) => return Ok(Verdict::failed(check)),
-    };
+    let Found { state, seed, mut operation } = find(change, at, about, order.term)?;
     let joining = seed.phase() == SeedPhase::Joining;
     if order.succeeded && !joining {
         let subject = format!("replica {}", seed.replica);
         let check = FailedCheck::new("seed-joined", subject, "being built", "in its place");
-        return Ok(Verdict::failed(check));
+        return Err(check.into());
     }
     if joining {
         let database = state.database(seed.database()).cloned();
@@ -467,21 +433,11 @@ pub(crate) fn place_voters(state: &ControlState, database: &mut DatabaseRecord) 
     database.reasons = placed.reasons;
 }
 
-pub(super) fn remove<V: StateView>(
-    change: &mut Change<'_, V>,
-    order: &RemoveCopy,
-) -> Result<Verdict, V> {
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
-    let removed = match without(&state, order.database, NodeId(order.node)) {
-        Ok(removed) => removed,
-        Err(check) => return Ok(Verdict::failed(check)),
-    };
+pub(super) fn remove<V: StateView>(change: &mut Change<'_, V>, order: &RemoveCopy) -> Ruling<V> {
+    let state = read_state(change)?;
+    let removed = without(&state, order.database, NodeId(order.node))?;
     let before = seedable(&state, order.database).expect("it has just been found");
-    if let Err(check) = votes_suffice(before, &order.voters, order.node) {
-        return Ok(Verdict::failed(check));
-    }
+    votes_suffice(before, &order.voters, order.node)?;
     put_database(change, &removed);
     // What was decided about this copy says nothing of one that is made there later.
     change.delete(CopyPolicy::key(order.database, order.node));
@@ -493,7 +449,7 @@ pub(crate) fn without(
     state: &ControlState,
     id: u64,
     node: NodeId,
-) -> core::result::Result<DatabaseRecord, FailedCheck> {
+) -> Result<DatabaseRecord, FailedCheck> {
     let mut database = seedable(state, id)?.clone();
     let subject = format!("{} on node {node}", database.name);
     if database.replica_on(node).is_none() {

@@ -17,9 +17,9 @@ use dag_types::change::{Change, Fault};
 use dag_types::{ActivationId, DagVersion, DatabaseId, LogId, NodeId, Series, StateView};
 
 use super::activation::decided;
-use super::operation::{self as operations, wrong_term};
+use super::operation::{self as operations, check_term};
 use super::seed::{none_joins, place_voters};
-use super::{Verdict, put_database};
+use super::{Ruling, Verdict, put_database, read_state, reject_if};
 use crate::control::command::{ActivateSite, Command, ConfirmLink, SettleVoters, StartSite};
 use crate::control::merge;
 use crate::control::operation::{Operation, OperationKind};
@@ -27,10 +27,8 @@ use crate::control::record::{
     COUNTERS, Counters, DAG, DagRecord, DatabaseRecord, LINEAGE, LineageLink, LinkKind,
     ReplicaRecord, SITES, SiteRecord, number_key, text_key,
 };
-use crate::control::response::{FailedCheck, NoDag, Rejection};
+use crate::control::response::FailedCheck;
 use crate::control::state::ControlState;
-
-type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
 /// A site serves from now on; those that are lost are given up.
 pub(super) fn activate<V: StateView>(
@@ -38,14 +36,9 @@ pub(super) fn activate<V: StateView>(
     at: LogId,
     command: &Command,
     order: &ActivateSite,
-) -> Result<Verdict, V> {
-    let state = match state_for(change, at, &order.site, order.term)? {
-        Ok(state) => state,
-        Err(verdict) => return Ok(verdict),
-    };
-    if let Some(check) = cannot_activate(&state, order) {
-        return Ok(Verdict::failed(check));
-    }
+) -> Ruling<V> {
+    let state = state_for(change, at, &order.site, order.term)?;
+    reject_if(cannot_activate(&state, order))?;
     let gives_up = order.lost.iter().any(|site| state.is_started(site));
     if !gives_up && state.dag.primary_site == order.site {
         return Ok(Verdict::was_so());
@@ -56,7 +49,7 @@ pub(super) fn activate<V: StateView>(
         let subject = format!("site {}", order.site);
         let value = "used, or not sixteen bytes";
         let check = FailedCheck::new("activation-id", subject, value, "a new id of sixteen bytes");
-        return Ok(Verdict::failed(check));
+        return Err(check.into());
     }
     if gives_up {
         let link = LineageLink {
@@ -79,7 +72,7 @@ pub(super) fn append_link<V: StateView>(
     command: &Command,
     order: &ActivateSite,
     mut link: LineageLink,
-) -> Result<(), V> {
+) -> Result<(), Fault<V::Error>> {
     for site in &state.sites {
         let started = site.name == order.site || (site.started && !order.lost.contains(&site.name));
         link.started_sites.extend(started.then(|| site.name.clone()));
@@ -134,11 +127,8 @@ pub(super) fn confirm_link<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &ConfirmLink,
-) -> Result<Verdict, V> {
-    let mut state = match state_for(change, at, "the lineage", order.term)? {
-        Ok(state) => state,
-        Err(verdict) => return Ok(verdict),
-    };
+) -> Ruling<V> {
+    let mut state = state_for(change, at, "the lineage", order.term)?;
     let Some(link) = state.lineage.pop().filter(|link| !link.awaited.is_empty()) else {
         return Ok(Verdict::was_so());
     };
@@ -173,16 +163,13 @@ pub(super) fn start<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &StartSite,
-) -> Result<Verdict, V> {
-    let state = match state_for(change, at, &order.site, order.term)? {
-        Ok(state) => state,
-        Err(verdict) => return Ok(verdict),
-    };
+) -> Ruling<V> {
+    let state = state_for(change, at, &order.site, order.term)?;
     match state.sites.iter().find(|site| site.name == order.site) {
         None => {
             let subject = format!("site {}", order.site);
             let check = FailedCheck::new("site-known", subject, "none", "a site of this DAG");
-            Ok(Verdict::failed(check))
+            Err(check.into())
         }
         Some(site) if site.started => Ok(Verdict::was_so()),
         Some(site) => {
@@ -197,20 +184,15 @@ pub(super) fn settle_voters<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     order: &SettleVoters,
-) -> Result<Verdict, V> {
+) -> Ruling<V> {
     let subject = format!("database {}", order.database);
-    let state = match state_for(change, at, &subject, order.term)? {
-        Ok(state) => state,
-        Err(verdict) => return Ok(verdict),
-    };
+    let state = state_for(change, at, &subject, order.term)?;
     let id = DatabaseId(order.database);
     let Some(database) = state.database(id).filter(|_| id != DatabaseId::CONTROL) else {
         let check = FailedCheck::new("database-exists", subject, "none", "a database of this DAG");
-        return Ok(Verdict::failed(check));
+        return Err(check.into());
     };
-    if let Err(check) = none_joins(&state, database) {
-        return Ok(Verdict::failed(check));
-    }
+    none_joins(&state, database)?;
     let after = settled(&state, database);
     if after == *database {
         return Ok(Verdict::was_so());
@@ -252,12 +234,9 @@ fn state_for<V: StateView>(
     at: LogId,
     subject: &str,
     term: u64,
-) -> Result<core::result::Result<ControlState, Verdict>, V> {
-    if let Some(check) = wrong_term(subject, at, term) {
-        return Ok(Err(Verdict::failed(check)));
-    }
-    let state = ControlState::read(change.before())?;
-    Ok(state.ok_or_else(|| Verdict::refused(Rejection::NoDag(NoDag {}))))
+) -> Ruling<V, ControlState> {
+    check_term(subject, at, term)?;
+    read_state(change)
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! The DAG's version is raised. It never goes back: what the newer version says may stand in any log by then.
 
-use dag_types::change::{Change, Fault, read};
+use dag_types::change::{Change, read};
 use dag_types::{DagVersion, LogId, StateView};
 
-use super::Verdict;
-use super::operation::wrong_term;
+use super::operation::check_term;
+use super::{Ruling, Verdict};
 use crate::control::activation::{SETTINGS, Settings};
 use crate::control::command::RaiseVersion;
 use crate::control::record::{DAG, DagRecord, DueRetention};
@@ -15,12 +15,10 @@ pub(super) fn raise<V: StateView>(
     at: LogId,
     at_ms: u64,
     order: &RaiseVersion,
-) -> Result<Verdict, Fault<V::Error>> {
-    if let Some(check) = wrong_term("the DAG's version", at, order.term) {
-        return Ok(Verdict::failed(check));
-    }
+) -> Ruling<V> {
+    check_term("the DAG's version", at, order.term)?;
     let Some(mut dag) = read::<V, DagRecord>(change.before(), DAG, "the DAG's record")? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
+        return Err(Rejection::NoDag(NoDag {}).into());
     };
     if dag.version() >= DagVersion::of(order.version) {
         return Ok(Verdict::was_so());

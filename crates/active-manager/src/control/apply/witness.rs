@@ -2,20 +2,18 @@
 
 use alloc::format;
 
-use dag_types::change::{Change, Fault};
+use dag_types::change::Change;
 use dag_types::{DatabaseId, NodeId, StateView};
 
 use super::seed::{move_object, none_joins, nothing_runs};
-use super::{Verdict, put_database};
+use super::{Ruling, Verdict, put_database, read_state};
 use crate::control::command::{Command, PlaceWitness, SetSurvive};
 use crate::control::record::{
     COUNTERS, Counters, DatabaseRecord, NodeRecord, ReplicaRecord, Survive,
 };
-use crate::control::response::{FailedCheck, NoDag, Rejection};
+use crate::control::response::FailedCheck;
 use crate::control::state::ControlState;
 use crate::witness::layout;
-
-type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
 /// Gives a new database its choice, and the witness where that takes one.
 pub(super) fn equip(
@@ -50,10 +48,8 @@ pub(super) fn raise_directory<V: StateView>(
 pub(super) fn set_survive<V: StateView>(
     change: &mut Change<'_, V>,
     order: &SetSurvive,
-) -> Result<Verdict, V> {
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
+) -> Ruling<V> {
+    let state = read_state(change)?;
     let mut verdict = Verdict::was_so();
     for after in
         layout::with_survive(&state, order).filter(|it| state.database(it.id()) != Some(it))
@@ -68,25 +64,15 @@ pub(super) fn place<V: StateView>(
     change: &mut Change<'_, V>,
     command: &Command,
     order: &PlaceWitness,
-) -> Result<Verdict, V> {
-    let Some(state) = ControlState::read(change.before())? else {
-        return Ok(Verdict::refused(Rejection::NoDag(NoDag {})));
-    };
+) -> Ruling<V> {
+    let state = read_state(change)?;
     let before = &order.before;
     if state.database(before.id()) != Some(before) || before.id() == DatabaseId::CONTROL {
         let subject = format!("database {}", before.database);
-        return Ok(Verdict::failed(FailedCheck::new(
-            "same-record",
-            subject,
-            "changed",
-            "as it was",
-        )));
+        return Err(FailedCheck::new("same-record", subject, "changed", "as it was").into());
     }
-    if let Err(check) =
-        none_joins(&state, before).and_then(|()| nothing_runs(&state, move_object(before.database)))
-    {
-        return Ok(Verdict::failed(check));
-    }
+    none_joins(&state, before)?;
+    nothing_runs(&state, move_object(before.database))?;
     let mut after = DatabaseRecord {
         active_site: order.active_site.clone(),
         reasons: alloc::vec![command.reason.clone()],
