@@ -17,6 +17,7 @@ use alloc::vec::Vec;
 use dag_types::fitness::Ailment;
 use dag_types::{CopyStatus, DagVersion, DatabaseId, NodeId};
 
+use crate::codes::codes;
 use crate::control::{ControlState, DatabaseRecord};
 use crate::dag_clock::TOLERANCE;
 use crate::report::{CopyReport, GateReport, NodeReport, Reports};
@@ -29,79 +30,192 @@ const STANDS_STILL_MS: u64 = 15_000;
 /// An obstacle to indexing is reported once it has lasted this long.
 const INDEX_STALLED_MS: u64 = 600_000;
 
-/// What is wrong. Names are stable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Code {
-    ControlCopyDown,
-    NoControlLeader,
-    DirectoryNotMounted,
-    NodeUnreachable,
-    ControlMajorityAtRisk,
-    WitnessUnreachable,
-    DatabaseRedundancy,
-    DatabaseNotMounted,
-    CopySuspended,
-    CopyFailed,
-    CopyInitializing,
-    CopyDisconnected,
-    CopyQueueLong,
-    ReplayQueueLong,
-    GateClosed,
-    LineageDiffers,
-    ControlMajorityLost,
-    DatabaseMajorityLost,
-    DatabaseOneFromStopping,
-    NotOnPreferredCopy,
-    NotInPreferredSite,
-    ForgottenByPeople,
-    DiskLow,
-    ClockSkew,
-    MajorityDistant,
-    ContentDiffers,
-    CopyStandsStill,
-    MailToRestore,
-    DatabaseOneCopy,
-    SiteGivenUp,
-    Forked,
-    WitnessLogFailed,
-    WitnessNotVoting,
-    WitnessFilling,
-    WritesStalled,
-    DiskSlow,
-    ClocksJumped,
-    DatabaseTimeAhead,
-    ActivationBlocked,
-    NoFailoverTarget,
-    NodeBlocked,
-    ErasureOverdue,
-    IndexStalled,
-    BackupBehind,
-    BackupIncomplete,
-    BackupDrillFailed,
-    RestoreUnfinished,
-    ProbeFailing,
-    ProbeMisconfigured,
-    SloBurning,
-    NoticeOverdue,
-    TrafficQuiet,
-    MassDeletion,
-    ConsoleSilent,
-    ProbesUnknown,
-    RehearsalFailed,
-    StatusPageFailing,
-    MessageLost,
-    BodiesUnrepaired,
-    DiskFailing,
-    AddressesDeferred,
-    TimeoutsChanging,
-    PostfixStopped,
-    PostfixQueueOld,
-    PostfixDiffers,
-    PostfixUnprotected,
-    UpkeepFailing,
-    GatewayStopped,
-    MergeUnresolved,
-    DagVersionTooOld,
+codes! {
+    /// What is wrong. Names are stable. The text says what helps, and `docs/health.md` has the same rows.
+    pub enum Code {
+        ControlCopyDown = "CONTROL_COPY_DOWN",
+            "keep the node's data directory; the copy is rebuilt automatically while the control \
+             group has a majority, and `dagctl copies` shows what it is waiting for";
+        NoControlLeader = "NO_CONTROL_LEADER",
+            "run `dagctl gate explain` to see which nodes are unreachable";
+        DirectoryNotMounted = "DIRECTORY_NOT_MOUNTED",
+            "run `dagctl copies` to see which of its copies are unavailable, and why";
+        NodeUnreachable = "NODE_UNREACHABLE",
+            "start the node or repair its network; if it or its disk is permanently lost, see \
+             docs/runbooks/node-lost.md";
+        ControlMajorityAtRisk = "CONTROL_MAJORITY_AT_RISK",
+            "restore the other control voters first";
+        WitnessUnreachable = "WITNESS_UNREACHABLE",
+            "start the witness; if it is permanently lost, run `dagctl witness replace --to \
+             HOST:PORT`";
+        DatabaseRedundancy = "DATABASE_REDUNDANCY",
+            "run `dagctl copies DB` to see why the other copies are unavailable; once the \
+             database is mounted, `dagctl copy add DB@NODE` adds a copy";
+        DatabaseNotMounted = "DATABASE_NOT_MOUNTED",
+            "run `dagctl copies DB` and `dagctl gate explain` to see what is missing";
+        CopySuspended = "COPY_SUSPENDED",
+            "run `dagctl copy resume DB@NODE`";
+        CopyFailed = "COPY_FAILED",
+            "no action is needed: the copy is reseeded automatically; `dagctl copies DB` shows \
+             why it failed";
+        CopyInitializing = "COPY_INITIALIZING",
+            "no action is needed unless this persists";
+        CopyDisconnected = "COPY_DISCONNECTED",
+            "repair its node or network; the copy then catches up automatically";
+        CopyQueueLong = "COPY_QUEUE_LONG",
+            "check that node for a slow disk or network";
+        ReplayQueueLong = "REPLAY_QUEUE_LONG",
+            "check that node for a slow disk or CPU";
+        GateClosed = "GATE_CLOSED",
+            "run `dagctl gate explain`";
+        LineageDiffers = "LINEAGE_DIFFERS",
+            "no action is needed while the node catches up; an isolated node adopts the current \
+             lineage once it is reachable";
+        ControlMajorityLost = "CONTROL_MAJORITY_LOST",
+            "restore the control voters; if they are lost, run `dagctl dag recover --plan`, or \
+             `dagctl site activate SITE --plan` for another site";
+        DatabaseMajorityLost = "DATABASE_MAJORITY_LOST",
+            "bring back the nodes that hold its other copies; otherwise use the source that loses \
+             least, which `dagctl status` names";
+        DatabaseOneFromStopping = "DATABASE_ONE_FROM_STOPPING",
+            "restore the other copies before another node goes down";
+        NotOnPreferredCopy = "NOT_ON_PREFERRED_COPY",
+            "the database moves back automatically after the move block time; to move it now, run \
+             `dagctl db move DB`";
+        NotInPreferredSite = "NOT_IN_PREFERRED_SITE",
+            "databases do not move back to another site automatically; to switch sites, run \
+             `dagctl site activate SITE`";
+        ForgottenByPeople = "FORGOTTEN",
+            "end the maintenance or suspension if it is no longer needed";
+        DiskLow = "DISK_LOW",
+            "free disk space on NODE or enlarge the volume; databases move to copies with room \
+             automatically, and without such a copy they accept only deletions";
+        ClockSkew = "CLOCK_SKEW",
+            "synchronize the node's clock with NTP; until then, the node uses the time of the \
+             majority";
+        MajorityDistant = "MAJORITY_DISTANT",
+            "check the link to NODE for congestion, or place the voters closer together";
+        ContentDiffers = "CONTENT_DIFFERS",
+            "run `dagctl db verify DB --deep` to list the affected mailboxes; preserve the \
+             differing copy with `dagctl snapshot create DB --node NODE`, then run `dagctl copy \
+             reseed DB@NODE`";
+        CopyStandsStill = "COPY_STANDS_STILL",
+            "no action is needed while its queue shrinks; otherwise check the disk of NODE and \
+             the bandwidth and MTU of its links, and if they are sound, run `dagctl copy reseed \
+             DB@NODE`";
+        MailToRestore = "MAIL_TO_RESTORE",
+            "find the snapshot with `dagctl snapshot list`; run `dagctl mail restore ADDRESS \
+             --from-snapshot ID` for each mailbox; then run `dagctl snapshot delete ID --skip \
+             snapshot-protected`";
+        DatabaseOneCopy = "DATABASE_ONE_COPY",
+            "add a copy with `dagctl copy add DB@NODE`";
+        SiteGivenUp = "SITE_GIVEN_UP",
+            "start or replace the site's nodes; the site then rejoins automatically, and `dagctl \
+             site status` shows its progress";
+        Forked = "FORKED",
+            "choose the site that should serve with `dagctl site activate SITE --plan`; the other \
+             site's mail is then merged into it";
+        WitnessLogFailed = "WITNESS_LOG_FAILED",
+            "no action is needed: the witness starts a new log once its disk has space and the \
+             servers have caught up; if it was restored from an image, run `dagctl node replace \
+             NODE`";
+        WitnessNotVoting = "WITNESS_NOT_VOTING",
+            "the witness resumes voting automatically once both servers are running and its disk \
+             has room; `dagctl events` shows the cause";
+        WitnessFilling = "WITNESS_FILLING",
+            "restore the other server or give the witness more disk space; once the witness is \
+             full, new mail is stored on only one disk";
+        WritesStalled = "WRITES_STALLED",
+            "the database fails over as soon as another copy can serve; if this persists, check \
+             the disks of all voters and the bandwidth and MTU of the links between them";
+        DiskSlow = "DISK_SLOW",
+            "check the disk of NODE for errors and for other load";
+        ClocksJumped = "CLOCKS_JUMPED",
+            "run `dagctl dag time`; correct the clocks if they are wrong, or else run `dagctl dag \
+             time --accept`";
+        DatabaseTimeAhead = "DATABASE_TIME_AHEAD",
+            "correct the clocks; Holdfast then corrects the database";
+        ActivationBlocked = "ACTIVATION_BLOCKED",
+            "lift the block, drain, suspension or limit that keeps the copy on NODE from serving";
+        NoFailoverTarget = "NO_FAILOVER_TARGET",
+            "lift the block, drain, suspension or limit that keeps the copy on NODE from taking \
+             over";
+        NodeBlocked = "NODE_BLOCKED",
+            "if the block is no longer needed, run `dagctl node allow NODE`";
+        ErasureOverdue = "ERASURE_OVERDUE",
+            "run `dagctl db erase DB --apply`";
+        IndexStalled = "INDEX_STALLED",
+            "free disk space on NODE or repair its disk; indexing then resumes automatically";
+        BackupBehind = "BACKUP_BEHIND",
+            "check the log of holdfast-backup; if the repository is no longer used, run `dagctl \
+             backup forget REPOSITORY`";
+        BackupIncomplete = "BACKUP_INCOMPLETE",
+            "run `dagctl backup status` on the agent's machine to see what is affected; a first \
+             backup may just need more time";
+        BackupDrillFailed = "BACKUP_DRILL_FAILED",
+            "fix the cause, wait until the agent has saved the failed mailboxes again, and repeat \
+             `dagctl backup drill`";
+        RestoreUnfinished = "RESTORE_UNFINISHED",
+            "no action is needed while the restore is running; if it was interrupted, run the \
+             same command again";
+        ProbeFailing = "PROBE_FAILING",
+            "check the gateways and their network to the nodes, as described in \
+             docs/runbooks/probe-failing.md";
+        ProbeMisconfigured = "PROBE_MISCONFIGURED",
+            "correct the probe settings of the console or the gateway, as described in \
+             docs/runbooks/probe-failing.md";
+        SloBurning = "SLO_BURNING",
+            "find the cause of the interruptions, as described in docs/runbooks/slo-burning.md";
+        NoticeOverdue = "NOTICE_OVERDUE",
+            "publish a note on the status page, as described in docs/runbooks/notice-overdue.md";
+        TrafficQuiet = "TRAFFIC_QUIET",
+            "check DNS, the mail servers and their queues, as described in \
+             docs/runbooks/traffic-quiet.md";
+        MassDeletion = "MASS_DELETION",
+            "find out whether it was intended, as described in docs/runbooks/mass-deletion.md";
+        ConsoleSilent = "CONSOLE_SILENT",
+            "start the console or repair its network, or revoke its roles if it was removed, as \
+             described in docs/runbooks/console-silent.md";
+        ProbesUnknown = "PROBES_UNKNOWN",
+            "test the gateways yourself and restore a console, as described in \
+             docs/runbooks/console-silent.md";
+        RehearsalFailed = "REHEARSAL_FAILED",
+            "run `dagctl site rehearsals` to see the report, and fix the cause as described in \
+             docs/runbooks/rehearsal.md";
+        StatusPageFailing = "STATUS_PAGE_FAILING",
+            "repair the publishing console, as described in docs/runbooks/status-page-stale.md";
+        MessageLost = "MESSAGE_LOST",
+            "run `dagctl mail repair --from-backup` on a machine that has the backup's key; \
+             without a backup, see docs/runbooks/message-damaged.md";
+        BodiesUnrepaired = "BODIES_UNREPAIRED",
+            "start the nodes that hold the other copies of DB, or repair their network; if one is \
+             permanently lost, remove or replace it";
+        DiskFailing = "DISK_FAILING",
+            "run `dagctl node drain NODE`, and replace its disk as described in \
+             docs/runbooks/disk-replaced.md";
+        AddressesDeferred = "ADDRESSES_DEFERRED",
+            "add the addresses that are missing, and then run `dagctl dag deferral --end`";
+        TimeoutsChanging = "TIMEOUTS_CHANGING",
+            "no action is needed while all nodes run; `dagctl dag timeouts` shows which are \
+             awaited";
+        PostfixStopped = "POSTFIX_STOPPED",
+            "run `systemctl restart postfix` on NODE, and read `journalctl -u 'postfix*'` there";
+        PostfixQueueOld = "POSTFIX_QUEUE_OLD",
+            "run `postqueue -p` on NODE to see why, correct that, and run `postqueue -f`";
+        PostfixDiffers = "POSTFIX_DIFFERS",
+            "compare the output of `postconf -n` on the servers, and give all the same value";
+        PostfixUnprotected = "POSTFIX_UNPROTECTED",
+            "correct that cause on NODE, and see docs/mail-queue.md";
+        UpkeepFailing = "UPKEEP_FAILING",
+            "read `journalctl -u holdfast-upkeep` on that machine, and see docs/upkeep.md";
+        GatewayStopped = "GATEWAY_STOPPED",
+            "start holdfast-front on NODE, as described in docs/runbooks/gateway-down.md";
+        MergeUnresolved = "MERGE_UNRESOLVED",
+            "decide on the entries of `dagctl site unmerged`, and then run `dagctl site release`";
+        DagVersionTooOld = "DAG_VERSION_TOO_OLD",
+            "run `dagctl dag version --raise`; if it reports a node with an older release, \
+             upgrade or stop that node";
+    }
 }
 
 impl Code {
@@ -190,363 +304,6 @@ impl Code {
     }
 }
 
-/// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 70] = [
-    (
-        Code::ControlCopyDown,
-        "CONTROL_COPY_DOWN",
-        "keep the node's data directory; the copy is rebuilt automatically while the control \
-         group has a majority, and `dagctl copies` shows what it is waiting for",
-    ),
-    (
-        Code::NoControlLeader,
-        "NO_CONTROL_LEADER",
-        "run `dagctl gate explain` to see which nodes are unreachable",
-    ),
-    (
-        Code::DirectoryNotMounted,
-        "DIRECTORY_NOT_MOUNTED",
-        "run `dagctl copies` to see which of its copies are unavailable, and why",
-    ),
-    (
-        Code::NodeUnreachable,
-        "NODE_UNREACHABLE",
-        "start the node or repair its network; if it or its disk is permanently lost, see \
-         docs/runbooks/node-lost.md",
-    ),
-    (
-        Code::ControlMajorityAtRisk,
-        "CONTROL_MAJORITY_AT_RISK",
-        "restore the other control voters first",
-    ),
-    (
-        Code::WitnessUnreachable,
-        "WITNESS_UNREACHABLE",
-        "start the witness; if it is permanently lost, run `dagctl witness replace --to HOST:PORT`",
-    ),
-    (
-        Code::DatabaseRedundancy,
-        "DATABASE_REDUNDANCY",
-        "run `dagctl copies DB` to see why the other copies are unavailable; once the database \
-         is mounted, `dagctl copy add DB@NODE` adds a copy",
-    ),
-    (
-        Code::DatabaseNotMounted,
-        "DATABASE_NOT_MOUNTED",
-        "run `dagctl copies DB` and `dagctl gate explain` to see what is missing",
-    ),
-    (Code::CopySuspended, "COPY_SUSPENDED", "run `dagctl copy resume DB@NODE`"),
-    (
-        Code::CopyFailed,
-        "COPY_FAILED",
-        "no action is needed: the copy is reseeded automatically; `dagctl copies DB` shows why \
-         it failed",
-    ),
-    (Code::CopyInitializing, "COPY_INITIALIZING", "no action is needed unless this persists"),
-    (
-        Code::CopyDisconnected,
-        "COPY_DISCONNECTED",
-        "repair its node or network; the copy then catches up automatically",
-    ),
-    (Code::CopyQueueLong, "COPY_QUEUE_LONG", "check that node for a slow disk or network"),
-    (Code::ReplayQueueLong, "REPLAY_QUEUE_LONG", "check that node for a slow disk or CPU"),
-    (Code::GateClosed, "GATE_CLOSED", "run `dagctl gate explain`"),
-    (
-        Code::LineageDiffers,
-        "LINEAGE_DIFFERS",
-        "no action is needed while the node catches up; an isolated node adopts the current \
-         lineage once it is reachable",
-    ),
-    (
-        Code::ControlMajorityLost,
-        "CONTROL_MAJORITY_LOST",
-        "restore the control voters; if they are lost, run `dagctl dag recover --plan`, or `dagctl \
-         site activate SITE --plan` for another site",
-    ),
-    (
-        Code::DatabaseMajorityLost,
-        "DATABASE_MAJORITY_LOST",
-        "bring back the nodes that hold its other copies; otherwise use the source that loses \
-         least, which `dagctl status` names",
-    ),
-    (
-        Code::DatabaseOneFromStopping,
-        "DATABASE_ONE_FROM_STOPPING",
-        "restore the other copies before another node goes down",
-    ),
-    (
-        Code::NotOnPreferredCopy,
-        "NOT_ON_PREFERRED_COPY",
-        "the database moves back automatically after the move block time; to move it now, run \
-         `dagctl db move DB`",
-    ),
-    (
-        Code::NotInPreferredSite,
-        "NOT_IN_PREFERRED_SITE",
-        "databases do not move back to another site automatically; to switch sites, run `dagctl \
-         site activate SITE`",
-    ),
-    (
-        Code::ForgottenByPeople,
-        "FORGOTTEN",
-        "end the maintenance or suspension if it is no longer needed",
-    ),
-    (
-        Code::DiskLow,
-        "DISK_LOW",
-        "free disk space on NODE or enlarge the volume; databases move to copies with room \
-         automatically, and without such a copy they accept only deletions",
-    ),
-    (
-        Code::ClockSkew,
-        "CLOCK_SKEW",
-        "synchronize the node's clock with NTP; until then, the node uses the time of the majority",
-    ),
-    (
-        Code::MajorityDistant,
-        "MAJORITY_DISTANT",
-        "check the link to NODE for congestion, or place the voters closer together",
-    ),
-    (
-        Code::ContentDiffers,
-        "CONTENT_DIFFERS",
-        "run `dagctl db verify DB --deep` to list the affected mailboxes; preserve the differing \
-         copy with `dagctl snapshot create DB --node NODE`, then run `dagctl copy reseed DB@NODE`",
-    ),
-    (
-        Code::CopyStandsStill,
-        "COPY_STANDS_STILL",
-        "no action is needed while its queue shrinks; otherwise check the disk of NODE and the \
-         bandwidth and MTU of its links, and if they are sound, run `dagctl copy reseed DB@NODE`",
-    ),
-    (
-        Code::MailToRestore,
-        "MAIL_TO_RESTORE",
-        "find the snapshot with `dagctl snapshot list`; run `dagctl mail restore ADDRESS \
-         --from-snapshot ID` for each mailbox; then run `dagctl snapshot delete ID --skip \
-         snapshot-protected`",
-    ),
-    (Code::DatabaseOneCopy, "DATABASE_ONE_COPY", "add a copy with `dagctl copy add DB@NODE`"),
-    (
-        Code::SiteGivenUp,
-        "SITE_GIVEN_UP",
-        "start or replace the site's nodes; the site then rejoins automatically, and `dagctl \
-         site status` shows its progress",
-    ),
-    (
-        Code::Forked,
-        "FORKED",
-        "choose the site that should serve with `dagctl site activate SITE --plan`; the other \
-         site's mail is then merged into it",
-    ),
-    (
-        Code::WitnessLogFailed,
-        "WITNESS_LOG_FAILED",
-        "no action is needed: the witness starts a new log once its disk has space and the \
-         servers have caught up; if it was restored from an image, run `dagctl node replace NODE`",
-    ),
-    (
-        Code::WitnessNotVoting,
-        "WITNESS_NOT_VOTING",
-        "the witness resumes voting automatically once both servers are running and its disk has \
-         room; `dagctl events` shows the cause",
-    ),
-    (
-        Code::WitnessFilling,
-        "WITNESS_FILLING",
-        "restore the other server or give the witness more disk space; once the witness is full, \
-         new mail is stored on only one disk",
-    ),
-    (
-        Code::WritesStalled,
-        "WRITES_STALLED",
-        "the database fails over as soon as another copy can serve; if this persists, check the \
-         disks of all voters and the bandwidth and MTU of the links between them",
-    ),
-    (Code::DiskSlow, "DISK_SLOW", "check the disk of NODE for errors and for other load"),
-    (
-        Code::ClocksJumped,
-        "CLOCKS_JUMPED",
-        "run `dagctl dag time`; correct the clocks if they are wrong, or else run `dagctl dag time \
-         --accept`",
-    ),
-    (
-        Code::DatabaseTimeAhead,
-        "DATABASE_TIME_AHEAD",
-        "correct the clocks; Holdfast then corrects the database",
-    ),
-    (
-        Code::ActivationBlocked,
-        "ACTIVATION_BLOCKED",
-        "lift the block, drain, suspension or limit that keeps the copy on NODE from serving",
-    ),
-    (
-        Code::NoFailoverTarget,
-        "NO_FAILOVER_TARGET",
-        "lift the block, drain, suspension or limit that keeps the copy on NODE from taking over",
-    ),
-    (
-        Code::NodeBlocked,
-        "NODE_BLOCKED",
-        "if the block is no longer needed, run `dagctl node allow NODE`",
-    ),
-    (Code::ErasureOverdue, "ERASURE_OVERDUE", "run `dagctl db erase DB --apply`"),
-    (
-        Code::IndexStalled,
-        "INDEX_STALLED",
-        "free disk space on NODE or repair its disk; indexing then resumes automatically",
-    ),
-    (
-        Code::BackupBehind,
-        "BACKUP_BEHIND",
-        "check the log of holdfast-backup; if the repository is no longer used, run `dagctl \
-         backup forget REPOSITORY`",
-    ),
-    (
-        Code::BackupIncomplete,
-        "BACKUP_INCOMPLETE",
-        "run `dagctl backup status` on the agent's machine to see what is affected; a first \
-         backup may just need more time",
-    ),
-    (
-        Code::BackupDrillFailed,
-        "BACKUP_DRILL_FAILED",
-        "fix the cause, wait until the agent has saved the failed mailboxes again, and repeat \
-         `dagctl backup drill`",
-    ),
-    (
-        Code::RestoreUnfinished,
-        "RESTORE_UNFINISHED",
-        "no action is needed while the restore is running; if it was interrupted, run the same \
-         command again",
-    ),
-    (
-        Code::ProbeFailing,
-        "PROBE_FAILING",
-        "check the gateways and their network to the nodes, as described in \
-         docs/runbooks/probe-failing.md",
-    ),
-    (
-        Code::ProbeMisconfigured,
-        "PROBE_MISCONFIGURED",
-        "correct the probe settings of the console or the gateway, as described in \
-         docs/runbooks/probe-failing.md",
-    ),
-    (
-        Code::SloBurning,
-        "SLO_BURNING",
-        "find the cause of the interruptions, as described in docs/runbooks/slo-burning.md",
-    ),
-    (
-        Code::NoticeOverdue,
-        "NOTICE_OVERDUE",
-        "publish a note on the status page, as described in docs/runbooks/notice-overdue.md",
-    ),
-    (
-        Code::TrafficQuiet,
-        "TRAFFIC_QUIET",
-        "check DNS, the mail servers and their queues, as described in \
-         docs/runbooks/traffic-quiet.md",
-    ),
-    (
-        Code::MassDeletion,
-        "MASS_DELETION",
-        "find out whether it was intended, as described in docs/runbooks/mass-deletion.md",
-    ),
-    (
-        Code::ConsoleSilent,
-        "CONSOLE_SILENT",
-        "start the console or repair its network, or revoke its roles if it was removed, as \
-         described in docs/runbooks/console-silent.md",
-    ),
-    (
-        Code::ProbesUnknown,
-        "PROBES_UNKNOWN",
-        "test the gateways yourself and restore a console, as described in \
-         docs/runbooks/console-silent.md",
-    ),
-    (
-        Code::RehearsalFailed,
-        "REHEARSAL_FAILED",
-        "run `dagctl site rehearsals` to see the report, and fix the cause as described in \
-         docs/runbooks/rehearsal.md",
-    ),
-    (
-        Code::StatusPageFailing,
-        "STATUS_PAGE_FAILING",
-        "repair the publishing console, as described in docs/runbooks/status-page-stale.md",
-    ),
-    (
-        Code::MessageLost,
-        "MESSAGE_LOST",
-        "run `dagctl mail repair --from-backup` on a machine that has the backup's key; without a \
-         backup, see docs/runbooks/message-damaged.md",
-    ),
-    (
-        Code::BodiesUnrepaired,
-        "BODIES_UNREPAIRED",
-        "start the nodes that hold the other copies of DB, or repair their network; if one is \
-         permanently lost, remove or replace it",
-    ),
-    (
-        Code::DiskFailing,
-        "DISK_FAILING",
-        "run `dagctl node drain NODE`, and replace its disk as described in \
-         docs/runbooks/disk-replaced.md",
-    ),
-    (
-        Code::AddressesDeferred,
-        "ADDRESSES_DEFERRED",
-        "add the addresses that are missing, and then run `dagctl dag deferral --end`",
-    ),
-    (
-        Code::TimeoutsChanging,
-        "TIMEOUTS_CHANGING",
-        "no action is needed while all nodes run; `dagctl dag timeouts` shows which are awaited",
-    ),
-    (
-        Code::PostfixStopped,
-        "POSTFIX_STOPPED",
-        "run `systemctl restart postfix` on NODE, and read `journalctl -u 'postfix*'` there",
-    ),
-    (
-        Code::PostfixQueueOld,
-        "POSTFIX_QUEUE_OLD",
-        "run `postqueue -p` on NODE to see why, correct that, and run `postqueue -f`",
-    ),
-    (
-        Code::PostfixDiffers,
-        "POSTFIX_DIFFERS",
-        "compare the output of `postconf -n` on the servers, and give all the same value",
-    ),
-    (
-        Code::PostfixUnprotected,
-        "POSTFIX_UNPROTECTED",
-        "correct that cause on NODE, and see docs/mail-queue.md",
-    ),
-    (
-        Code::UpkeepFailing,
-        "UPKEEP_FAILING",
-        "read `journalctl -u holdfast-upkeep` on that machine, and see docs/upkeep.md",
-    ),
-    (
-        Code::GatewayStopped,
-        "GATEWAY_STOPPED",
-        "start holdfast-front on NODE, as described in docs/runbooks/gateway-down.md",
-    ),
-    (
-        Code::MergeUnresolved,
-        "MERGE_UNRESOLVED",
-        "decide on the entries of `dagctl site unmerged`, and then run `dagctl site release`",
-    ),
-    (
-        Code::DagVersionTooOld,
-        "DAG_VERSION_TOO_OLD",
-        "run `dagctl dag version --raise`; if it reports a node with an older release, upgrade or \
-         stop that node",
-    ),
-];
-
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
 pub const EXCHANGE: [(&str, Code); 18] = [
     ("ClusterService", Code::ControlCopyDown),
@@ -620,31 +377,24 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
     found.extend(clocks::findings(state, reports));
     found.extend(distance::finding(state, reports));
     found.extend(backups::findings(state, reports));
-    found.extend(state.dag.next_timeouts.map(|next| Finding {
-        code: Code::TimeoutsChanging,
-        node: None,
-        database: None,
-        message: format!("the timeouts are changing to {next}"),
+    found.extend(state.dag.next_timeouts.map(|next| {
+        about_dag(Code::TimeoutsChanging, format!("the timeouts are changing to {next}"))
     }));
-    found.extend((state.dag.version() < DagVersion::SERVING).then(|| Finding {
-        code: Code::DagVersionTooOld,
-        node: None,
-        database: None,
-        message: format!(
+    if state.dag.version() < DagVersion::SERVING {
+        let message = format!(
             "the DAG has version {}, and upgraded nodes serve mail only from version {}",
             state.dag.version(),
             DagVersion::SERVING
-        ),
-    }));
+        );
+        found.push(about_dag(Code::DagVersionTooOld, message));
+    }
     found.extend(restores::finding(state));
     found.extend(restores::merge(state));
     found.extend(restores::deferral(state, reports.at_ms));
-    found.extend(crate::rehearsal::failures(state).map(|record| Finding {
-        code: Code::RehearsalFailed,
-        node: None,
-        database: None,
-        message: record.failure_words(),
-    }));
+    found.extend(
+        crate::rehearsal::failures(state)
+            .map(|record| about_dag(Code::RehearsalFailed, record.failure_words())),
+    );
     for forgotten in maintenance::forgotten(state, reports.at_ms) {
         found.push(Finding {
             code: Code::ForgottenByPeople,
@@ -659,31 +409,37 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
     found
 }
 
+fn about_dag(code: Code, message: String) -> Finding {
+    Finding { code, node: None, database: None, message }
+}
+
 fn about_node(code: Code, node: NodeId, message: String) -> Finding {
     Finding { code, node: Some(node), database: None, message }
 }
 
 fn control(state: &ControlState, reports: &Reports, found: &mut Vec<Finding>) {
-    let whole = |code, message| Finding { code, node: None, database: None, message };
     if reports.control.leader.is_none() {
         let message = "the control group has no known leader: the DAG cannot be changed, and \
                        gates close when their leases expire";
-        found.push(whole(Code::NoControlLeader, message.into()));
+        found.push(about_dag(Code::NoControlLeader, message.into()));
     }
     for site in state.sites.iter().filter(|site| !site.started) {
-        found.push(whole(Code::SiteGivenUp, format!("site {} was declared lost", site.name)));
+        found.push(about_dag(Code::SiteGivenUp, format!("site {} was declared lost", site.name)));
     }
     if reports.is_forked() {
         let apart = reports.nodes.iter().filter(|node| node.apart.is_some());
         let apart = crate::reform::names(state, &apart.map(|it| it.node).collect::<Vec<_>>());
         let here = &state.dag.primary_site;
-        found.push(whole(Code::Forked, format!("site {here} is running independently of {apart}")));
+        found.push(about_dag(
+            Code::Forked,
+            format!("site {here} is running independently of {apart}"),
+        ));
     }
     let Some(tolerance) = tolerance::of_control(state, reports) else { return };
     match tolerance.can_lose {
-        None => found.push(whole(Code::ControlMajorityLost, tolerance.words())),
+        None => found.push(about_dag(Code::ControlMajorityLost, tolerance.words())),
         Some(0) if tolerance.voters > 1 => {
-            found.push(whole(Code::ControlMajorityAtRisk, tolerance.words()));
+            found.push(about_dag(Code::ControlMajorityAtRisk, tolerance.words()));
         }
         Some(_) => {}
     }

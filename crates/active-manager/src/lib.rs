@@ -51,6 +51,7 @@ pub mod balance;
 pub mod best_copy;
 pub mod check;
 pub mod claim;
+mod codes;
 pub mod control;
 pub mod course;
 pub mod dag_clock;

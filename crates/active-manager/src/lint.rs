@@ -28,63 +28,121 @@ use alloc::vec::Vec;
 
 use dag_types::{DatabaseId, NodeId};
 
+use crate::codes::codes;
 use crate::control::{ControlState, DatabaseRecord, NodeRecord};
 use crate::report::Reports;
 pub use callers::{lint_callers, unreported_front_ends};
 
-/// What was found. Names are stable; the order is that of weight.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Code {
-    FewControlVoters,
-    EvenControlVoters,
-    NoWitness,
-    WitnessInDataSite,
-    ControlMajorityInSite,
-    SingleSite,
-    SiteWithOneNode,
-    SharedHost,
-    WitnessWithoutVote,
-    ShortTimeouts,
-    OneCopy,
-    CopiesInOneSite,
-    EvenVoters,
-    UnfitCopy,
-    DirectoryCopyMissing,
-    NoFailoverTarget,
-    UnevenPreferences,
-    MaximaTooLow,
-    NoMaximum,
-    NodeBlocked,
-    NoRetention,
-    NoBackup,
-    BackupNotLocked,
-    BackupNotDrilled,
-    HookMissing,
-    UsersDiffer,
-    CertificatesDiffer,
-    SiteTooSmall,
-    HooksDiffer,
-    SettingsDiffer,
-    SystemDiffers,
-    RehearsalOld,
-    BalancingOff,
-    ShortMoveBlock,
-    QueueLimitHigh,
-    OldOperation,
-    Forgotten,
-    DiskLow,
-    ClockSkew,
-    VersionsDiffer,
-    InsecureListener,
-    NodeNotHeard,
-    DriftUnknown,
-    FrontEndOversteps,
-    // `dagctl` finds the following ones, because not every role may see forwards and accounts.
-    AddressUnreachable,
-    ForwardTargetMissing,
-    AliasNotForwarded,
-    NoPostmaster,
-    DomainUnused,
+codes! {
+    /// What was found. Names are stable; the order is that of weight. The text says what follows from the finding,
+    /// and `docs/reference/lint.md` has the same rows.
+    pub enum Code {
+        FewControlVoters = "FEW_CONTROL_VOTERS",
+            "losing one node stops the control group: gates close and the DAG cannot be changed";
+        EvenControlVoters = "EVEN_CONTROL_VOTERS",
+            "an even number of voters tolerates no more failures than one voter fewer, and an \
+             even split stops both halves";
+        NoWitness = "NO_WITNESS",
+            "no third site breaks the tie when a site is lost: an operator must confirm that the \
+             site is down";
+        WitnessInDataSite = "WITNESS_IN_DATA_SITE",
+            "losing that site also loses the control majority, so the other site cannot continue";
+        ControlMajorityInSite = "CONTROL_MAJORITY_IN_SITE",
+            "losing that site leaves no majority of the control voters";
+        SingleSite = "SINGLE_SITE",
+            "an outage of the only site stops all databases";
+        SiteWithOneNode = "SITE_WITH_ONE_NODE",
+            "databases that are active there have no other copy in their site to fail over to";
+        SharedHost = "SHARED_HOST",
+            "these nodes fail together";
+        WitnessWithoutVote = "WITNESS_WITHOUT_VOTE",
+            "it does not vote in the control group, so it does not help that group keep its \
+             quorum";
+        ShortTimeouts = "SHORT_TIMEOUTS",
+            "voters in different sites start elections when the link between them is merely slow";
+        OneCopy = "ONE_COPY",
+            "losing one disk loses the database's mail";
+        CopiesInOneSite = "COPIES_IN_ONE_SITE",
+            "losing that site loses the database's mail";
+        EvenVoters = "EVEN_VOTERS",
+            "an even number of voters tolerates no more failures than one voter fewer";
+        UnfitCopy = "UNFIT_COPY",
+            "the copy was never verified as equal to the active copy, so it provides no \
+             redundancy";
+        DirectoryCopyMissing = "DIRECTORY_COPY_MISSING",
+            "that node must ask other nodes to locate every mailbox";
+        NoFailoverTarget = "NO_FAILOVER_TARGET",
+            "if the active copy fails, no other copy takes over automatically";
+        UnevenPreferences = "UNEVEN_PREFERENCES",
+            "balancing concentrates the databases on a few nodes";
+        MaximaTooLow = "MAXIMA_TOO_LOW",
+            "after one node fails, some databases have no node that is allowed to serve them";
+        NoMaximum = "NO_MAXIMUM",
+            "after failovers, one node may have to serve every database";
+        NodeBlocked = "NODE_BLOCKED",
+            "no database is activated on that node automatically";
+        NoRetention = "NO_RETENTION",
+            "mail that a user or a thief deletes from a new mailbox cannot be recovered, unless a \
+             snapshot has it";
+        NoBackup = "NO_BACKUP",
+            "ransomware, a stolen operator key or a bug reaches every copy and every snapshot";
+        BackupNotLocked = "BACKUP_NOT_LOCKED",
+            "an intruder on the agent's machine can delete the backup";
+        BackupNotDrilled = "BACKUP_NOT_DRILLED",
+            "a lost key or a corrupt repository would only be noticed when a restore is needed";
+        HookMissing = "HOOK_MISSING",
+            "the hook fails whenever such a node leads the control group";
+        UsersDiffer = "USERS_DIFFER",
+            "after a failover, some users cannot log in, or an old password works again";
+        CertificatesDiffer = "CERTIFICATES_DIFFER",
+            "a connection that one machine accepts may fail on another";
+        SiteTooSmall = "SITE_TOO_SMALL",
+            "that site may be unable to carry the whole load after a failover";
+        HooksDiffer = "HOOKS_DIFFER",
+            "what the hook does depends on which node leads the control group";
+        SettingsDiffer = "SETTINGS_DIFFER",
+            "the service behaves differently after a failover";
+        SystemDiffers = "SYSTEM_DIFFERS",
+            "a failover moves the service to software on which it has not been running";
+        RehearsalOld = "REHEARSAL_OLD",
+            "a fault in that site would only be noticed when the site is needed";
+        BalancingOff = "BALANCING_OFF",
+            "after a failover, databases stay where they are until an operator moves them";
+        ShortMoveBlock = "SHORT_MOVE_BLOCK",
+            "databases move back to a flapping node every time it recovers";
+        QueueLimitHigh = "QUEUE_LIMIT_HIGH",
+            "a database may be moved to a copy that needs a long time to catch up";
+        OldOperation = "OLD_OPERATION",
+            "while it runs, no other operation can work on the same object";
+        Forgotten = "FORGOTTEN",
+            "a temporary maintenance or suspension is still in effect";
+        DiskLow = "DISK_LOW",
+            "that node rejects writes";
+        ClockSkew = "CLOCK_SKEW",
+            "message timestamps and expiry depend on the clock";
+        VersionsDiffer = "VERSIONS_DIFFER",
+            "an upgrade is incomplete: features of the newer version cannot be used";
+        InsecureListener = "INSECURE_LISTENER",
+            "anyone on the network path can read and send mail";
+        NodeNotHeard = "NODE_NOT_HEARD",
+            "its version, listeners, clock and disk were not checked";
+        DriftUnknown = "DRIFT_UNKNOWN",
+            "it may differ from the other machines without being noticed";
+        FrontEndOversteps = "FRONT_END_OVERSTEPS",
+            "anyone who steals its key or compromises it can make the same calls";
+        // `dagctl` finds the following ones, because not every role may see forwards and accounts.
+        AddressUnreachable = "ADDRESS_UNREACHABLE",
+            "Postfix rejects mail for these addresses";
+        ForwardTargetMissing = "FORWARD_TARGET_MISSING",
+            "the intended recipient gets no mail, and a new mailbox with that address would get \
+             it";
+        AliasNotForwarded = "ALIAS_NOT_FORWARDED",
+            "mail for these aliases stays in a mailbox that nobody may be reading";
+        NoPostmaster = "NO_POSTMASTER",
+            "other providers cannot report problems, although RFC 5321 requires the address";
+        DomainUnused = "DOMAIN_UNUSED",
+            "if the domain is somebody else's, your users' mail to it is rejected";
+    }
 }
 
 impl Code {
@@ -98,214 +156,6 @@ impl Code {
         CODES[self as usize].2
     }
 }
-
-/// Every code, its name, and what follows from it. `docs/reference/lint.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 49] = [
-    (
-        Code::FewControlVoters,
-        "FEW_CONTROL_VOTERS",
-        "losing one node stops the control group: gates close and the DAG cannot be changed",
-    ),
-    (
-        Code::EvenControlVoters,
-        "EVEN_CONTROL_VOTERS",
-        "an even number of voters tolerates no more failures than one voter fewer, and an even \
-         split stops both halves",
-    ),
-    (
-        Code::NoWitness,
-        "NO_WITNESS",
-        "no third site breaks the tie when a site is lost: an operator must confirm that the \
-         site is down",
-    ),
-    (
-        Code::WitnessInDataSite,
-        "WITNESS_IN_DATA_SITE",
-        "losing that site also loses the control majority, so the other site cannot continue",
-    ),
-    (
-        Code::ControlMajorityInSite,
-        "CONTROL_MAJORITY_IN_SITE",
-        "losing that site leaves no majority of the control voters",
-    ),
-    (Code::SingleSite, "SINGLE_SITE", "an outage of the only site stops all databases"),
-    (
-        Code::SiteWithOneNode,
-        "SITE_WITH_ONE_NODE",
-        "databases that are active there have no other copy in their site to fail over to",
-    ),
-    (Code::SharedHost, "SHARED_HOST", "these nodes fail together"),
-    (
-        Code::WitnessWithoutVote,
-        "WITNESS_WITHOUT_VOTE",
-        "it does not vote in the control group, so it does not help that group keep its quorum",
-    ),
-    (
-        Code::ShortTimeouts,
-        "SHORT_TIMEOUTS",
-        "voters in different sites start elections when the link between them is merely slow",
-    ),
-    (Code::OneCopy, "ONE_COPY", "losing one disk loses the database's mail"),
-    (Code::CopiesInOneSite, "COPIES_IN_ONE_SITE", "losing that site loses the database's mail"),
-    (
-        Code::EvenVoters,
-        "EVEN_VOTERS",
-        "an even number of voters tolerates no more failures than one voter fewer",
-    ),
-    (
-        Code::UnfitCopy,
-        "UNFIT_COPY",
-        "the copy was never verified as equal to the active copy, so it provides no redundancy",
-    ),
-    (
-        Code::DirectoryCopyMissing,
-        "DIRECTORY_COPY_MISSING",
-        "that node must ask other nodes to locate every mailbox",
-    ),
-    (
-        Code::NoFailoverTarget,
-        "NO_FAILOVER_TARGET",
-        "if the active copy fails, no other copy takes over automatically",
-    ),
-    (
-        Code::UnevenPreferences,
-        "UNEVEN_PREFERENCES",
-        "balancing concentrates the databases on a few nodes",
-    ),
-    (
-        Code::MaximaTooLow,
-        "MAXIMA_TOO_LOW",
-        "after one node fails, some databases have no node that is allowed to serve them",
-    ),
-    (Code::NoMaximum, "NO_MAXIMUM", "after failovers, one node may have to serve every database"),
-    (Code::NodeBlocked, "NODE_BLOCKED", "no database is activated on that node automatically"),
-    (
-        Code::NoRetention,
-        "NO_RETENTION",
-        "mail that a user or a thief deletes from a new mailbox cannot be recovered, unless a \
-         snapshot has it",
-    ),
-    (
-        Code::NoBackup,
-        "NO_BACKUP",
-        "ransomware, a stolen operator key or a bug reaches every copy and every snapshot",
-    ),
-    (
-        Code::BackupNotLocked,
-        "BACKUP_NOT_LOCKED",
-        "an intruder on the agent's machine can delete the backup",
-    ),
-    (
-        Code::BackupNotDrilled,
-        "BACKUP_NOT_DRILLED",
-        "a lost key or a corrupt repository would only be noticed when a restore is needed",
-    ),
-    (
-        Code::HookMissing,
-        "HOOK_MISSING",
-        "the hook fails whenever such a node leads the control group",
-    ),
-    (
-        Code::UsersDiffer,
-        "USERS_DIFFER",
-        "after a failover, some users cannot log in, or an old password works again",
-    ),
-    (
-        Code::CertificatesDiffer,
-        "CERTIFICATES_DIFFER",
-        "a connection that one machine accepts may fail on another",
-    ),
-    (
-        Code::SiteTooSmall,
-        "SITE_TOO_SMALL",
-        "that site may be unable to carry the whole load after a failover",
-    ),
-    (
-        Code::HooksDiffer,
-        "HOOKS_DIFFER",
-        "what the hook does depends on which node leads the control group",
-    ),
-    (Code::SettingsDiffer, "SETTINGS_DIFFER", "the service behaves differently after a failover"),
-    (
-        Code::SystemDiffers,
-        "SYSTEM_DIFFERS",
-        "a failover moves the service to software on which it has not been running",
-    ),
-    (
-        Code::RehearsalOld,
-        "REHEARSAL_OLD",
-        "a fault in that site would only be noticed when the site is needed",
-    ),
-    (
-        Code::BalancingOff,
-        "BALANCING_OFF",
-        "after a failover, databases stay where they are until an operator moves them",
-    ),
-    (
-        Code::ShortMoveBlock,
-        "SHORT_MOVE_BLOCK",
-        "databases move back to a flapping node every time it recovers",
-    ),
-    (
-        Code::QueueLimitHigh,
-        "QUEUE_LIMIT_HIGH",
-        "a database may be moved to a copy that needs a long time to catch up",
-    ),
-    (
-        Code::OldOperation,
-        "OLD_OPERATION",
-        "while it runs, no other operation can work on the same object",
-    ),
-    (Code::Forgotten, "FORGOTTEN", "a temporary maintenance or suspension is still in effect"),
-    (Code::DiskLow, "DISK_LOW", "that node rejects writes"),
-    (Code::ClockSkew, "CLOCK_SKEW", "message timestamps and expiry depend on the clock"),
-    (
-        Code::VersionsDiffer,
-        "VERSIONS_DIFFER",
-        "an upgrade is incomplete: features of the newer version cannot be used",
-    ),
-    (
-        Code::InsecureListener,
-        "INSECURE_LISTENER",
-        "anyone on the network path can read and send mail",
-    ),
-    (
-        Code::NodeNotHeard,
-        "NODE_NOT_HEARD",
-        "its version, listeners, clock and disk were not checked",
-    ),
-    (
-        Code::DriftUnknown,
-        "DRIFT_UNKNOWN",
-        "it may differ from the other machines without being noticed",
-    ),
-    (
-        Code::FrontEndOversteps,
-        "FRONT_END_OVERSTEPS",
-        "anyone who steals its key or compromises it can make the same calls",
-    ),
-    (Code::AddressUnreachable, "ADDRESS_UNREACHABLE", "Postfix rejects mail for these addresses"),
-    (
-        Code::ForwardTargetMissing,
-        "FORWARD_TARGET_MISSING",
-        "the intended recipient gets no mail, and a new mailbox with that address would get it",
-    ),
-    (
-        Code::AliasNotForwarded,
-        "ALIAS_NOT_FORWARDED",
-        "mail for these aliases stays in a mailbox that nobody may be reading",
-    ),
-    (
-        Code::NoPostmaster,
-        "NO_POSTMASTER",
-        "other providers cannot report problems, although RFC 5321 requires the address",
-    ),
-    (
-        Code::DomainUnused,
-        "DOMAIN_UNUSED",
-        "if the domain is somebody else's, your users' mail to it is rejected",
-    ),
-];
 
 /// One thing that was found.
 #[derive(Debug, Clone, PartialEq, Eq)]
