@@ -1,11 +1,10 @@
 //! The seam to the other nodes: ordered pipes of frames.
 //!
 //! A pipe is what a connection gives: frames arrive in order or the pipe ends. It is bounded, so
-//! sending waits when the other side does not read. Two implementations: [`grpc`] in production,
-//! [`memory`] in tests and simulations, which can cut, stall and delay.
+//! sending waits when the other side does not read. [`grpc`] is the implementation in production.
+//! Tests and simulations have their own, which can cut, stall and delay.
 
 pub mod grpc;
-pub mod memory;
 
 use dag_api::peer::v1 as pb;
 use dag_types::NodeId;

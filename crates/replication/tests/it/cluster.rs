@@ -14,7 +14,6 @@ use dag_types::{
 };
 use replication::link::PeerLink;
 use replication::link::grpc::{GrpcLink, GrpcOptions, PeerServer};
-use replication::link::memory::MemoryNetwork;
 use replication::peer::{KnownPeers, PeerIdentity};
 use replication::{
     DigestAt, Event, EventSink, Group, GroupEvent, GroupSpec, GroupStatus, Member, OpenCopy,
@@ -34,6 +33,7 @@ use tokio::time::Instant;
 use tonic::transport::Endpoint;
 
 use crate::machine::{Values, put, value};
+use crate::network::MemoryNetwork;
 
 /// The database that most tests use.
 pub const DB: DatabaseId = DatabaseId(16);

@@ -6,6 +6,7 @@
 mod closed_gate;
 mod cluster;
 mod machine;
+mod network;
 
 mod ahead;
 mod cut;

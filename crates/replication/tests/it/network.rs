@@ -16,11 +16,10 @@ use dag_api::peer::v1 as pb;
 use dag_types::NodeId;
 use futures::StreamExt;
 use futures::future::BoxFuture;
+use replication::link::{Acceptor, LinkError, PeerLink, Pipe, StreamKind};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-
-use super::{Acceptor, LinkError, PeerLink, Pipe, StreamKind};
 
 /// Frames that may wait at each end of a pipe.
 const QUEUE: usize = 16;
