@@ -264,37 +264,13 @@ impl Flushable for OpenCopy {
     }
 }
 
-/// A counted use of a state.
-struct Used {
-    store: Arc<dyn StateStore>,
+/// A counted use of a state, or of a view of it.
+struct Used<S: ?Sized> {
+    store: Arc<S>,
     _use: Arc<()>,
 }
 
-/// A counted use of a state at one moment.
-struct UsedView {
-    view: Arc<dyn StateRead>,
-    _use: Arc<()>,
-}
-
-impl StateRead for UsedView {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
-        self.view.get(key)
-    }
-    fn get_range(&self, key: &[u8], range: Range<usize>) -> Result<Option<Bytes>, StateError> {
-        self.view.get_range(key, range)
-    }
-    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
-        self.view.scan(from, to, limit)
-    }
-    fn scan_once(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
-        self.view.scan_once(from, to, limit)
-    }
-    fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
-        self.view.scan_back(from, to, limit)
-    }
-}
-
-impl StateRead for Used {
+impl<S: StateRead + ?Sized> StateRead for Used<S> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
         self.store.get(key)
     }
@@ -312,7 +288,7 @@ impl StateRead for Used {
     }
 }
 
-impl StateStore for Used {
+impl StateStore for Used<dyn StateStore> {
     fn write(&self, batch: Vec<Write>) -> Result<(), StateError> {
         self.store.write(batch)
     }
@@ -332,7 +308,7 @@ impl StateStore for Used {
         self.store.unflushed_bytes()
     }
     fn snapshot(&self) -> Arc<dyn StateRead> {
-        Arc::new(UsedView { view: self.store.snapshot(), _use: self._use.clone() })
+        Arc::new(Used { store: self.store.snapshot(), _use: self._use.clone() })
     }
     fn checkpoint(&self, folder: &Path) -> Result<(), StateError> {
         self.store.checkpoint(folder)

@@ -6,7 +6,7 @@
 //! there; the fence in `state_machine` keeps the old one from touching anything.
 //!
 //! **Serving.** A leader is not yet an active copy. It serves when the mount entry of its own term
-//! and of the node's lineage is applied ([`Group::serving`]), and only while it leads in that term.
+//! and of the node's lineage is applied ([`GroupCalls::serving`]), and only while it leads in that term.
 //! [`Group::propose`] checks it before proposing and again after the commit; between the two lies
 //! the answer that must be sayable and is neither success nor refusal:
 //! [`ProposeError::OutcomeUnknown`].
@@ -35,8 +35,7 @@ use bytes::Bytes;
 use dac::Closed;
 use dag_format::envelope::{Body, Envelope};
 use dag_types::{
-    CampaignOrder, Candidacy, DatabaseId, Generation, Lineage, LogId, Millis, Mutant, NodeId,
-    ReplicaId,
+    Candidacy, DatabaseId, Generation, Lineage, LogId, Millis, Mutant, NodeId, ReplicaId,
 };
 use openraft::AsyncRuntime;
 use openraft::alias::WatchReceiverOf;
@@ -45,7 +44,7 @@ use openraft::impls::OneshotResponder;
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 use openraft::raft::AppendEntriesRequest;
 use storage::log::{CopyLog, LogEntry, VoteRecord};
-use storage::state::{StateError, StateRead};
+use storage::state::StateRead;
 use thiserror::Error;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
@@ -74,7 +73,7 @@ use crate::wire::{Checksums, KIND_MEMBERSHIP};
 use crate::witness::Metrics;
 
 pub(crate) use election::Elections;
-pub use handle::Group;
+pub use handle::{Group, GroupCalls};
 pub use members::MembersError;
 pub use reads::{Confirmed, ReadError, Unconfirmed};
 pub use retention::{LogLimit, Retention};
@@ -93,9 +92,9 @@ pub struct GroupSpec {
     pub generation: Generation,
     /// The copy: its id in the group, used once for ever.
     pub replica: ReplicaId,
-    /// How it stands for election, until [`Group::stand`].
+    /// How it stands for election, until [`GroupCalls::stand`].
     pub candidacy: Candidacy,
-    /// Whether it mounts when it leads, until [`Group::allow_mount`].
+    /// Whether it mounts when it leads, until [`GroupCalls::allow_mount`].
     pub may_mount: bool,
     /// It is a witness: it applies nothing, has no gate and never mounts.
     pub log_only: bool,
@@ -128,14 +127,14 @@ struct Inner<R: AsyncRuntime> {
     may_mount: AtomicBool,
     /// False while a transfer drains what is under way.
     accepts: AtomicBool,
-    /// See [`Group::retain`].
+    /// See [`GroupCalls::retain`].
     retention: Mutex<Option<Retention>>,
-    /// See [`Group::purge_through`].
+    /// See [`GroupCalls::purge_through`].
     must_purge: Mutex<Option<u64>>,
     elections: Arc<Elections>,
-    /// See [`Group::owe`].
+    /// See [`GroupCalls::owe`].
     owes: Mutex<Option<LogId>>,
-    /// See [`Group::hear_committed`].
+    /// See [`GroupCalls::hear_committed`].
     committed_elsewhere: Mutex<Option<LogId>>,
     started: Instant,
     condition: Mutex<succession::Condition>,
@@ -614,18 +613,6 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         self.inner.copy.view()
     }
 
-    pub fn latest(&self) -> Arc<dyn StateRead> {
-        self.inner.copy.latest()
-    }
-
-    pub fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>> {
-        self.inner.copy.kept_view(index)
-    }
-
-    pub fn digest_marks(&self) -> Result<Vec<DigestAt>, MachineFault> {
-        self.inner.copy.digest_marks()
-    }
-
     pub fn may_campaign(&self) -> bool {
         self.inner.link.may_campaign() && self.owes().is_none()
     }
@@ -638,10 +625,6 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         if self.inner.link.standing().set(candidacy, self.inner.link.now()) {
             self.wake();
         }
-    }
-
-    pub fn order_campaigns(&self, order: CampaignOrder) {
-        self.inner.link.standing().set_order(order);
     }
 
     /// The leader was heard.
@@ -657,11 +640,6 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     /// A leader handed its place to this copy.
     pub(crate) fn was_handed(&self, by: NodeId) {
         self.inner.link.standing().was_handed(by, self.inner.link.now());
-    }
-
-    pub fn discard_unfinished_state(&self) -> Result<bool, StateError> {
-        let Ok(_turn) = self.inner.snapshot_turn.try_lock() else { return Ok(false) };
-        self.store().discard_unfinished().map(|()| true)
     }
 
     pub fn allow_mount(&self, allowed: bool) {

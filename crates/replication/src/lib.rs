@@ -35,8 +35,8 @@
 //! | trap | where it is handled | test (in `tests/it`, or of the unit) |
 //! | --- | --- | --- |
 //! | lease reads are stale after a follower's quick restart | `group/reads.rs`: ReadIndex only; `vote_quarantine` | `quarantine::*` |
-//! | `as_leader`, `state` are not proof | `Group::serving` is checked with each commit and read round | `cut::*` |
-//! | no step-down | `Group::demote` replaces the instance | `gate::a_demoted_leader_does_not_lead_again` |
+//! | `as_leader`, `state` are not proof | `GroupCalls::serving` is checked with each commit and read round | `cut::*` |
+//! | no step-down | `GroupCalls::demote` replaces the instance | `gate::a_demoted_leader_does_not_lead_again` |
 //! | `elect(false)` stops neither transfer nor vote requests | `network.rs`, `mux/serve.rs`: `may_campaign` | `gate::*` |
 //! | a failed transfer is sticky | `group/transfer.rs`: asked before, repaired after | `gate::a_stuck_transfer_is_repaired` |
 //! | `pre_vote` grants by default | `network.rs` sends it | `cut::a_cut_copy_does_not_raise_the_term` |
@@ -109,9 +109,9 @@ pub use copy_store::OpenCopy;
 pub use event::{Event, EventSink, GroupEvent, Role};
 pub use gate::{BootClock, Leave, LockedGate, ServingGate};
 pub use group::{
-    Committed, Confirmed, FollowerStatus, Group, GroupSpec, GroupStatus, InitializeError,
-    LeaderHint, LogLimit, MemberStatus, MembersError, NotActive, ProposeError, ReadError,
-    Retention, Serving, StartError, TransferError, Unconfirmed, WitnessStatus,
+    Committed, Confirmed, FollowerStatus, Group, GroupCalls, GroupSpec, GroupStatus,
+    InitializeError, LeaderHint, LogLimit, MemberStatus, MembersError, NotActive, ProposeError,
+    ReadError, Retention, Serving, StartError, TransferError, Unconfirmed, WitnessStatus,
 };
 pub use machine::{Effect, Jump, Machine, MachineFault};
 pub use offload::Offload;

@@ -56,7 +56,7 @@ pub struct Purge {
     pub keep_entries: u64,
     /// Bytes of payload that those entries have at most, because a start reads them.
     pub keep_bytes: u64,
-    /// Whether nothing is purged before [`crate::Group::retain`] has been called.
+    /// Whether nothing is purged before [`crate::GroupCalls::retain`] has been called.
     pub awaits_retention: bool,
     /// Entries that may always be kept for a copy that lags; [`crate::Retention`] can allow more.
     pub lagging_entries: u64,

@@ -217,7 +217,7 @@ impl Registry {
 
     /// How all copies of this node stand.
     pub fn status(&self) -> Vec<GroupStatus> {
-        self.groups().iter().map(Group::status).collect()
+        self.groups().iter().map(|group| group.status()).collect()
     }
 
     /// Judges every open stream again, because what the peer registry knows has changed: streams

@@ -171,7 +171,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
     }
 
-    /// Whether a log that ends here is too short for this copy's vote; see [`super::Group::hear_committed`].
+    /// Whether a log that ends here is too short for this copy's vote; see [`super::GroupCalls::hear_committed`].
     fn awaits_more_than(&self, last: Option<LogId>) -> bool {
         self.inner.started.elapsed() < COMMITTED_WAIT
             && last < *self.inner.committed_elsewhere.lock().expect("no panic while held")

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use dag_types::fitness::DiskCondition;
@@ -29,10 +30,10 @@ use crate::types::Member;
 
 /// A handle to a copy's group. Clones are the same group.
 ///
-/// Its calls may be made from any task of the runtime that the [`Registry`](crate::Registry) was
+/// Its [calls](GroupCalls) may be made from any task of the runtime that the [`Registry`](crate::Registry) was
 /// made for.
 #[derive(Clone)]
-pub struct Group(Arc<dyn Calls>);
+pub struct Group(Arc<dyn GroupCalls>);
 
 type Members = BTreeMap<ReplicaId, Member>;
 type Replicas = BTreeSet<ReplicaId>;
@@ -45,160 +46,9 @@ impl fmt::Debug for Group {
 }
 
 impl Group {
-    /// Which copy this is.
-    pub fn spec(&self) -> GroupSpec {
-        self.0.spec()
-    }
-
     /// The copy's id.
     pub fn replica(&self) -> ReplicaId {
         self.spec().replica
-    }
-
-    /// The end of this copy's log, durable or not.
-    pub fn last(&self) -> Option<LogId> {
-        self.0.last()
-    }
-
-    /// The state as it is now, unchanged by what is applied later. Linearizable after
-    /// [`Group::read_barrier`], else as old as this copy is behind. A view that is taken while a
-    /// snapshot replaces the state gives errors; it never happens on a copy that serves. Views are
-    /// held briefly, because a snapshot waits for them.
-    pub fn view(&self) -> Arc<dyn StateRead> {
-        self.0.view()
-    }
-
-    /// Like [`Group::view`], but each read sees what has been applied by then. Use it to read single rows on the path
-    /// of a write: a view moves the pending rows into the engine, which undoes the batching of writes.
-    pub fn latest(&self) -> Arc<dyn StateRead> {
-        self.0.latest()
-    }
-
-    /// The state as it was where the mark at this index was applied. Copies keep it for a while at a
-    /// mark whose number ends with [`KEEP_STATE`](crate::KEEP_STATE).
-    pub fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>> {
-        self.0.kept_view(index)
-    }
-
-    /// Pins the state as it is now, for a reader that finds it again by this id. May wait for the disk.
-    pub fn pin_view(&self, id: u64) -> Result<Arc<PinnedView>, MachineFault> {
-        self.0.pin_view(id)
-    }
-
-    /// The views that are pinned.
-    pub fn pinned_views(&self) -> &PinnedViews {
-        self.0.pinned_views()
-    }
-
-    /// The digests at the last marks, to be compared with those of other copies.
-    pub fn digest_marks(&self) -> Result<Vec<DigestAt>, MachineFault> {
-        self.0.digest_marks()
-    }
-
-    /// Whether a copy votes, in any set of the membership that this copy uses.
-    pub fn is_voter(&self, replica: ReplicaId) -> bool {
-        self.0.is_voter(replica)
-    }
-
-    /// Who leads, as far as this copy knows.
-    pub fn leader(&self) -> Option<LeaderHint> {
-        self.0.leader()
-    }
-
-    /// How this copy stands.
-    pub fn status(&self) -> GroupStatus {
-        self.0.status()
-    }
-
-    /// Whether this copy may ask for votes now.
-    pub fn may_campaign(&self) -> bool {
-        self.0.may_campaign()
-    }
-
-    /// How far it strives for leadership from now on. A leadership that is there does not end by it, nor
-    /// a mount: see [`Group::demote`].
-    pub fn stand(&self, candidacy: Candidacy) {
-        self.0.stand(candidacy);
-    }
-
-    /// Says which copies campaign before this one when the active copy is lost.
-    pub fn order_campaigns(&self, order: CampaignOrder) {
-        self.0.order_campaigns(order);
-    }
-
-    /// Tells this copy the condition of its disk. A leader whose disk rejects writes gives way to a copy that has room.
-    pub fn note_disk(&self, disk: DiskCondition) {
-        self.0.note_disk(disk);
-    }
-
-    /// Opens or closes the way to serving; closing ends it at once on this node.
-    pub fn allow_mount(&self, allowed: bool) {
-        self.0.allow_mount(allowed);
-    }
-
-    /// Says how much log to keep for the other copies.
-    pub fn retain(&self, retention: super::Retention) {
-        self.0.retain(retention);
-    }
-
-    /// Call it before the last stop, so that the next start has little log to read. Returns false if another
-    /// call may release more, once the other copies have reported their positions.
-    pub fn release_tail(&self) -> bool {
-        self.0.release_tail()
-    }
-
-    /// Has the log purged through this entry as soon as the state has flushed it, whichever copy still needs it. A
-    /// witness still keeps what the servers have not released. `None` withdraws the request.
-    pub fn purge_through(&self, index: Option<u64>) {
-        self.0.purge_through(index);
-    }
-
-    /// Deletes what an interrupted state transfer left on the disk. Returns false while one is in progress. Blocks.
-    pub fn discard_unfinished_state(&self) -> Result<bool, storage::state::StateError> {
-        self.0.discard_unfinished_state()
-    }
-
-    /// Lets this copy neither vote nor campaign before its log has an entry that it acknowledged once, as
-    /// another node remembers: its disk was turned back to an older state.
-    pub fn owe(&self, entry: LogId) {
-        self.0.owe(entry);
-    }
-
-    /// Notes an entry that another copy knows to be committed. For a while after its start, this copy rejects
-    /// candidates that lack it. Only a rolled-back disk can give such a candidate a majority.
-    pub fn hear_committed(&self, entry: LogId) {
-        self.0.hear_committed(entry);
-    }
-
-    /// Whether it has no entry and has voted in no election. An interrupted [`Self::initialize`] leaves it blank.
-    pub fn is_blank(&self) -> bool {
-        self.0.is_blank()
-    }
-
-    /// Ends a leadership: closes the way to it and replaces the Raft instance, because openraft
-    /// has no step-down. The other voters elect another leader after their timeout.
-    pub async fn demote(&self) -> Result<(), StartError> {
-        self.0.demote().await
-    }
-
-    /// Ends a leadership, where there is one, and leaves the way to it as it is.
-    pub async fn step_down(&self) -> Result<(), StartError> {
-        self.0.step_down().await
-    }
-
-    /// The same, and lets the others go first: it campaigns again when they had time to elect a leader.
-    pub async fn give_way(&self) -> Result<(), StartError> {
-        self.0.give_way().await
-    }
-
-    /// Its role and term, by what it knows. Never a proof.
-    pub fn role(&self) -> (Role, u64) {
-        self.0.role()
-    }
-
-    /// Under what this copy serves now, by what it knows. Never a proof alone.
-    pub fn serving(&self) -> Result<Serving, NotActive> {
-        self.0.serving()
     }
 
     /// Proposes a command, and waits until it is applied.
@@ -209,104 +59,19 @@ impl Group {
         command: impl Into<Command>,
         deadline: Instant,
     ) -> Result<Committed, ProposeError> {
-        self.0.propose(command.into(), deadline).await
+        self.propose_command(command.into(), deadline).await
     }
 
-    /// The same for a command that may take longer than a permit lasts. Each permit is replaced while it still
-    /// holds, so the gate is open throughout. The result is therefore not bound to one attempt of a client.
-    pub async fn propose_renewing(
-        &self,
-        command: Command,
-        deadline: Instant,
-    ) -> Result<Committed, ProposeError> {
-        self.0.propose_renewing(command, deadline).await
-    }
-
-    /// Lets all copies note the digest of their content at one entry.
-    pub async fn mark_digest(
-        &self,
-        mark: u64,
-        deadline: Instant,
-    ) -> Result<DigestAt, ProposeError> {
-        self.0.mark_digest(mark, deadline).await
-    }
-
-    /// Waits until a read from [`Group::view`] is linearizable; gives the position that the view
+    /// Waits until a read from [`GroupCalls::view`] is linearizable; gives the position that the view
     /// will at least have.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<LogId, ReadError> {
         self.confirm_read(deadline).await.map(|read| read.at)
     }
 
-    /// The same for an answer that leaves later: what is given is shown to [`Group::still_read`]
+    /// The same for an answer that leaves later: what is given is shown to [`GroupCalls::still_read`]
     /// right before.
     pub async fn confirm_read(&self, deadline: Instant) -> Result<Confirmed, ReadError> {
         self.finish_read(self.begin_read(deadline).await?).await
-    }
-
-    /// The first half of [`Group::confirm_read`]: the view may now be read, while the voters are asked.
-    pub async fn begin_read(&self, deadline: Instant) -> Result<Unconfirmed, ReadError> {
-        self.0.begin_read(deadline).await
-    }
-
-    /// The second half: waits until the voters have confirmed that what was read may be answered.
-    pub async fn finish_read(&self, read: Unconfirmed) -> Result<Confirmed, ReadError> {
-        self.0.finish_read(read).await
-    }
-
-    /// Whether a confirmed read may still be answered.
-    pub fn still_read(&self, read: &Confirmed) -> Result<(), ReadError> {
-        self.0.still_read(read)
-    }
-
-    /// Makes this copy the first of a new group, with these voters.
-    ///
-    /// The first entry has the smallest term of the generation, so that every later term, and
-    /// every vote, carries it.
-    pub async fn initialize(&self, voters: &Members) -> Result<(), InitializeError> {
-        self.0.initialize(voters).await
-    }
-
-    /// Gives the group this key to seal entries with, unless it has one. No witness can be added before.
-    pub async fn ensure_seal_key(
-        &self,
-        key: [u8; 32],
-        deadline: Instant,
-    ) -> Result<(), ProposeError> {
-        self.0.ensure_seal_key(key, deadline).await
-    }
-
-    /// What a witness holds for the servers.
-    pub fn witness_status(&self) -> WitnessStatus {
-        self.0.witness_status()
-    }
-
-    /// Adds copies that receive the log and do not vote.
-    pub async fn add_learners(
-        &self,
-        learners: &Members,
-        deadline: Instant,
-    ) -> Result<(), MembersError> {
-        self.0.add_learners(learners, deadline).await
-    }
-
-    /// Makes exactly these members the voters, in one joint change; former voters stay learners.
-    ///
-    /// In a group with a witness it is refused unless a majority of them, without the witness, has the whole log.
-    pub async fn change_voters(
-        &self,
-        voters: &Replicas,
-        deadline: Instant,
-    ) -> Result<(), MembersError> {
-        self.0.change_voters(voters, deadline).await
-    }
-
-    /// Takes learners out of the group. Voters are made learners first.
-    pub async fn remove_learners(
-        &self,
-        learners: &Replicas,
-        deadline: Instant,
-    ) -> Result<(), MembersError> {
-        self.0.remove_learners(learners, deadline).await
     }
 
     /// Sets the whole membership: who is not in `members` leaves, the `voters` among them vote.
@@ -325,11 +90,13 @@ impl Group {
             status.members.iter().map(|member| member.replica).filter(leaves).collect();
         if gone.is_empty() { Ok(()) } else { self.remove_learners(&gone, deadline).await }
     }
+}
 
-    /// Hands leadership to another voter. Proposals are refused meanwhile; they go on here where
-    /// it fails.
-    pub async fn transfer(&self, to: ReplicaId, deadline: Instant) -> Result<(), TransferError> {
-        self.0.transfer(to, deadline).await
+impl Deref for Group {
+    type Target = dyn GroupCalls;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.0
     }
 }
 
@@ -339,61 +106,161 @@ impl<R: AsyncRuntime> From<RaftGroup<R>> for Group {
     }
 }
 
-/// What a group is asked, as functions without types.
-trait Calls: Send + Sync {
+/// The calls of a [`Group`], without the type of its runtime.
+pub trait GroupCalls: Send + Sync {
+    /// Which copy this is.
     fn spec(&self) -> GroupSpec;
+
+    /// The end of this copy's log, durable or not.
     fn last(&self) -> Option<LogId>;
+
+    /// The state as it is now, unchanged by what is applied later. Linearizable after
+    /// [`Group::read_barrier`], else as old as this copy is behind. A view that is taken while a
+    /// snapshot replaces the state gives errors; it never happens on a copy that serves. Views are
+    /// held briefly, because a snapshot waits for them.
     fn view(&self) -> Arc<dyn StateRead>;
+
+    /// Like [`GroupCalls::view`], but each read sees what has been applied by then. Use it to read single rows on
+    /// the path of a write: a view moves the pending rows into the engine, which undoes the batching of writes.
     fn latest(&self) -> Arc<dyn StateRead>;
+
+    /// The state as it was where the mark at this index was applied. Copies keep it for a while at a
+    /// mark whose number ends with [`KEEP_STATE`](crate::KEEP_STATE).
     fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>>;
+
+    /// Pins the state as it is now, for a reader that finds it again by this id. May wait for the disk.
     fn pin_view(&self, id: u64) -> Result<Arc<PinnedView>, MachineFault>;
+
+    /// The views that are pinned.
     fn pinned_views(&self) -> &PinnedViews;
+
+    /// The digests at the last marks, to be compared with those of other copies.
     fn digest_marks(&self) -> Result<Vec<DigestAt>, MachineFault>;
+
+    /// Whether a copy votes, in any set of the membership that this copy uses.
     fn is_voter(&self, replica: ReplicaId) -> bool;
+
+    /// Who leads, as far as this copy knows.
     fn leader(&self) -> Option<LeaderHint>;
+
+    /// How this copy stands.
     fn status(&self) -> GroupStatus;
+
+    /// Whether this copy may ask for votes now.
     fn may_campaign(&self) -> bool;
+
+    /// How far it strives for leadership from now on. A leadership that is there does not end by it, nor
+    /// a mount: see [`GroupCalls::demote`].
     fn stand(&self, candidacy: Candidacy);
+
+    /// Says which copies campaign before this one when the active copy is lost.
     fn order_campaigns(&self, order: CampaignOrder);
+
+    /// Tells this copy the condition of its disk. A leader whose disk rejects writes gives way to a copy that has room.
     fn note_disk(&self, disk: DiskCondition);
+
+    /// Opens or closes the way to serving; closing ends it at once on this node.
     fn allow_mount(&self, allowed: bool);
+
+    /// Says how much log to keep for the other copies.
     fn retain(&self, retention: super::Retention);
+
+    /// Call it before the last stop, so that the next start has little log to read. Returns false if another
+    /// call may release more, once the other copies have reported their positions.
     fn release_tail(&self) -> bool;
+
+    /// Has the log purged through this entry as soon as the state has flushed it, whichever copy still needs it. A
+    /// witness still keeps what the servers have not released. `None` withdraws the request.
     fn purge_through(&self, index: Option<u64>);
+
+    /// Deletes what an interrupted state transfer left on the disk. Returns false while one is in progress. Blocks.
     fn discard_unfinished_state(&self) -> Result<bool, storage::state::StateError>;
+
+    /// Lets this copy neither vote nor campaign before its log has an entry that it acknowledged once, as
+    /// another node remembers: its disk was turned back to an older state.
     fn owe(&self, entry: LogId);
+
+    /// Notes an entry that another copy knows to be committed. For a while after its start, this copy rejects
+    /// candidates that lack it. Only a rolled-back disk can give such a candidate a majority.
     fn hear_committed(&self, entry: LogId);
+
+    /// Whether it has no entry and has voted in no election. An interrupted [`Self::initialize`] leaves it blank.
     fn is_blank(&self) -> bool;
-    fn serving(&self) -> Result<Serving, NotActive>;
+
+    /// Ends a leadership: closes the way to it and replaces the Raft instance, because openraft
+    /// has no step-down. The other voters elect another leader after their timeout.
     fn demote(&self) -> Future<'_, (), StartError>;
+
+    /// Ends a leadership, where there is one, and leaves the way to it as it is.
     fn step_down(&self) -> Future<'_, (), StartError>;
+
+    /// The same, and lets the others go first: it campaigns again when they had time to elect a leader.
     fn give_way(&self) -> Future<'_, (), StartError>;
+
+    /// Its role and term, by what it knows. Never a proof.
     fn role(&self) -> (Role, u64);
-    fn propose(&self, command: Command, by: Instant) -> Future<'_, Committed, ProposeError>;
+
+    /// Under what this copy serves now, by what it knows. Never a proof alone.
+    fn serving(&self) -> Result<Serving, NotActive>;
+
+    /// [`Group::propose`] for a command that has already been converted.
+    fn propose_command(&self, command: Command, by: Instant)
+    -> Future<'_, Committed, ProposeError>;
+
+    /// The same for a command that may take longer than a permit lasts. Each permit is replaced while it still
+    /// holds, so the gate is open throughout. The result is therefore not bound to one attempt of a client.
     fn propose_renewing(
         &self,
         command: Command,
         by: Instant,
     ) -> Future<'_, Committed, ProposeError>;
+
+    /// Lets all copies note the digest of their content at one entry.
     fn mark_digest(&self, mark: u64, by: Instant) -> Future<'_, DigestAt, ProposeError>;
+
+    /// The first half of [`Group::confirm_read`]: the view may now be read, while the voters are asked.
     fn begin_read(&self, by: Instant) -> Future<'_, Unconfirmed, ReadError>;
+
+    /// The second half: waits until the voters have confirmed that what was read may be answered.
     fn finish_read(&self, read: Unconfirmed) -> Future<'_, Confirmed, ReadError>;
+
+    /// Whether a confirmed read may still be answered.
     fn still_read(&self, read: &Confirmed) -> Result<(), ReadError>;
+
+    /// Makes this copy the first of a new group, with these voters.
+    ///
+    /// The first entry has the smallest term of the generation, so that every later term, and
+    /// every vote, carries it.
     fn initialize<'a>(&'a self, voters: &'a Members) -> Future<'a, (), InitializeError>;
+
+    /// Gives the group this key to seal entries with, unless it has one. No witness can be added before.
+    fn ensure_seal_key(&self, key: [u8; 32], by: Instant) -> Future<'_, (), ProposeError>;
+
+    /// What a witness holds for the servers.
+    fn witness_status(&self) -> WitnessStatus;
+
+    /// Adds copies that receive the log and do not vote.
     fn add_learners<'a>(&'a self, who: &'a Members, by: Instant) -> Future<'a, (), MembersError>;
+
+    /// Makes exactly these members the voters, in one joint change; former voters stay learners.
+    ///
+    /// In a group with a witness it is refused unless a majority of them, without the witness, has the whole log.
     fn change_voters<'a>(&'a self, to: &'a Replicas, by: Instant) -> Future<'a, (), MembersError>;
+
+    /// Takes learners out of the group. Voters are made learners first.
     fn remove_learners<'a>(
         &'a self,
         who: &'a Replicas,
         by: Instant,
     ) -> Future<'a, (), MembersError>;
+
+    /// Hands leadership to another voter. Proposals are refused meanwhile; they go on here where
+    /// it fails.
     fn transfer(&self, to: ReplicaId, by: Instant) -> Future<'_, (), TransferError>;
-    fn ensure_seal_key(&self, key: [u8; 32], by: Instant) -> Future<'_, (), ProposeError>;
-    fn witness_status(&self) -> WitnessStatus;
 }
 
-/// Each call goes to the method of the same name; a future is boxed once per call.
-impl<R: AsyncRuntime> Calls for RaftGroup<R> {
+/// Most calls go to the method of the same name. A future is boxed once per call.
+impl<R: AsyncRuntime> GroupCalls for RaftGroup<R> {
     fn spec(&self) -> GroupSpec {
         Self::spec(self)
     }
@@ -407,11 +274,11 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
     }
 
     fn latest(&self) -> Arc<dyn StateRead> {
-        Self::latest(self)
+        self.inner.copy.latest()
     }
 
     fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>> {
-        Self::kept_view(self, index)
+        self.inner.copy.kept_view(index)
     }
 
     fn pin_view(&self, id: u64) -> Result<Arc<PinnedView>, MachineFault> {
@@ -423,7 +290,7 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
     }
 
     fn digest_marks(&self) -> Result<Vec<DigestAt>, MachineFault> {
-        Self::digest_marks(self)
+        self.inner.copy.digest_marks()
     }
 
     fn is_voter(&self, replica: ReplicaId) -> bool {
@@ -447,7 +314,7 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
     }
 
     fn order_campaigns(&self, order: CampaignOrder) {
-        Self::order_campaigns(self, order);
+        self.inner.link.standing().set_order(order);
     }
 
     fn note_disk(&self, disk: DiskCondition) {
@@ -471,7 +338,8 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
     }
 
     fn discard_unfinished_state(&self) -> Result<bool, storage::state::StateError> {
-        Self::discard_unfinished_state(self)
+        let Ok(_turn) = self.inner.snapshot_turn.try_lock() else { return Ok(false) };
+        self.store().discard_unfinished().map(|()| true)
     }
 
     fn owe(&self, entry: LogId) {
@@ -506,7 +374,11 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
         Self::role(self)
     }
 
-    fn propose(&self, command: Command, by: Instant) -> Future<'_, Committed, ProposeError> {
+    fn propose_command(
+        &self,
+        command: Command,
+        by: Instant,
+    ) -> Future<'_, Committed, ProposeError> {
         Box::pin(Self::propose(self, command, by))
     }
 

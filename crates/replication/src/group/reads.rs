@@ -59,7 +59,7 @@ pub enum ReadError {
     NotRunning,
 }
 
-/// A read that a majority confirmed. It may be answered only while [`super::Group::still_read`].
+/// A read that a majority confirmed. It may be answered only while [`super::GroupCalls::still_read`].
 #[derive(Debug)]
 pub struct Confirmed {
     /// The view that is taken now has at least this position.
@@ -68,7 +68,7 @@ pub struct Confirmed {
     under: Under,
 }
 
-/// A read that knows its position. Nothing may be answered from it before [`super::Group::finish_read`].
+/// A read that knows its position. Nothing may be answered from it before [`super::GroupCalls::finish_read`].
 #[derive(Debug)]
 #[must_use]
 pub struct Unconfirmed {

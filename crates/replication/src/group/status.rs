@@ -13,7 +13,7 @@ use crate::state_machine::Mounted;
 use crate::types::log_id;
 
 /// A copy's own knowledge of its group.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GroupStatus {
     /// The database.
     pub database: DatabaseId,
@@ -70,7 +70,7 @@ pub struct GroupStatus {
     pub failed: Option<String>,
     /// It is Failed because it holds entries, from this one on, that were agreed to and that its leader lacks.
     pub holds_more: Option<u64>,
-    /// An entry that it acknowledged once and lacks: see [`Group::owe`](super::Group::owe).
+    /// An entry that it acknowledged once and lacks: see [`GroupCalls::owe`](super::GroupCalls::owe).
     pub owes: Option<LogId>,
 }
 
