@@ -26,7 +26,7 @@ use active_manager::control::command::SetAddresses;
 use dag_api::admin::v1::NodeAddresses;
 use dag_types::{Boot, NodeId, StoreId};
 use prost::Message as _;
-use storage::disk::{Disk, read_whole, replace_whole};
+use storage::disk::{Disk, read_if_exists, replace_whole};
 
 use crate::settings::Listen;
 use claims::Claims;
@@ -70,12 +70,9 @@ impl Addresses {
     /// Reads what was noted. A damaged file says nothing: the control log's addresses count.
     pub fn open(disk: Arc<dyn Disk>, root: &std::path::Path) -> io::Result<Self> {
         let file = root.join(FILE);
-        let noted = match disk.exists(&file)? {
-            false => None,
-            true => dag_format::value::payload(FRAME_KEY, &read_whole(&*disk, &file)?.into())
-                .ok()
-                .and_then(|bytes| Noted::decode(bytes).ok()),
-        };
+        let noted = read_if_exists(&*disk, &file)?
+            .and_then(|framed| dag_format::value::payload(FRAME_KEY, &framed.into()).ok())
+            .and_then(|bytes| Noted::decode(bytes).ok());
         let Noted { nodes, given, original } = noted.unwrap_or_default();
         let table = |nodes: Vec<NodeAddresses>| {
             RwLock::new(nodes.into_iter().map(|said| (NodeId(said.node_id), said)).collect())

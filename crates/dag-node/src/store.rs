@@ -38,7 +38,7 @@ use seeding::reform::{self, ReformOrder, RestoreOrder};
 use seeding::snapshot::SnapshotId;
 use seeding::{SeedFault, target};
 use storage::copy_directory::{CopyDirectory, CopyPlace, OpenFault};
-use storage::disk::{Disk, read_whole, replace_whole};
+use storage::disk::{Disk, list_or_empty, read_if_exists, replace_whole};
 use storage::durations::Durations;
 use storage::flusher::{Attached, Flusher, Pressure};
 use storage::identity::{CopyIdentity, NodeRoot, RootFault};
@@ -291,11 +291,8 @@ impl Store {
         name: &str,
     ) -> std::io::Result<Option<M>> {
         let path = self.root.folder().join(name);
-        if !self.disk.exists(&path)? {
-            return Ok(None);
-        }
-        let framed = read_whole(&*self.disk, &path)?.into();
-        let payload = dag_format::value::payload(name.as_bytes(), &framed);
+        let Some(framed) = read_if_exists(&*self.disk, &path)? else { return Ok(None) };
+        let payload = dag_format::value::payload(name.as_bytes(), &framed.into());
         M::decode(payload.map_err(std::io::Error::other)?).map(Some).map_err(std::io::Error::other)
     }
 
@@ -377,10 +374,7 @@ impl Store {
     /// The folders that databases have or had here, whatever is in them.
     pub fn folders(&self) -> std::io::Result<Vec<(DatabaseId, PathBuf)>> {
         let copies = self.root.folder().join(COPIES);
-        let names = match self.disk.list(&copies) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-            names => names?,
-        };
+        let names = list_or_empty(&*self.disk, &copies)?;
         let number = |name: PathBuf| {
             let database = DatabaseId(name.to_str()?.parse().ok()?);
             Some((database, copies.join(name)))

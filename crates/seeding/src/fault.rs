@@ -142,11 +142,8 @@ impl SeedFault {
     }
 }
 
-/// A disk's error as ours.
-pub(crate) fn disk(
-    operation: &'static str,
-    folder: &Path,
-) -> impl Fn(io::Error) -> SeedFault + use<> {
+/// Converts an I/O error of an operation on a directory into a fault.
+pub fn disk(operation: &'static str, folder: &Path) -> impl Fn(io::Error) -> SeedFault + use<> {
     let folder = folder.display().to_string();
     move |fault| SeedFault::Disk { operation, folder: folder.clone(), detail: fault.to_string() }
 }

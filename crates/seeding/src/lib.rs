@@ -50,5 +50,5 @@ pub mod target;
 pub mod trash;
 pub mod wire;
 
-pub use fault::SeedFault;
+pub use fault::{SeedFault, disk as disk_fault};
 pub use small::choose_small_pieces;

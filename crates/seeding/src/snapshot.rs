@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dag_types::{Lineage, Millis};
-use storage::disk::{Disk, DiskFile, Links, OpenMode, read_whole, replace_whole};
+use storage::disk::{Disk, DiskFile, Links, OpenMode, list_or_empty, read_whole, replace_whole};
 use storage::identity::CopyIdentity;
 use storage::state::{self, StateEngine, StateRead, StateStore};
 
@@ -134,7 +134,7 @@ impl Shelf {
     pub fn clean(&self) -> Result<usize, SeedFault> {
         let io = disk_fault("clean up snapshots", &self.folder);
         let mut removed = 0;
-        for name in self.names().map_err(&io)? {
+        for name in list_or_empty(&*self.disk, &self.folder).map_err(&io)? {
             if name.extension().is_some_and(|kind| kind == STAGED || kind == GONE) {
                 self.disk.remove_dir_all(&self.folder.join(name)).map_err(&io)?;
                 removed += 1;
@@ -145,7 +145,8 @@ impl Shelf {
 
     /// All snapshots, the oldest first; those whose manifest cannot be read before all others.
     pub fn list(&self) -> Result<Vec<Kept>, SeedFault> {
-        let names = self.names().map_err(disk_fault("list snapshots", &self.folder))?;
+        let names = list_or_empty(&*self.disk, &self.folder)
+            .map_err(disk_fault("list snapshots", &self.folder))?;
         let ids = names.iter().filter_map(|name| name.to_str()?.parse().ok());
         let mut kept: Vec<Kept> = ids.map(|id| self.read(id)).collect();
         kept.sort_by_key(|kept| (kept.manifest.as_ref().ok().map(|m| m.taken), kept.id));
@@ -296,13 +297,6 @@ impl Shelf {
 
     fn beside(&self, id: SnapshotId, suffix: &str) -> PathBuf {
         self.folder.join(format!("{id}.{suffix}"))
-    }
-
-    fn names(&self) -> io::Result<Vec<PathBuf>> {
-        match self.disk.list(&self.folder) {
-            Err(fault) if fault.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            names => names,
-        }
     }
 
     fn read(&self, id: SnapshotId) -> Kept {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dag_types::{Millis, ReplicaId};
-use storage::disk::{Disk, DiskFile, OpenMode, read_whole, replace_whole};
+use storage::disk::{Disk, DiskFile, OpenMode, list_or_empty, read_whole, replace_whole};
 use storage::state::gaps::GapView;
 use storage::state::{self, StateEngine, StateRead, StateStore};
 
@@ -440,10 +440,7 @@ pub(crate) fn files(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<FileEntry>
 
 /// Checkpoints with a manifest that holds; everything else in the folder is removed.
 fn found(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<Manifest>> {
-    let names = match disk.list(folder) {
-        Err(fault) if fault.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        names => names?,
-    };
+    let names = list_or_empty(disk, folder)?;
     let mut manifests = Vec::new();
     for name in names.iter().filter(|name| name.extension().is_some_and(|kind| kind == MANIFEST)) {
         let manifest = unguarded(&read_whole(disk, &folder.join(name))?);

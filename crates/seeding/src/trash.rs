@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use dag_types::Millis;
-use storage::disk::{Disk, OpenMode, read_whole, replace_whole};
+use storage::disk::{Disk, OpenMode, list_or_empty, read_whole, replace_whole};
 
 use crate::fault::{SeedFault, disk as disk_fault};
 
@@ -121,10 +121,7 @@ fn since(disk: &dyn Disk, stamp: &Path) -> io::Result<Option<Millis>> {
 }
 
 fn folders(disk: &dyn Disk, trash: &Path) -> io::Result<Vec<PathBuf>> {
-    let names = match disk.list(trash) {
-        Err(fault) if fault.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        names => names?,
-    };
+    let names = list_or_empty(disk, trash)?;
     let is_folder = |name: &PathBuf| disk.list(&trash.join(name)).is_ok();
     Ok(names.into_iter().filter(is_folder).collect())
 }

@@ -23,7 +23,10 @@ use std::time::Duration;
 
 pub use aligned::AlignedBuffer;
 pub use behind::WriteBehind;
-pub use durable::{copy_file, link_or_copy, read_whole, replace_whole, sync_above, take_lock};
+pub use durable::{
+    copy_file, link_or_copy, list_or_empty, read_if_exists, read_whole, replace_whole, sync_above,
+    take_lock,
+};
 pub use guarded::{DirectoryGuard, GuardedDisk};
 pub use presence::{FileFacts, FileId, FileLoss, LossKind, expect_file};
 pub use real::RealDisk;

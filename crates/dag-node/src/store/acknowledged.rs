@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, LogId, NodeId, ReplicaId};
 use replication::{GroupStatus, Role};
-use storage::disk::{Disk, read_whole, replace_whole};
+use storage::disk::{Disk, read_if_exists, replace_whole};
 use storage::log::CopyLog;
 
 use super::Store;
@@ -46,13 +46,8 @@ impl Acknowledged {
     /// Reads what was noted. A line that says nothing is passed over: that copy is not checked.
     pub fn open(disk: Arc<dyn Disk>, root: &std::path::Path) -> io::Result<Self> {
         let file = root.join(FILE);
-        let copies = match disk.exists(&file)? {
-            false => BTreeMap::new(),
-            true => {
-                let bytes = read_whole(&*disk, &file)?;
-                String::from_utf8_lossy(&bytes).lines().filter_map(parse).collect()
-            }
-        };
+        let bytes = read_if_exists(&*disk, &file)?.unwrap_or_default();
+        let copies = String::from_utf8_lossy(&bytes).lines().filter_map(parse).collect();
         Ok(Self { disk, file, known: Mutex::new(Known { copies, ..Known::default() }) })
     }
 

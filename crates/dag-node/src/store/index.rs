@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dag_types::{Generation, MailboxId};
-use storage::disk::{Disk, OpenMode};
+use storage::disk::{Disk, OpenMode, list_or_empty};
 use tokio::sync::Notify;
 
 use self::coverage::Coverage;
@@ -100,10 +100,7 @@ impl IndexFolder {
 
     /// The names in a directory, which need not exist.
     pub fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>> {
-        match self.disk.list(folder) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-            names => names,
-        }
+        list_or_empty(&*self.disk, folder)
     }
 
     /// Opens a file without reading it.

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex};
 
 use dag_types::DatabaseId;
 use seeding::snapshot::SNAPSHOTS;
-use seeding::{SeedFault, relocate, trash};
-use storage::disk::{Disk, OpenMode, read_whole, replace_whole, sync_above};
+use seeding::{SeedFault, disk_fault, relocate, trash};
+use storage::disk::{Disk, OpenMode, read_if_exists, read_whole, replace_whole, sync_above};
 use thiserror::Error;
 
 use super::Store;
@@ -33,13 +33,8 @@ impl KnownPaths {
     /// that folder's trash.
     pub fn open(disk: Arc<dyn Disk>, root: &Path) -> io::Result<Self> {
         let file = root.join(FILE);
-        let known = match disk.exists(&file)? {
-            false => BTreeSet::new(),
-            true => {
-                let bytes = read_whole(&*disk, &file)?;
-                String::from_utf8_lossy(&bytes).lines().filter_map(parse).collect()
-            }
-        };
+        let bytes = read_if_exists(&*disk, &file)?.unwrap_or_default();
+        let known = String::from_utf8_lossy(&bytes).lines().filter_map(parse).collect();
         Ok(Self { disk, file, known: Mutex::new(known) })
     }
 
@@ -141,13 +136,9 @@ impl Store {
     /// Repeating it is harmless. Durable on return. A folder that is refused is refused until a
     /// person does something about it.
     pub fn claim_folder(&self, database: DatabaseId, folder: &Path) -> Result<(), SeedFault> {
-        let disk = |fault: io::Error| SeedFault::Disk {
-            operation: "create the database's directory",
-            folder: folder.display().to_string(),
-            detail: fault.to_string(),
-        };
+        let disk = disk_fault("create the database's directory", folder);
         let refused = |why| SeedFault::Path { path: folder.display().to_string(), why };
-        let has_owner = self.disk.exists(&folder.join(relocate::OWNER)).map_err(disk)?;
+        let has_owner = self.disk.exists(&folder.join(relocate::OWNER)).map_err(&disk)?;
         if !has_owner && self.paths.knows(database, folder) {
             return Err(refused(
                 "this directory held copies, but its OWNER file is missing: mount its disk; \
@@ -160,16 +151,16 @@ impl Store {
                  volume; if the volume is new, run `dagctl copy reseed DB@NODE --path DIR`",
             ));
         }
-        self.disk.create_dir_all(folder).map_err(disk)?;
-        sync_above(&*self.disk, folder).map_err(disk)?;
+        self.disk.create_dir_all(folder).map_err(&disk)?;
+        sync_above(&*self.disk, folder).map_err(&disk)?;
         if self.is_below_root(folder) {
             return Ok(());
         }
         if !has_owner {
-            self.write_owner(database, folder).map_err(disk)?;
+            self.write_owner(database, folder).map_err(&disk)?;
         }
         match self.is_owner(database, folder) {
-            true => self.paths.note(database, folder).map_err(disk),
+            true => self.paths.note(database, folder).map_err(&disk),
             false => Err(refused("another node or another database owns this directory")),
         }
     }

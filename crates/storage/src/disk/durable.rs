@@ -1,7 +1,7 @@
 //! Files that are read, replaced and copied whole, and names that last.
 
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::{Disk, DiskLock, OpenMode};
 
@@ -12,6 +12,19 @@ pub fn read_whole(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; length];
     file.read_at(&mut bytes, 0)?;
     Ok(bytes)
+}
+
+/// Reads a whole file, or returns `None` if there is none.
+pub fn read_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
+    disk.exists(path)?.then(|| read_whole(disk, path)).transpose()
+}
+
+/// Lists the names in a directory. One that does not exist counts as empty.
+pub fn list_or_empty(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<PathBuf>> {
+    match disk.list(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        names => names,
+    }
 }
 
 /// Replaces a file, or makes it: after a crash it is the old one or the new one, whole; after the

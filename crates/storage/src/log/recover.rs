@@ -29,7 +29,7 @@ use super::segment::{self, Segment};
 use super::types::{LogOpenFault, Position, StoredEntry};
 use super::writer::Summary;
 use crate::body_file::BodyFolder;
-use crate::disk::{AlignedBuffer, BLOCK, Disk, OpenMode};
+use crate::disk::{AlignedBuffer, BLOCK, Disk, OpenMode, list_or_empty};
 
 /// A log that was read.
 pub(super) struct Recovered {
@@ -113,11 +113,8 @@ fn body_files(
 
 /// The numbers of all segments, which follow one another.
 fn numbers(disk: &dyn Disk, folder: &Path) -> Result<Vec<u64>, LogOpenFault> {
-    let names = match disk.list(folder) {
-        Ok(names) => names,
-        Err(fault) if fault.kind() == io::ErrorKind::NotFound => Vec::new(),
-        Err(fault) => return Err(LogOpenFault::from_io("list the log", &fault)),
-    };
+    let names = list_or_empty(disk, folder)
+        .map_err(|fault| LogOpenFault::from_io("list the log", &fault))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number(name)).collect();
     numbers.sort_unstable();
     if let Some(pair) = numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]) {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use dag_types::{DatabaseId, Millis};
 use seeding::snapshot::Shelf;
-use seeding::{SeedFault, relocate, trash};
+use seeding::{SeedFault, disk_fault, relocate, trash};
 
 use super::Subject;
 use crate::copies::{CopyNode, seeds};
@@ -60,7 +60,7 @@ fn clear(
     seeds::discard_unused(node, database, folder)?;
     let open = node.member().ok().and_then(|member| member.registry.get(database));
     let open = open.map(|group| group.replica());
-    for name in node.store.disk.list(folder).map_err(|error| unlisted(folder, &error))? {
+    for name in node.store.disk.list(folder).map_err(disk_fault("list a directory", folder))? {
         match strays::parse(&name) {
             Some(Folder::Copy(_, replica)) if Some(replica) != open => {
                 let path = folder.join(name);
@@ -83,7 +83,7 @@ fn clear(
 
 fn folders(node: &CopyNode, subject: Subject) -> Result<Vec<(DatabaseId, PathBuf)>, SeedFault> {
     let root = node.store.root.folder();
-    let mut folders = node.store.folders().map_err(|error| unlisted(root, &error))?;
+    let mut folders = node.store.folders().map_err(disk_fault("list a directory", root))?;
     let state = node.control();
     folders.retain(|(id, _)| match subject {
         Subject::Database(database) => *id == database,
@@ -93,9 +93,4 @@ fn folders(node: &CopyNode, subject: Subject) -> Result<Vec<(DatabaseId, PathBuf
         }
     });
     Ok(folders)
-}
-
-fn unlisted(folder: &Path, error: &std::io::Error) -> SeedFault {
-    let (folder, detail) = (folder.display().to_string(), error.to_string());
-    SeedFault::Disk { operation: "list a directory", folder, detail }
 }

@@ -20,6 +20,7 @@ use replication::readable_bodies;
 use seeding::snapshot::Shelf;
 use seeding::trash::TRASH;
 use storage::copy_directory::{LOG, STATE};
+use storage::disk::list_or_empty;
 use storage::log::remains::LogRemains;
 use storage::state::{StateError, StateRead, applied};
 
@@ -238,10 +239,7 @@ impl Remains {
 fn copies_in(node: &CopyNode, folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for within in [folder.to_path_buf(), folder.join(TRASH)] {
-        let names = match node.store.disk.list(&within) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            names => names?,
-        };
+        let names = list_or_empty(&*node.store.disk, &within)?;
         let is_copy = |name: &PathBuf| matches!(strays::parse(name), Some(Folder::Copy(..)));
         paths.extend(names.into_iter().filter(is_copy).map(|name| within.join(name)));
     }

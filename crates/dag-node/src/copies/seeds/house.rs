@@ -10,7 +10,7 @@ use std::time::Duration;
 use active_manager::control::{ControlState, SeedPhase};
 use dag_types::{DatabaseId, Generation, Millis, ReplicaId};
 use seeding::source::Source;
-use seeding::{SeedFault, install, relocate, trash};
+use seeding::{SeedFault, disk_fault, install, relocate, trash};
 
 use super::{CHECKPOINTS, UNPOISONED, giver};
 use crate::cluster::reports::STALE;
@@ -178,11 +178,7 @@ fn generation_of(state: &ControlState, database: DatabaseId) -> Generation {
 }
 
 fn list(node: &CopyNode, folder: &Path) -> Result<Vec<std::path::PathBuf>, SeedFault> {
-    node.store.disk.list(folder).map_err(|fault| SeedFault::Disk {
-        operation: "list a database's directory",
-        folder: folder.display().to_string(),
-        detail: fault.to_string(),
-    })
+    node.store.disk.list(folder).map_err(disk_fault("list a database's directory", folder))
 }
 
 /// Whether a copy of this node is built from itself, so that its checkpoint is of use.
@@ -192,11 +188,7 @@ fn relocates(node: &CopyNode, state: &ControlState, database: DatabaseId) -> boo
 }
 
 fn remove(node: &CopyNode, folder: &Path) -> Result<(), SeedFault> {
-    node.store.disk.remove_dir_all(folder).map_err(|fault| SeedFault::Disk {
-        operation: "remove checkpoints",
-        folder: folder.display().to_string(),
-        detail: fault.to_string(),
-    })
+    node.store.disk.remove_dir_all(folder).map_err(disk_fault("remove checkpoints", folder))
 }
 
 /// Checkpoints without readers, and what lay in the trash for its time.
