@@ -10,7 +10,6 @@
 
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use dag_types::{DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId, Series};
 
@@ -182,16 +181,7 @@ pub fn plan_reform(
     let verdict = Verdict::Unknown;
     let loss = (&verdict, missing_after.is_some());
     let token = reform::token(state, database, Some(&old.replica.0.to_be_bytes()), &missing, loss);
-    let best = Some(Survivor {
-        node,
-        replica: old.replica,
-        last: old.last,
-        committed: None,
-        terms: Vec::new(),
-        voters: Vec::new(),
-        joint: false,
-        whole: None,
-    });
+    let best = Some(Survivor { node, replica: old.replica, last: old.last, ..Survivor::default() });
     Reform {
         checks,
         best,

@@ -32,7 +32,7 @@ use crate::{recovery, salvage, seed};
 pub const BY_ITSELF_MS: u64 = 10_000;
 
 /// A copy that is left: its node answers, and it runs or was stopped to be compared.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Survivor {
     /// Where it stands.
     pub node: NodeId,

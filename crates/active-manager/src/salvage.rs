@@ -196,11 +196,7 @@ pub fn plan_salvage(
         node: it.node,
         replica: it.replica,
         last: it.last,
-        committed: None,
-        terms: Vec::new(),
-        voters: Vec::new(),
-        joint: false,
-        whole: None,
+        ..Survivor::default()
     });
     let estimated_loss = chosen.map(|it| it.missing_entries(all));
     Reform {

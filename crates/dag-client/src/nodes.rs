@@ -48,6 +48,7 @@ pub(crate) struct Nodes {
     state: Mutex<State>,
 }
 
+#[derive(Default)]
 struct State {
     nodes: Vec<Node>,
     active: HashMap<DatabaseId, usize>,
@@ -83,14 +84,7 @@ impl Nodes {
         endpoints: impl IntoIterator<Item = String>,
         options: &Options,
     ) -> Result<Self, InvalidEndpoint> {
-        let state = State {
-            nodes: Vec::new(),
-            active: HashMap::new(),
-            favourite: 0,
-            losses: HashMap::new(),
-            tls: options.tls.clone(),
-            read_at: None,
-        };
+        let state = State { tls: options.tls.clone(), ..State::default() };
         let nodes = Self {
             connect: options.connect,
             jitter: options.jitter.clone(),

@@ -18,7 +18,7 @@ pub struct Script {
 }
 
 /// A command or a test whose arguments fit its signature.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Command {
     pub name: &'static str,
     pub line: u32,
@@ -155,16 +155,8 @@ impl Checker {
         } else if has_block != matches!(name, "if" | "elsif" | "else") {
             return Err(format!("{name} takes {} block", if has_block { "no" } else { "a" }));
         }
-        let mut command = Command {
-            name,
-            line: node.line,
-            tags: Vec::new(),
-            arguments: Vec::new(),
-            tests: Vec::new(),
-            block: Vec::new(),
-            patterns: Vec::new(),
-            captures: self.has("variables"),
-        };
+        let captures = self.has("variables");
+        let mut command = Command { name, line: node.line, captures, ..Command::default() };
         self.bytes += size_of::<Command>() + node.arguments.len() * size_of::<Value>();
         self.arguments(signature, node.arguments, &mut command)?;
         self.check_combination(&command)?;

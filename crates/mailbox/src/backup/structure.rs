@@ -94,7 +94,7 @@ struct Folder {
 }
 
 /// Checks the rows of one mailbox as they stream past.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Checker {
     id: MailboxId,
     last_key: Vec<u8>,
@@ -119,24 +119,7 @@ pub struct Checker {
 impl Checker {
     /// Starts with no rows.
     pub fn new(mailbox: MailboxId) -> Self {
-        Self {
-            id: mailbox,
-            last_key: Vec::new(),
-            record: None,
-            folders: BTreeMap::new(),
-            with_keywords: BTreeSet::new(),
-            awaited: BTreeSet::new(),
-            balances: [0; MISMATCHES.len()],
-            hasher: RowHasher::default(),
-            sum: RowSum::default(),
-            counters: Counters::default(),
-            rows: 0,
-            emails: 0,
-            body_bytes: 0,
-            items: (0, 0),
-            subscribed_names: 0,
-            outgoing: [0; 2],
-        }
+        Self { id: mailbox, ..Self::default() }
     }
 
     /// Takes the next row. Keys must ascend, so the mailbox's own record comes first.

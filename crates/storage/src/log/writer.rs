@@ -75,6 +75,7 @@ pub(super) struct Writer {
 }
 
 /// What a write did.
+#[derive(Default)]
 pub(crate) struct Written {
     /// Where the caller has to write the buffer, if it holds a batch.
     pub(crate) batch: Option<(Arc<dyn DiskFile>, u64)>,
@@ -118,14 +119,7 @@ impl Writer {
         }
         let bytes = self.in_flight.iter().map(|job| job_bytes(&job.work)).sum::<usize>();
         let only_waits = !self.in_flight.is_empty() && bytes == 0;
-        let mut written = Written {
-            batch: None,
-            files: Vec::new(),
-            begun: None,
-            segment: self.number,
-            offsets: Vec::new(),
-            sample: None,
-        };
+        let mut written = Written { segment: self.number, ..Written::default() };
         if only_waits {
             return Ok(written);
         }

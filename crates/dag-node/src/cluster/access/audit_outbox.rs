@@ -35,6 +35,7 @@ const TOLD_WITHIN: Duration = Duration::from_millis(300);
 const TOLD_INSTEAD: Duration = Duration::from_secs(1);
 
 /// Events that the control log does not have yet.
+#[derive(Default)]
 pub struct Outbox {
     state: Mutex<State>,
     /// The revision that is on disk.
@@ -85,14 +86,7 @@ impl Outbox {
         });
         let left = left.unwrap_or_default().events.into_iter();
         let waiting = left.map(|event| Waiting { event, is_open: false }).collect();
-        Self {
-            state: Mutex::new(State { waiting, ..State::default() }),
-            saved: tokio::sync::Mutex::default(),
-            writing: Mutex::default(),
-            told: watch::Sender::default(),
-            ready: Notify::new(),
-            hurry: Notify::new(),
-        }
+        Self { state: Mutex::new(State { waiting, ..State::default() }), ..Self::default() }
     }
 
     /// The oldest events, up to one whose change is still being carried out.
