@@ -266,15 +266,6 @@ fn carry_out<V: MailboxView>(
         Operation::PurgeItems(purge) => {
             items::purge_items(transaction, purge).map(Outcome::ItemsPurged)
         }
-        other => carry_out_on_folder(transaction, other),
-    }
-}
-
-fn carry_out_on_folder<V: MailboxView>(
-    transaction: &mut Transaction<'_, V>,
-    operation: &Operation,
-) -> Result<Outcome, Stop<V::Error>> {
-    match operation {
         Operation::UpdateFolder(update) => {
             folder_update::update(transaction, update).map(Outcome::FolderUpdated)
         }
@@ -290,15 +281,6 @@ fn carry_out_on_folder<V: MailboxView>(
         Operation::SetRights(set) => {
             access::set_rights(transaction, set).map(Outcome::FolderUpdated)
         }
-        other => carry_out_on_mailbox(transaction, other),
-    }
-}
-
-fn carry_out_on_mailbox<V: MailboxView>(
-    transaction: &mut Transaction<'_, V>,
-    operation: &Operation,
-) -> Result<Outcome, Stop<V::Error>> {
-    match operation {
         Operation::UndeleteMailbox(undelete) => {
             removal::undelete(transaction, undelete).map(Outcome::Done)
         }
@@ -340,7 +322,6 @@ fn carry_out_on_mailbox<V: MailboxView>(
             relocation::refuse_sealed(transaction, id)?;
             lost_numbers::pass_old_copy(transaction, id, jump).map(|()| Outcome::Done(Done {}))
         }
-        other => unreachable!("{other:?} is carried out elsewhere"),
     }
 }
 
