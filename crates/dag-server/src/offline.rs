@@ -119,23 +119,18 @@ fn send_mailboxes(
     output: &mut impl Write,
 ) -> Result<(), Fault> {
     let state = copies.state(database).map_err(ReadFault::from)?;
-    let (view, mut after) = (View(&*state), None);
-    loop {
-        let page = query::list_mailboxes(&view, after, PAGE)?;
-        for id in page.items.iter().map(|mailbox| mailbox.id) {
-            let Some(mailbox) = stored::mailbox_with_id(view, database, id)? else { continue };
-            match query::history(&view, id)?.presence() {
-                Presence::Live => send(output, Item::Mailbox(mailbox))?,
-                Presence::Deleted => send(output, Item::DeletedMailbox(mailbox))?,
-                // A mailbox that was being moved here has only some of its rows.
-                Presence::Absent => {}
-            }
-        }
-        after = page.next;
-        if after.is_none() {
-            return Ok(());
+    let view = View(&*state);
+    for mailbox in query::all_pages(|after| query::list_mailboxes(&view, after, PAGE)) {
+        let id = mailbox?.id;
+        let Some(mailbox) = stored::mailbox_with_id(view, database, id)? else { continue };
+        match query::history(&view, id)?.presence() {
+            Presence::Live => send(output, Item::Mailbox(mailbox))?,
+            Presence::Deleted => send(output, Item::DeletedMailbox(mailbox))?,
+            // A mailbox that was being moved here has only some of its rows.
+            Presence::Absent => {}
         }
     }
+    Ok(())
 }
 
 fn answer(
@@ -187,13 +182,8 @@ fn send_list(
     folder: (MailboxId, u32),
     output: &mut impl Write,
 ) -> Result<(), Fault> {
-    let mut after = None;
-    loop {
-        let page = stored::outline(view, database, folder, after)?;
-        page.items.into_iter().try_for_each(|message| send(output, Item::Listed(message)))?;
-        after = page.next;
-        if after.is_none() {
-            return Ok(());
-        }
+    for message in query::all_pages(|after| stored::outline(view, database, folder, after)) {
+        send(output, Item::Listed(message?))?;
     }
+    Ok(())
 }

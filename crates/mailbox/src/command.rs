@@ -32,7 +32,7 @@ use dag_types::{DagVersion, MailboxId, Millis};
 use prost::{Message, Oneof};
 
 use crate::limits;
-use crate::records::{MailboxSettings, body_chunks, chunk_bytes};
+use crate::records::{EmailRecord, MailboxSettings, body_chunks, chunk_bytes};
 use crate::view::Fault;
 
 pub use filters::{
@@ -695,6 +695,23 @@ impl Content {
             compressed: false,
             body,
         }
+    }
+}
+
+impl From<EmailRecord> for Content {
+    /// Returns everything except the body, which the record does not hold.
+    fn from(email: EmailRecord) -> Self {
+        let parsed = Parsed {
+            message_id: email.message_id,
+            thread_key: email.thread_key,
+            envelope: email.envelope,
+            body_structure: email.body_structure,
+            preview: email.preview,
+            thread_keys: email.thread_keys,
+            header_tokens: email.header_tokens,
+        };
+        let EmailRecord { size, blake3, crc32, .. } = email;
+        Self { size, blake3, crc32, parsed, ..Self::default() }
     }
 }
 

@@ -74,6 +74,27 @@ pub struct Page<T, K> {
     pub next: Option<K>,
 }
 
+/// The items of all pages, where `read` returns the page after a key. A page is read only when its first item is
+/// needed, and a fault ends the iteration.
+pub fn all_pages<T, K, E>(
+    mut read: impl FnMut(Option<K>) -> Result<Page<T, K>, E>,
+) -> impl Iterator<Item = Result<T, E>> {
+    let mut items = Vec::new().into_iter();
+    let mut next_start = Some(None);
+    core::iter::from_fn(move || {
+        while items.as_slice().is_empty() {
+            match read(next_start.take()?) {
+                Ok(page) => {
+                    items = page.items.into_iter();
+                    next_start = page.next.map(Some);
+                }
+                Err(fault) => return Some(Err(fault)),
+            }
+        }
+        items.next().map(Ok)
+    })
+}
+
 /// The database as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Database {

@@ -79,6 +79,19 @@ impl Anywhere {
         Ok((outcome, answer.log_index))
     }
 
+    /// The same, but a rejection is an error.
+    pub async fn change(
+        &self,
+        database: DatabaseId,
+        operation: Operation,
+        deadline: Instant,
+    ) -> Result<(Outcome, u64), Problem> {
+        match self.mailbox(database, operation, deadline).await? {
+            (Outcome::Rejected(rejection), _) => Err(status::mailbox(&rejection, database)),
+            changed => Ok(changed),
+        }
+    }
+
     /// Stores the chunks of one body again on every copy, in the place of the rows that the database has.
     pub async fn put_body_back(
         &self,
@@ -88,11 +101,7 @@ impl Anywhere {
         for chunk in chunks {
             let chunk = StageChunk { replaces: true, ..chunk.clone() };
             let deadline = Instant::now() + ATTEMPT + 2 * TRANSFER_TIME;
-            if let (Outcome::Rejected(refused), _) =
-                self.mailbox(database, chunk.into(), deadline).await?
-            {
-                return Err(status::mailbox(&refused, database));
-            }
+            self.change(database, chunk.into(), deadline).await?;
         }
         Ok(())
     }

@@ -110,24 +110,21 @@ fn differences(
     directory: View<'_>,
 ) -> Result<Differences, Problem> {
     let unreadable = |fault| status::directory_fault(&fault);
-    let (mut found, mut held, mut after) = (Differences::default(), BTreeSet::new(), None);
-    loop {
-        let page =
-            query::list_mailboxes(&here, after, PAGE).map_err(|it| status::fault(&it, database))?;
-        for mailbox in page.items.iter().filter(|it| it.settings.litigation_hold) {
-            held.insert(mailbox.id);
-            let record = directory::query::by_id(&directory, mailbox.id).map_err(unreadable)?;
-            // The rows that a move has left behind may have a hold that was lifted since.
-            if let Some(record) = record.filter(|it| it.confirmed && it.database() == database)
-                && !stamps::of(&directory, &mailbox.id.0).map_err(unreadable)?.is_held
-            {
-                found.unrecorded.push(mailbox.id);
-                found.deleted.extend((!record.is_live()).then_some(mailbox.id));
-            }
+    let mut found = Differences::default();
+    let mut held = BTreeSet::new();
+    for mailbox in query::all_pages(|after| query::list_mailboxes(&here, after, PAGE)) {
+        let mailbox = mailbox.map_err(|it| status::fault(&it, database))?;
+        if !mailbox.settings.litigation_hold {
+            continue;
         }
-        after = page.next;
-        if after.is_none() {
-            break;
+        held.insert(mailbox.id);
+        let record = directory::query::by_id(&directory, mailbox.id).map_err(unreadable)?;
+        // The rows that a move has left behind may have a hold that was lifted since.
+        if let Some(record) = record.filter(|it| it.confirmed && it.database() == database)
+            && !stamps::of(&directory, &mailbox.id.0).map_err(unreadable)?.is_held
+        {
+            found.unrecorded.push(mailbox.id);
+            found.deleted.extend((!record.is_live()).then_some(mailbox.id));
         }
     }
     for record in holds::all(&directory).map_err(unreadable)? {

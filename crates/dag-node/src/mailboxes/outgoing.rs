@@ -180,14 +180,14 @@ impl MailboxNode {
         let (view, database, (done, result)) =
             (group.view(), group.spec().database, oneshot::channel());
         let read = move || -> Result<T, ReadFault> {
-            let (mut all, mut after) = (T::default(), None);
-            loop {
-                let page = query::list_outgoing(&View(&*view), mailbox, after)?;
-                after = page.next;
-                if !page.items.into_iter().all(|row| add(&mut all, row)) || after.is_none() {
-                    return Ok(all);
+            let mut all = T::default();
+            for row in query::all_pages(|after| query::list_outgoing(&View(&*view), mailbox, after))
+            {
+                if !add(&mut all, row?) {
+                    break;
                 }
             }
+            Ok(all)
         };
         self.host.blocking(Threads::Reads, Box::new(move || drop(done.send(read())))).await;
         let result = result.await.map_err(|_| status::not_active(database, None))?;

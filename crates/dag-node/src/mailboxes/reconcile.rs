@@ -214,28 +214,21 @@ async fn compare(
 }
 
 fn all_here(view: &View<'_>) -> Result<BTreeMap<MailboxId, Here>, ReadFault> {
-    let (mut here, mut after) = (BTreeMap::new(), None);
-    loop {
-        let page = query::list_mailboxes(view, after, PAGE)?;
-        for mailbox in page.items {
-            let whole = query::get_mailbox(view, mailbox.id)?;
-            let addresses = whole.map(|whole| whole.addresses).unwrap_or_default();
-            let record = query::mailbox_record(view, mailbox.id)?;
-            here.insert(
-                mailbox.id,
-                Here {
-                    addresses,
-                    created_ms: mailbox.created.0,
-                    deleted: mailbox.deleted.is_some(),
-                    is_complete: record.is_some_and(|it| state_of(&it).is_complete()),
-                },
-            );
-        }
-        match page.next {
-            Some(last) => after = Some(last),
-            None => return Ok(here),
-        }
+    let mut here = BTreeMap::new();
+    for mailbox in query::all_pages(|after| query::list_mailboxes(view, after, PAGE)) {
+        let mailbox = mailbox?;
+        let whole = query::get_mailbox(view, mailbox.id)?;
+        let addresses = whole.map(|whole| whole.addresses).unwrap_or_default();
+        let record = query::mailbox_record(view, mailbox.id)?;
+        let found = Here {
+            addresses,
+            created_ms: mailbox.created.0,
+            deleted: mailbox.deleted.is_some(),
+            is_complete: record.is_some_and(|it| state_of(&it).is_complete()),
+        };
+        here.insert(mailbox.id, found);
     }
+    Ok(here)
 }
 
 /// Mailboxes that move are left to their moves, and reserved ones to whoever makes them.

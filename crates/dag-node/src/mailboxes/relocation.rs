@@ -293,7 +293,7 @@ impl<'a> Relocation<'a> {
     /// Returns when this node's copy has every change of the mailbox.
     async fn seal(&self, group: &Group, attempt: u64, to: DatabaseId) -> Result<(), Problem> {
         let seal = SealMailbox { attempt, ..SealMailbox::new(self.mailbox, to.0) };
-        let (_, sealed) = self.change_at(self.from, seal).await?;
+        let (_, sealed) = self.anywhere.change(self.from, seal.into(), by()).await?;
         // Another copy may have become active meanwhile, and this one be behind it.
         let until = by();
         while group.status().applied.is_none_or(|at| at.index < sealed) {
@@ -495,19 +495,7 @@ impl<'a> Relocation<'a> {
         database: DatabaseId,
         operation: impl Into<Operation>,
     ) -> Result<Outcome, Problem> {
-        self.change_at(database, operation).await.map(|(outcome, _)| outcome)
-    }
-
-    /// The same, with the entry's index.
-    async fn change_at(
-        &self,
-        database: DatabaseId,
-        operation: impl Into<Operation>,
-    ) -> Result<(Outcome, u64), Problem> {
-        match self.anywhere.mailbox(database, operation.into(), by()).await? {
-            (Outcome::Rejected(refused), _) => Err(status::mailbox(&refused, database)),
-            changed => Ok(changed),
-        }
+        Ok(self.anywhere.change(database, operation.into(), by()).await?.0)
     }
 }
 

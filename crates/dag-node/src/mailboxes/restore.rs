@@ -267,10 +267,7 @@ impl Restore {
         database: DatabaseId,
         operation: impl Into<Operation>,
     ) -> Result<Outcome, Problem> {
-        match self.ask(database, operation).await? {
-            Outcome::Rejected(rejection) => Err(status::mailbox(&rejection, database)),
-            outcome => Ok(outcome),
-        }
+        Ok(self.anywhere.change(database, operation.into(), self.deadline).await?.0)
     }
 
     /// Removes the rows of a mailbox that is not live. The database refuses this for a live one.

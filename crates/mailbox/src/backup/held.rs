@@ -8,7 +8,7 @@ use dag_types::MailboxId;
 use super::Damage;
 use super::row::{self, Record};
 use crate::apply::INBOX;
-use crate::command::{CommonPast, Content, MergeEmail, OldPlacement, Parsed, id_bytes};
+use crate::command::{CommonPast, Content, MergeEmail, OldPlacement, id_bytes};
 use crate::keys::{self, table};
 use crate::records::{EmailRecord, MessageRecord};
 use crate::transaction::decode;
@@ -36,18 +36,7 @@ impl HeldMessage {
 
     /// The message with its uncompressed body, which the caller has verified.
     pub fn content(&self, body: Bytes) -> Content {
-        let email = self.email.clone();
-        let parsed = Parsed {
-            message_id: email.message_id,
-            thread_key: email.thread_key,
-            envelope: email.envelope,
-            body_structure: email.body_structure,
-            preview: email.preview,
-            thread_keys: email.thread_keys,
-            header_tokens: email.header_tokens,
-        };
-        let (size, blake3, crc32) = (email.size, email.blake3, email.crc32);
-        Content { size, blake3, crc32, parsed, body, ..Content::default() }
+        Content { body, ..self.email.clone().into() }
     }
 
     /// The command that stores the message in the INBOX of the restored mailbox, exactly once and whatever the quota.

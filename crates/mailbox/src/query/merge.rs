@@ -18,8 +18,8 @@ use super::{Body, need, read};
 use crate::apply::INBOX;
 use crate::command::{
     CommonPast, Content, MergeEmail, MergeExpunge, MergeFolder, MergeProperties, OldPlacement,
-    OldRequest, OldValue, Operation, Parsed, ReadHistories, SettingsChange, StageChunk,
-    UpdateMailbox, id_bytes,
+    OldRequest, OldValue, Operation, ReadHistories, SettingsChange, StageChunk, UpdateMailbox,
+    id_bytes,
 };
 use crate::keys::{self, table};
 use crate::properties::{OF_MAILBOX, Property};
@@ -106,7 +106,7 @@ pub struct MergeCount {
 }
 
 /// A mailbox of an old copy while it is merged: first its properties and folders, and then its emails.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct OldMailbox {
     id: MailboxId,
     /// The mailbox that takes it: the same, unless an operator joins two.
@@ -156,29 +156,8 @@ impl OldMailbox {
         common: CommonPast,
     ) -> Result<Self, V::Error> {
         let ids = BTreeMap::from([(0, 0)]);
-        let mut old = Self {
-            id,
-            into,
-            common,
-            has_properties: false,
-            hold: None,
-            folders: Folders { ids, is_join: id != into, ..Folders::default() },
-            rights: Narrowing::default(),
-            deleted_folders: (Vec::new(), false),
-            is_held: false,
-            adds_only: false,
-            questioned: Vec::new(),
-            lost: None,
-            emails: BTreeMap::new(),
-            expunged_from: BTreeMap::new(),
-            gone: BTreeSet::new(),
-            expunges: VecDeque::new(),
-            origin_ms: 0,
-            requests: BTreeMap::new(),
-            upload: VecDeque::new(),
-            count: MergeCount::default(),
-            unmerged: Vec::new(),
-        };
+        let folders = Folders { ids, is_join: id != into, ..Folders::default() };
+        let mut old = Self { id, into, common, folders, ..Self::default() };
         let mailbox = read::<MailboxRecord, V>(view, &keys::mailbox(id))?.unwrap_or_default();
         if mailbox.highest_modseq <= common.modseq {
             return Ok(old);
@@ -700,17 +679,7 @@ fn content<V: MailboxView>(view: &V, key: &Bytes) -> Result<(Vec<StageChunk>, Co
             return Err(Fault::damaged(key, "its body has another digest").into());
         }
     }
-    let parsed = Parsed {
-        message_id: email.message_id,
-        thread_key: email.thread_key,
-        envelope: email.envelope,
-        body_structure: email.body_structure,
-        preview: email.preview,
-        thread_keys: email.thread_keys,
-        header_tokens: email.header_tokens,
-    };
-    let (size, blake3, crc32) = (email.size, email.blake3, email.crc32);
-    let mut content = Content { size, blake3, crc32, parsed, ..Content::default() };
+    let mut content = Content::from(email);
     if chunks.len() > 1 || chunks.iter().any(StageChunk::is_gap) {
         content.staged = true;
         return Ok((chunks, content));

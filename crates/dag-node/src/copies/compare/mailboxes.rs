@@ -137,16 +137,11 @@ impl CopyNode {
         })?;
         let began = Instant::now();
         let read = self.blocking(move || page(&view, after)).await;
-        let digests = match read {
-            Some(Ok(digests)) => digests,
-            Some(Err(fault)) => {
-                let problem = Problem::new(Reason::RecordCorrupt, fault.to_string());
-                return Err(problem.database(database));
-            }
-            None => {
-                return Err(Problem::new(Reason::Internal, "the read stopped without a result"));
-            }
-        };
+        let digests = read
+            .ok_or_else(|| Problem::new(Reason::Internal, "the read stopped without a result"))?
+            .map_err(|fault| {
+                Problem::new(Reason::RecordCorrupt, fault.to_string()).database(database)
+            })?;
         tokio::time::sleep(began.elapsed()).await;
         let digest = |one: MailboxDigest| api::MailboxDigest {
             mailbox_id: one.mailbox.0.to_vec().into(),

@@ -15,7 +15,6 @@ use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, Generation, MailboxId};
 use directory::strays::{self, MoveMarks, Placement};
 use directory::{Order, Place, PlacedMailbox, moves};
-use mailbox::Outcome;
 use mailbox::backup::state_of;
 use mailbox::command::{DeleteMailbox, LeaveMailbox, SealMailbox, UndeleteMailbox, id_bytes};
 use mailbox::query::{self, MergeCount};
@@ -153,33 +152,28 @@ impl Database<'_> {
             return Err(Problem::new(Reason::Overloaded, text).into());
         }
         self.anywhere.level_directory(by()).await?;
-        let (directory, mut after, mut result) = (directory.view(), None, Ok(()));
-        loop {
-            let page = query::list_mailboxes(&View(&*view), after, PAGE)?;
-            for id in page.items.iter().map(|mailbox| mailbox.id) {
-                let record = query::mailbox_record(&View(&*view), id)?;
-                let Some(record) = record.filter(|it| state_of(it).is_complete()) else { continue };
-                let (attempt, is_sealed) = (record.sealed_by, record.moving_to != 0);
-                let marks = MoveMarks { move_id: record.move_id, attempt, is_sealed };
-                let placed =
-                    strays::placement(&View(&*directory), generation, (self.id(), id), marks);
-                let settled = match placed? {
-                    Placement::Settled => continue,
-                    Placement::Purged if record.deleted_ms.is_some() => continue,
-                    Placement::Purged => self.delete(id, attempt).await,
-                    Placement::Sealed => self.open(id, generation).await,
-                    Placement::Stray(home) if attempt != 0 && self.state.was_removed(home) => {
-                        self.list_here(id, home).await
-                    }
-                    Placement::Stray(home) => self.merge_and_leave(id, home, attempt).await,
-                };
-                result = result.and(settled);
-            }
-            after = page.next;
-            if after.is_none() {
-                return result;
-            }
+        let directory = directory.view();
+        let mut result = Ok(());
+        for mailbox in query::all_pages(|after| query::list_mailboxes(&View(&*view), after, PAGE)) {
+            let id = mailbox?.id;
+            let record = query::mailbox_record(&View(&*view), id)?;
+            let Some(record) = record.filter(|it| state_of(it).is_complete()) else { continue };
+            let (attempt, is_sealed) = (record.sealed_by, record.moving_to != 0);
+            let marks = MoveMarks { move_id: record.move_id, attempt, is_sealed };
+            let placed = strays::placement(&View(&*directory), generation, (self.id(), id), marks);
+            let settled = match placed? {
+                Placement::Settled => continue,
+                Placement::Purged if record.deleted_ms.is_some() => continue,
+                Placement::Purged => self.delete(id, attempt).await,
+                Placement::Sealed => self.open(id, generation).await,
+                Placement::Stray(home) if attempt != 0 && self.state.was_removed(home) => {
+                    self.list_here(id, home).await
+                }
+                Placement::Stray(home) => self.merge_and_leave(id, home, attempt).await,
+            };
+            result = result.and(settled);
         }
+        result
     }
 
     async fn open(&self, id: MailboxId, generation: Generation) -> Result<(), MergeError> {
@@ -273,9 +267,6 @@ impl Database<'_> {
 
     /// Returns the index of the entry. A rejection is a problem.
     async fn change(&self, operation: impl Into<mailbox::Operation>) -> Result<u64, Problem> {
-        match self.anywhere.mailbox(self.id(), operation.into(), by()).await? {
-            (Outcome::Rejected(refused), _) => Err(status::mailbox(&refused, self.id())),
-            (_, index) => Ok(index),
-        }
+        Ok(self.anywhere.change(self.id(), operation.into(), by()).await?.1)
     }
 }
