@@ -57,6 +57,12 @@ pub fn is_request_id(id: &str) -> bool {
     is_caller_id(id, REQUEST_ID_BYTES_MAX)
 }
 
+/// Rejects a text that may not serve as a request id.
+pub fn check_request_id(id: &str) -> Result<(), crate::BadMessage> {
+    let wanted = "1 to 128 visible ASCII characters";
+    if is_request_id(id) { Ok(()) } else { Err(crate::BadMessage { field: "request_id", wanted }) }
+}
+
 /// Whether a text may serve as a delivery id: visible ASCII.
 pub fn is_delivery_id(id: &str) -> bool {
     is_caller_id(id, DELIVERY_ID_BYTES_MAX)

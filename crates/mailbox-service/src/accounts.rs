@@ -24,7 +24,7 @@ use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::account_service_server::{AccountService, AccountServiceServer};
 use dag_node::cluster::access::Caller;
 use dag_node::request::deadline;
-use dag_node::store::machine::View;
+use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, Role};
 use storage::state::StateError;
 use tokio::time::Instant;
@@ -59,9 +59,9 @@ impl MailboxServer {
         read: impl FnOnce(&View<'_>) -> Result<T, Fault> + Clone + Send + 'static,
     ) -> Result<Seen<T>, Problem> {
         let place = super::Place::whole(DIRECTORY);
-        self.read(place, None, self.step_deadline(end), move |view| match read(&view) {
-            Err(Fault::Store(error)) => Err(error.into()),
-            found => Ok(found.map_err(|fault| directory_fault(&fault))),
+        self.read_view(place, None, self.step_deadline(end), move |view| match read(&view) {
+            Err(Fault::Store(error)) => Err(ReadFault::Store(error).into()),
+            found => Ok(found.map_err(|fault| directory_fault(&fault))?),
         })
         .await
     }
@@ -82,6 +82,23 @@ macro_rules! change_directory {
     }};
 }
 
+/// A read of the directory that is not audited.
+macro_rules! list_directory {
+    ($service:expr, $request:ident, $handler:ident) => {{
+        let (request, _, end) = parts($request);
+        respond($service.$handler(request, end).await)
+    }};
+}
+
+/// A lookup of a front end, which waits for its turn.
+macro_rules! look_up {
+    ($service:expr, $request:ident, $handler:ident) => {{
+        let deadline = $service.deadline(&$request);
+        let _ticket = $service.enter_lookup($request.get_ref(), deadline).await?;
+        respond($service.$handler($request.into_inner(), deadline).await)
+    }};
+}
+
 #[tonic::async_trait]
 impl AccountService for MailboxServer {
     dag_api::handlers! { change_directory:
@@ -91,6 +108,19 @@ impl AccountService for MailboxServer {
         set_operator_script(SetOperatorScriptRequest)
             -> SetOperatorScriptResponse = change_operator_script;
         change_password(ChangePasswordRequest) -> ChangePasswordResponse = change_own_password;
+    }
+
+    dag_api::handlers! { list_directory:
+        list_hosted_domains(ListHostedDomainsRequest) -> ListHostedDomainsResponse = domain_page;
+        list_forwards(ListForwardsRequest) -> ListForwardsResponse = forward_page;
+        list_operator_scripts(ListOperatorScriptsRequest)
+            -> ListOperatorScriptsResponse = operator_scripts;
+        watch_logins(WatchLoginsRequest) -> WatchLoginsResponse = changed_logins;
+    }
+
+    dag_api::handlers! { look_up:
+        get_logins(GetLoginsRequest) -> GetLoginsResponse = logins;
+        resolve_address(ResolveAddressRequest) -> ResolveAddressResponse = resolve;
     }
 
     async fn list_accounts(
@@ -116,56 +146,6 @@ impl AccountService for MailboxServer {
         self.node.audit_look(&caller, "read password hashes", &[looked_at(&page)]).await?;
         let api::ListAccountsResponse { accounts, next_page_token, token } = page;
         Ok(Response::new(api::ExportAccountsResponse { accounts, next_page_token, token }))
-    }
-
-    async fn list_hosted_domains(
-        &self,
-        request: Request<api::ListHostedDomainsRequest>,
-    ) -> Result<Response<api::ListHostedDomainsResponse>, Status> {
-        let (request, _, end) = parts(request);
-        respond(self.domain_page(request, end).await)
-    }
-
-    async fn list_forwards(
-        &self,
-        request: Request<api::ListForwardsRequest>,
-    ) -> Result<Response<api::ListForwardsResponse>, Status> {
-        let (request, _, end) = parts(request);
-        respond(self.forward_page(request, end).await)
-    }
-
-    async fn list_operator_scripts(
-        &self,
-        request: Request<api::ListOperatorScriptsRequest>,
-    ) -> Result<Response<api::ListOperatorScriptsResponse>, Status> {
-        let (request, _, end) = parts(request);
-        respond(self.operator_scripts(request.name, end).await)
-    }
-
-    async fn get_logins(
-        &self,
-        request: Request<api::GetLoginsRequest>,
-    ) -> Result<Response<api::GetLoginsResponse>, Status> {
-        let deadline = self.deadline(&request);
-        let _ticket = self.enter_lookup(request.get_ref(), deadline).await?;
-        respond(self.logins(request.into_inner(), deadline).await)
-    }
-
-    async fn watch_logins(
-        &self,
-        request: Request<api::WatchLoginsRequest>,
-    ) -> Result<Response<api::WatchLoginsResponse>, Status> {
-        let (request, _, end) = parts(request);
-        respond(self.changed_logins(&request.position, end).await)
-    }
-
-    async fn resolve_address(
-        &self,
-        request: Request<api::ResolveAddressRequest>,
-    ) -> Result<Response<api::ResolveAddressResponse>, Status> {
-        let deadline = self.deadline(&request);
-        let _ticket = self.enter_lookup(request.get_ref(), deadline).await?;
-        respond(self.resolve(request.into_inner(), deadline).await)
     }
 }
 

@@ -11,7 +11,7 @@ use mailbox::query::{self, Change, ChangeKind, ChangesSince, FeedPosition, Folde
 use tokio::time::Instant;
 
 use super::meta::readable;
-use super::{MailboxServer, Place, Seen, live_mailbox, moved};
+use super::{MailboxServer, Place, Seen, moved, owned_mailbox};
 
 /// A position in a feed as a page token has it.
 struct Position(FeedPosition);
@@ -51,21 +51,17 @@ impl MailboxServer {
         let at = page.read::<Position>(&request.page_token)?;
         let from = at.map_or(FeedPosition::at(since), |Position(at)| at);
         let size = page_size(request.page_size);
-        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
-            let may = match folder {
-                Some(folder) => readable(view, place, folder, &actor, 0)?.map(|_| ()),
-                None => live_mailbox(view, place)?
-                    .and_then(|mailbox| super::check_owner(place, &mailbox, &actor)),
-            };
-            if let Err(problem) = may {
-                return Ok(Err(problem));
+        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+            match folder {
+                Some(folder) => drop(readable(view, place, folder, &actor, 0)?),
+                None => drop(owned_mailbox(view, place, &actor)?),
             }
             let changes = query::changes_since(&view, place.mailbox, folder, from, size)?;
-            Ok(match changes {
-                ChangesSince::NotFound => Err(moved(place)),
-                ChangesSince::TooOld { floor } => Err(too_old(place, from.read_to, floor)),
+            match changes {
+                ChangesSince::NotFound => Err(moved(place).into()),
+                ChangesSince::TooOld { floor } => Err(too_old(place, from.read_to, floor).into()),
                 ChangesSince::Changes(changes) => Ok(changes),
-            })
+            }
         });
         let Seen { value, token, staleness } = read.await?;
         Ok(api::GetChangesResponse {
@@ -89,12 +85,8 @@ impl MailboxServer {
         let page = PageToken::of_query(&["folder changes", &mailbox, &since.to_string()]);
         let from = page.read(&request.page_token)?.unwrap_or(since);
         let size = page_size(request.page_size);
-        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
-            let may = live_mailbox(view, place)?
-                .and_then(|mailbox| super::check_owner(place, &mailbox, &actor));
-            if let Err(problem) = may {
-                return Ok(Err(problem));
-            }
+        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+            owned_mailbox(view, place, &actor)?;
             folders_since(view, place, from, size)
         });
         let Seen { value: (changes, next, more), token, staleness } = read.await?;
@@ -115,9 +107,9 @@ pub(super) fn folders_since(
     since: u64,
     limit: usize,
 ) -> super::Found<(Vec<api::FolderChange>, u64, bool)> {
-    Ok(match query::folder_changes_since(&view, place.mailbox, since, limit)? {
-        FolderChanges::NotFound => Err(moved(place)),
-        FolderChanges::TooOld { floor } => Err(too_old(place, since, floor)),
+    match query::folder_changes_since(&view, place.mailbox, since, limit)? {
+        FolderChanges::NotFound => Err(moved(place).into()),
+        FolderChanges::TooOld { floor } => Err(too_old(place, since, floor).into()),
         FolderChanges::Changes { changes, next, more } => {
             let change = |change: &query::FolderChange| api::FolderChange {
                 modseq: change.modseq,
@@ -126,7 +118,7 @@ pub(super) fn folders_since(
             };
             Ok((changes.iter().map(change).collect(), next, more))
         }
-    })
+    }
 }
 
 pub(super) fn api_change(change: &Change) -> api::MessageChange {

@@ -309,10 +309,10 @@ impl MailboxServer {
         replayed: bool,
         deadline: Instant,
     ) -> Result<api::CreateMailboxResponse, Problem> {
-        let read = self.read(place, None, deadline, move |view| {
+        let read = self.read_view(place, None, deadline, move |view| {
             let mailbox = query::get_mailbox(&view, place.mailbox)?;
             let inbox = query::get_folder(&view, place.mailbox, INBOX)?;
-            Ok(mailbox.zip(inbox).ok_or_else(|| super::moved(place)))
+            Ok(mailbox.zip(inbox).ok_or_else(|| super::moved(place))?)
         });
         // It is made; only its description is missing.
         let Seen { value, token, .. } = read.await.map_err(|problem| incomplete(&problem))?;

@@ -22,9 +22,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::meta::{Described, api_message, corrected, readable};
-use super::{
-    Found, Frames, MailboxServer, Place, Seen, check_live, check_owner, live_mailbox, parse,
-};
+use super::{Found, Frames, MailboxServer, Place, Seen, check_live, owned_mailbox, parse};
 
 /// What is asked for.
 #[derive(Clone)]
@@ -84,8 +82,9 @@ impl MailboxServer {
             offset,
             length: request.length,
         };
-        let read = self
-            .read(place, request.read.as_ref(), deadline, move |view| find(view, place, &wanted));
+        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+            find(view, place, &wanted)
+        });
         let Seen { value, token, staleness } = read.await?;
         let weak = staleness.is_some();
         let first = api::FetchMessageResponse {
@@ -146,9 +145,8 @@ fn locate(view: View<'_>, place: Place, wanted: &Wanted) -> Found<(u32, query::M
     let (folder, uid) = match wanted.subject {
         Subject::Item(number) => {
             let item = query::get_item(&view, place.mailbox, number)?;
-            let allowed =
-                live_mailbox(view, place)?.and_then(|it| check_owner(place, &it, &wanted.actor));
-            return Ok(allowed.and_then(|()| item.ok_or_else(|| no_message(place, number))));
+            owned_mailbox(view, place, &wanted.actor)?;
+            return Ok(item.ok_or_else(|| no_message(place, number))?);
         }
         Subject::Place { folder, uid } => (folder, uid),
         Subject::Email(number) => {
@@ -160,34 +158,26 @@ fn locate(view: View<'_>, place: Place, wanted: &Wanted) -> Found<(u32, query::M
                     && query::whereabouts(&view, place.mailbox, number)?
                         == query::Whereabouts::Outbox =>
                 {
-                    return Ok(Ok((0, query::Message { email_id: number, ..Default::default() })));
+                    return Ok((0, query::Message { email_id: number, ..Default::default() }));
                 }
-                None => return Ok(check_live(view, place)?.and(Err(no_message(place, number)))),
+                None => return check_live(view, place).and(Err(no_message(place, number).into())),
             }
         }
     };
     let expected = wanted.expected_uid_validity;
-    if let Err(problem) = readable(view, place, folder, &wanted.actor, expected)? {
-        return Ok(Err(problem));
-    }
+    readable(view, place, folder, &wanted.actor, expected)?;
     let message = query::get_message(&view, place.mailbox, folder, uid)?;
-    Ok(message.map(|message| (folder, message)).ok_or_else(|| no_message(place, uid)))
+    Ok((folder, message.ok_or_else(|| no_message(place, uid))?))
 }
 
 fn find(view: View<'_>, place: Place, wanted: &Wanted) -> Found<Fetched> {
-    let (folder, message) = match locate(view, place, wanted)? {
-        Ok(found) => found,
-        Err(problem) => return Ok(Err(problem)),
-    };
+    let (folder, message) = locate(view, place, wanted)?;
     let email = query::get_email(&view, place.mailbox, message.email_id)?;
     let section = match (&email, &wanted.section) {
-        (Some(email), Some(name)) => match cut(view, place, email, name, wanted)? {
-            Ok(cut) => cut,
-            Err(problem) => return Ok(Err(problem)),
-        },
+        (Some(email), Some(name)) => cut(view, place, email, name, wanted)?,
         _ => Cut::default(),
     };
-    Ok(Ok(Fetched { folder, message: (message, corrected(view, email, wanted.view)?), section }))
+    Ok(Fetched { folder, message: (message, corrected(view, email, wanted.view)?), section })
 }
 
 /// The stretch of a section.
@@ -207,11 +197,11 @@ fn cut(view: View<'_>, place: Place, email: &Email, name: &str, wanted: &Wanted)
             None => mail_mime::find(&mail_mime::structure(&read(whole.clone())?), name),
             found => found,
         };
-        let Some(section) = found else { return Ok(Err(no_section(place, name))) };
+        let section = found.ok_or_else(|| no_section(place, name))?;
         let end = section.range.end.min(email.size);
         range = section.range.start.min(end)..end;
         if wanted.decoded {
-            return Ok(decode(&section.encoding, &read(range)?, wanted));
+            return Ok(decode(&section.encoding, &read(range)?, wanted)?);
         }
     }
     let size = range.end - range.start;
@@ -219,7 +209,7 @@ fn cut(view: View<'_>, place: Place, email: &Email, name: &str, wanted: &Wanted)
     let range = range.start + within.start..range.start + within.end;
     // A whole message is compared with its checksum as it is read.
     let crc32 = (range == whole).then_some(email.crc32);
-    Ok(Ok(Cut { size, bytes: read(range)?, crc32 }))
+    Ok(Cut { size, bytes: read(range)?, crc32 })
 }
 
 fn decode(encoding: &str, section: &[u8], wanted: &Wanted) -> Result<Cut, Problem> {

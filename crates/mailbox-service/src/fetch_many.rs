@@ -18,7 +18,9 @@ use tokio::time::Instant;
 use super::content::{Content, part_of};
 use super::list::{check_ranges, ranges};
 use super::meta::{api_message, readable};
-use super::{Found, MailboxServer, Place, Seen, check_damage_is_wanted, check_live, parse};
+use super::{
+    Found, MailboxServer, Place, Seen, check_damage_is_wanted, check_live, parse, unless_rejected,
+};
 use crate::cancellation::Cancellation;
 
 /// A page ends with the message that takes it beyond this; one message has no more content either.
@@ -60,10 +62,8 @@ impl MailboxServer {
                     return resume(view, place, &actor, &request, cancellation);
                 }
                 let highest_modseq =
-                    match readable(view, place, folder, &actor, request.expected_uid_validity)? {
-                        Ok(folder) => folder.highest_modseq,
-                        Err(problem) => return Ok(Err(problem)),
-                    };
+                    readable(view, place, folder, &actor, request.expected_uid_validity)?
+                        .highest_modseq;
                 let (mut messages, mut damaged_uids, mut bytes) = (Vec::new(), Vec::new(), 0);
                 let is_suspect = |digest: &[u8]| node.bad_bodies.contains(place.database, digest);
                 let mut ready = Ready::new(view, place, &request, || node.index(&at));
@@ -84,14 +84,14 @@ impl MailboxServer {
                             ControlFlow::Break(())
                         })
                     })?;
-                Ok(Ok(api::FetchMessagesResponse {
+                Ok(api::FetchMessagesResponse {
                     messages,
                     next_after_uid,
                     highest_modseq,
                     messages_read: ready.messages_read,
                     damaged_uids,
                     ..Default::default()
-                }))
+                })
             });
         let Seen { value, token, staleness } = read.await?;
         check_damage_is_wanted(place, &value.damaged_uids, skips_damaged)?;
@@ -237,25 +237,24 @@ fn resume(
     request: &api::FetchMessagesRequest,
     cancellation: &Cancellation,
 ) -> Found<api::FetchMessagesResponse> {
-    if let Err(problem) = check_live(view, place)? {
-        return Ok(Err(problem));
-    }
+    check_live(view, place)?;
     let number = request.content_token.first_chunk().map_or(0, |it| u64::from_be_bytes(*it));
     let email = query::get_email(&view, place.mailbox, number)?;
     let Some(email) = email.filter(|email| content_token(email) == request.content_token) else {
-        return Ok(Ok(api::FetchMessagesResponse::default()));
+        return Ok(api::FetchMessagesResponse::default());
     };
     let mut may_read = actor.is_empty();
     for at in &email.placements {
-        may_read = may_read || readable(view, place, at.folder, actor, 0)?.is_ok();
+        may_read =
+            may_read || unless_rejected(readable(view, place, at.folder, actor, 0))?.is_some();
     }
     if !may_read {
-        return Ok(Ok(api::FetchMessagesResponse::default()));
+        return Ok(api::FetchMessagesResponse::default());
     }
     let mut content = Content::of(view, email, request.crlf);
     let mut ready = Ready::new(view, place, request, || None);
     let fetched = sections(&mut content, &request.sections, &mut ready, cancellation)?;
-    Ok(Ok(api::FetchMessagesResponse { messages: vec![fetched], ..Default::default() }))
+    Ok(api::FetchMessagesResponse { messages: vec![fetched], ..Default::default() })
 }
 
 /// The email's number, and a part of its digest in case the number is another's after a recovery.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::list::{ranges, uid_set};
 use super::meta::{flags_of, visible};
 use super::news::HERE;
-use super::{Carried, MailboxServer, unexpected};
+use super::{Carried, MailboxServer, unexpected, unless_rejected};
 
 impl MailboxServer {
     pub(super) async fn flags(
@@ -45,15 +45,15 @@ impl MailboxServer {
             let (folder, actor) =
                 (need_folder_id(&request.folder_id)?, super::actor(request.mailbox.as_ref()));
             // This copy has applied the change.
-            let read = self.read(place, Some(&HERE), deadline, move |view| {
+            let read = self.read_view(place, Some(&HERE), deadline, move |view| {
                 // A move may have sealed the mailbox since. Its rows are then those that the new database begins
                 // with. Once they are gone, the caller repeats the request there.
                 if !mailbox::query::has_all_rows(&view, place.mailbox)? {
-                    return Ok(Err(super::moved(place)));
+                    return Err(super::moved(place).into());
                 }
-                match visible(view, place, folder, &actor, 0)? {
-                    Ok(_) => flags_of(view, place, folder, uids.iter()).map(Ok),
-                    Err(_) => Ok(Ok(Vec::new())),
+                match unless_rejected(visible(view, place, folder, &actor, 0))? {
+                    Some(_) => Ok(flags_of(view, place, folder, uids.iter())?),
+                    None => Ok(Vec::new()),
                 }
             });
             // No refusal may follow a change.

@@ -30,10 +30,8 @@ impl MailboxServer {
         let directory = || self.node.group(DatabaseId::DIRECTORY).map(|it| it.view());
         let names = request.with_shares.then(directory).transpose()?;
         let sharers = request.with_sharers.then(directory).and_then(Result::ok);
-        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
-            if let Err(problem) = check_live(view, place)? {
-                return Ok(Err(problem));
-            }
+        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+            check_live(view, place)?;
             let mut folders = match request.path.as_str() {
                 "" => query::list_folders(&view, place.mailbox, after, size)?,
                 path => {
@@ -61,19 +59,15 @@ impl MailboxServer {
                 if let Some(directory) = names.as_deref().filter(|_| has & rights::ADMINISTER != 0)
                 {
                     let table = query::rights_table(&view, place.mailbox, id)?;
-                    match sharing::named(directory, place.mailbox, table) {
-                        Ok(shares) => folder.shares = shares,
-                        Err(problem) => return Ok(Err(problem)),
-                    }
+                    folder.shares = sharing::named(directory, place.mailbox, table)?;
                 }
                 visible.push(folder);
             }
             let mut response = api::ListFoldersResponse { folders: visible, ..Default::default() };
-            let added =
-                sharers.as_deref().filter(|_| actor.is_empty()).map_or(Ok(()), |directory| {
-                    sharing::add_sharers(directory, place.mailbox, &mut response)
-                });
-            Ok(added.map(|()| (response, folders.next)))
+            if let Some(directory) = sharers.as_deref().filter(|_| actor.is_empty()) {
+                sharing::add_sharers(directory, place.mailbox, &mut response)?;
+            }
+            Ok((response, folders.next))
         });
         let Seen { value: (response, next), token, staleness } = read.await?;
         Ok(api::ListFoldersResponse {
@@ -198,11 +192,9 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<api::ListSubscriptionsResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
-        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
-            if let Err(problem) = check_live(view, place)? {
-                return Ok(Err(problem));
-            }
-            Ok(Ok(query::list_subscribed_names(&view, place.mailbox)?))
+        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+            check_live(view, place)?;
+            Ok(query::list_subscribed_names(&view, place.mailbox)?)
         });
         let Seen { value, token, staleness } = read.await?;
         Ok(api::ListSubscriptionsResponse { paths: value, token, staleness })

@@ -72,6 +72,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use active_manager::damage::BodyVerdict;
+use dag_api::limits::check_request_id;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::mailbox_service_server::{MailboxService, MailboxServiceServer};
 use dag_api::{Problem, Reason, Token};
@@ -123,8 +124,37 @@ struct Seen<T> {
     staleness: Option<api::Staleness>,
 }
 
-/// What a read closure gives: a problem is an answer too, a fault is this copy's.
-type Found<T> = Result<Result<T, Problem>, ReadFault>;
+/// What a read closure returns.
+type Found<T> = Result<T, ReadFailure>;
+
+/// Why a read has no value.
+enum ReadFailure {
+    /// The request is rejected. Like a value, this counts only if the read is confirmed.
+    Rejected(Problem),
+    /// This copy cannot read its rows.
+    Fault(ReadFault),
+}
+
+impl From<Problem> for ReadFailure {
+    fn from(problem: Problem) -> Self {
+        Self::Rejected(problem)
+    }
+}
+
+impl From<ReadFault> for ReadFailure {
+    fn from(fault: ReadFault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+/// The value of a read, or none if its request is rejected.
+fn unless_rejected<T>(found: Found<T>) -> Result<Option<T>, ReadFault> {
+    match found {
+        Ok(value) => Ok(Some(value)),
+        Err(ReadFailure::Rejected(_)) => Ok(None),
+        Err(ReadFailure::Fault(fault)) => Err(fault),
+    }
+}
 
 /// What a command came to: its outcome, where it stands, and whether it was carried out before.
 struct Carried {
@@ -328,7 +358,7 @@ impl MailboxServer {
 
     /// Reads from a snapshot as new as was asked for, on a thread that may wait for the disk. The view fails once the
     /// caller has given up.
-    async fn read<T: Send + 'static>(
+    async fn read_view<T: Send + 'static>(
         &self,
         place: Place,
         options: Option<&api::ReadOptions>,
@@ -362,7 +392,9 @@ impl MailboxServer {
         loop {
             let attempt = self.read_once(pool, place, consistency, deadline, read.clone()).await?;
             let Attempt { found, mut bad_rows, reading, staleness } = attempt;
-            if let Err(ReadFault::Store(StateError::BadBody { key, .. })) = &found {
+            if let Err(ReadFailure::Fault(ReadFault::Store(StateError::BadBody { key, .. }))) =
+                &found
+            {
                 bad_rows.push(key.clone());
             }
             if !bad_rows.is_empty() {
@@ -375,7 +407,11 @@ impl MailboxServer {
                     continue;
                 }
             }
-            let value = found.map_err(|fault| self.read_failed(database, &fault))?;
+            let value = match found {
+                Ok(value) => Ok(value),
+                Err(ReadFailure::Rejected(problem)) => Err(problem),
+                Err(ReadFailure::Fault(fault)) => return Err(self.read_failed(database, &fault)),
+            };
             reading.still()?;
             self.vouches(database, consistency)?;
             return value.map(|value| Seen { value, token: Some(reading.token.into()), staleness });
@@ -411,6 +447,17 @@ impl MailboxServer {
         };
         let (found, bad_rows, _permit) = result?;
         Ok(Attempt { found, bad_rows, reading, staleness })
+    }
+
+    /// [`Self::read_view`] for a closure that returns its rejection inside its result.
+    async fn read<T: Send + 'static>(
+        &self,
+        place: Place,
+        options: Option<&api::ReadOptions>,
+        deadline: Instant,
+        read: impl FnOnce(View<'_>) -> Result<Result<T, Problem>, ReadFault> + Clone + Send + 'static,
+    ) -> Result<Seen<T>, Problem> {
+        self.read_view(place, options, deadline, |view| Ok(read(view)??)).await
     }
 
     fn read_failed(&self, database: DatabaseId, fault: &ReadFault) -> Problem {
@@ -458,31 +505,32 @@ impl Place {
 
 /// The mailbox, unless it is deleted or was never here.
 fn live_mailbox(view: View<'_>, place: Place) -> Found<query::Mailbox> {
-    let mailbox = query::get_mailbox(&view, place.mailbox)?.ok_or_else(|| unknown(place));
-    Ok(mailbox.and_then(|it| if it.deleted.is_none() { Ok(it) } else { Err(moved(place)) }))
+    let mailbox = query::get_mailbox(&view, place.mailbox)?.ok_or_else(|| unknown(place))?;
+    if mailbox.deleted.is_none() { Ok(mailbox) } else { Err(moved(place).into()) }
 }
 
 /// Folders and messages are read only where they are current. A mailbox that moves leaves them behind for a while.
 fn check_live(view: View<'_>, place: Place) -> Found<()> {
-    Ok(match query::is_served(&view, place.mailbox)? {
+    match query::is_served(&view, place.mailbox)? {
         Some(true) => Ok(()),
-        Some(false) => Err(moved(place)),
-        None => Err(unknown(place)),
-    })
+        Some(false) => Err(moved(place).into()),
+        None => Err(unknown(place).into()),
+    }
 }
 
 fn unknown(place: Place) -> Problem {
     if dag_types::probe::is_mailbox(&place.mailbox.0) { probe::unused(place) } else { moved(place) }
 }
 
-/// What concerns a mailbox as a whole is for its owner alone.
-fn check_owner(place: Place, mailbox: &query::Mailbox, actor: &[String]) -> Result<(), Problem> {
+/// Returns a live mailbox for a request that concerns it as a whole, which only its owner may send.
+fn owned_mailbox(view: View<'_>, place: Place, actor: &[String]) -> Found<query::Mailbox> {
+    let mailbox = live_mailbox(view, place)?;
     let owner = &mailbox.settings.owner;
     if actor.is_empty() || (!owner.is_empty() && actor.contains(owner)) {
-        return Ok(());
+        return Ok(mailbox);
     }
     let text = "only the owner of the mailbox may see this";
-    Err(Problem::new(Reason::AccessDenied, text).database(place.database).check("owner"))
+    Err(Problem::new(Reason::AccessDenied, text).database(place.database).check("owner").into())
 }
 
 /// For whom it is done.
@@ -502,14 +550,6 @@ fn check_is_mailbox_database(database: DatabaseId) -> Result<(), Problem> {
     }
     let text = format!("{database} is not a mailbox database");
     Err(Problem::new(Reason::DatabaseNotFound, text).database(database))
-}
-
-fn check_request_id(id: &str) -> Result<(), Problem> {
-    if dag_api::limits::is_request_id(id) {
-        return Ok(());
-    }
-    let wanted = "1 to 128 visible ASCII characters";
-    Err(dag_api::BadMessage { field: "request_id", wanted }.into())
 }
 
 /// No such mailbox in the database that was asked: it may be in another one.
@@ -561,6 +601,19 @@ macro_rules! with_caller {
     }};
 }
 
+/// A view of a mailbox's settings and sizes, which is audited before a person gets the response.
+macro_rules! view_mailbox {
+    ($service:expr, $request:ident, $handler:ident) => {{
+        let deadline = $service.deadline(&$request);
+        let viewer = audit::person(&$request);
+        let mailbox = $request.get_ref().mailbox.clone();
+        let _ticket = $service.enter($request.get_ref().turn(), 0, deadline).await?;
+        $service.check_known($request.get_ref(), deadline).await?;
+        let found = $service.$handler($request.into_inner(), deadline).await;
+        $service.answer_view(viewer, mailbox.as_ref(), found).await
+    }};
+}
+
 #[tonic::async_trait]
 impl MailboxService for MailboxServer {
     type DeliverMessagesStream = Frames<api::DeliverMessagesResponse>;
@@ -604,6 +657,11 @@ impl MailboxService for MailboxServer {
         move_messages(MoveMessagesRequest) -> MoveMessagesResponse = transfer;
     }
 
+    dag_api::handlers! { view_mailbox:
+        get_mailbox(GetMailboxRequest) -> GetMailboxResponse = mailbox;
+        get_quota(GetQuotaRequest) -> GetQuotaResponse = quota;
+    }
+
     dag_api::handlers! { with_caller:
         delete_mailbox(DeleteMailboxRequest) -> DeleteMailboxResponse = delete;
         undelete_mailbox(UndeleteMailboxRequest) -> UndeleteMailboxResponse = undelete;
@@ -640,18 +698,6 @@ impl MailboxService for MailboxServer {
         respond(self.create(request.into_inner(), &caller, deadline).await)
     }
 
-    async fn get_mailbox(
-        &self,
-        request: Request<api::GetMailboxRequest>,
-    ) -> Result<Response<api::GetMailboxResponse>, Status> {
-        let (deadline, viewer) = (self.deadline(&request), audit::person(&request));
-        let mailbox = request.get_ref().mailbox.clone();
-        let _ticket = self.enter(request.get_ref().turn(), 0, deadline).await?;
-        self.check_known(request.get_ref(), deadline).await?;
-        let found = self.mailbox(request.into_inner(), deadline).await;
-        self.answer_view(viewer, mailbox.as_ref(), found).await
-    }
-
     async fn list_folders(
         &self,
         request: Request<api::ListFoldersRequest>,
@@ -682,11 +728,9 @@ impl MailboxService for MailboxServer {
         request: Request<Streaming<api::DeliverMessagesRequest>>,
     ) -> Result<Response<Self::DeliverMessagesStream>, Status> {
         let person = audit::person(&request);
-        Ok(Response::new(session::run::<session::Deliveries>(
-            self.clone(),
-            person,
-            request.into_inner(),
-        )))
+        let responses =
+            session::run::<session::Deliveries>(self.clone(), person, request.into_inner());
+        Ok(Response::new(responses))
     }
 
     async fn append_messages(
@@ -694,11 +738,9 @@ impl MailboxService for MailboxServer {
         request: Request<Streaming<api::AppendMessagesRequest>>,
     ) -> Result<Response<Self::AppendMessagesStream>, Status> {
         let person = audit::person(&request);
-        Ok(Response::new(session::run::<session::Appends>(
-            self.clone(),
-            person,
-            request.into_inner(),
-        )))
+        let responses =
+            session::run::<session::Appends>(self.clone(), person, request.into_inner());
+        Ok(Response::new(responses))
     }
 
     async fn fetch_message(
@@ -707,18 +749,6 @@ impl MailboxService for MailboxServer {
     ) -> Result<Response<Self::FetchMessageStream>, Status> {
         let call = self.mail_call(&request, READ).await?;
         call.end(self.fetch(request.into_inner(), call.deadline).await).await
-    }
-
-    async fn get_quota(
-        &self,
-        request: Request<api::GetQuotaRequest>,
-    ) -> Result<Response<api::GetQuotaResponse>, Status> {
-        let (deadline, viewer) = (self.deadline(&request), audit::person(&request));
-        let mailbox = request.get_ref().mailbox.clone();
-        let _ticket = self.enter(request.get_ref().turn(), 0, deadline).await?;
-        self.check_known(request.get_ref(), deadline).await?;
-        let found = self.quota(request.into_inner(), deadline).await;
-        self.answer_view(viewer, mailbox.as_ref(), found).await
     }
 
     async fn list_recoverable_items(
@@ -757,12 +787,11 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::FetchMessagesRequest>,
     ) -> Result<Response<api::FetchMessagesResponse>, Status> {
+        let call = self.mail_call(&request, READ).await?;
         if !request.get_ref().request_id.is_empty() {
-            let call = self.mail_call(&request, READ).await?;
             let page = Box::pin(self.fetch_and_mark(request.into_inner(), call.deadline));
             return call.end(page.await).await;
         }
-        let call = self.mail_call(&request, READ).await?;
         call.end(self.fetch_many(request.into_inner(), call.deadline).await).await
     }
 
@@ -796,7 +825,8 @@ mod tests {
     fn a_request_id_is_visible_ascii() {
         assert!(check_request_id("r-1").is_ok());
         for id in ["", "a b", "ä", &"x".repeat(129)] {
-            assert_eq!(check_request_id(id).unwrap_err().reason, Reason::InvalidRequest);
+            let problem = Problem::from(check_request_id(id).unwrap_err());
+            assert_eq!(problem.reason, Reason::InvalidRequest);
         }
     }
 }

@@ -323,11 +323,7 @@ impl MailboxServer {
         operation: impl Into<Operation>,
         deadline: Instant,
     ) -> Result<Outcome, Problem> {
-        let database = record.database();
-        match self.anywhere.mailbox(database, operation.into(), deadline).await? {
-            (Outcome::Rejected(rejection), _) => Err(status::mailbox(&rejection, database)),
-            (outcome, _) => Ok(outcome),
-        }
+        Ok(self.anywhere.change(record.database(), operation.into(), deadline).await?.0)
     }
 }
 

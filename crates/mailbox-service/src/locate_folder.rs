@@ -4,18 +4,16 @@ use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::locate_folder_request::Folder as Wanted;
 use dag_api::{Problem, Reason};
 use dag_node::request::text::folder_id;
-use dag_node::store::machine::{ReadFault, View};
 use mailbox::command::{CreateFolder, UpdateFolder};
 use mailbox::{Outcome, query};
 use tokio::time::Instant;
 
+use super::stored::all_folders;
 use super::{MailboxServer, Place, Seen, check_live, missing, unexpected};
 use crate::names;
 
 const JUNK: &str = "Junk";
 const JUNK_USE: u32 = api::SpecialUse::Junk as u32;
-/// Folders that are read at a time.
-const PAGE: usize = 1_000;
 
 impl MailboxServer {
     pub(super) async fn find_folder(
@@ -25,9 +23,9 @@ impl MailboxServer {
     ) -> Result<api::LocateFolderResponse, Problem> {
         let place = self.place_of(request.mailbox.as_ref())?;
         let wanted = request.folder.ok_or_else(|| missing("folder"))?;
-        let read = self.read(place, None, deadline, move |view| match check_live(view, place)? {
-            Ok(()) => all_folders(view, place).map(Ok),
-            Err(problem) => Ok(Err(problem)),
+        let read = self.read_view(place, None, deadline, move |view| {
+            check_live(view, place)?;
+            Ok(all_folders(view, place.mailbox)?)
         });
         let Seen { value: folders, token, .. } = read.await?;
         let found = match wanted {
@@ -83,18 +81,6 @@ fn raced(problem: Problem) -> Problem {
             Problem::new(Reason::Overloaded, "another request is creating the folder; retry")
         }
         _ => problem,
-    }
-}
-
-fn all_folders(view: View<'_>, place: Place) -> Result<Vec<query::Folder>, ReadFault> {
-    let (mut folders, mut after) = (Vec::new(), None);
-    loop {
-        let page = query::list_folders(&view, place.mailbox, after, PAGE)?;
-        folders.extend(page.items);
-        after = page.next;
-        if after.is_none() {
-            return Ok(folders);
-        }
     }
 }
 

@@ -32,18 +32,11 @@ impl MailboxServer {
             options.as_ref(),
             deadline,
             move |view, token, cancellation| {
-                let plan = match query_plans::compile(query) {
-                    Ok(plan) => plan,
-                    Err(problem) => return Ok(Err(problem)),
-                };
-                let folder =
-                    match readable(view, place, folder, &actor, request.expected_uid_validity)? {
-                        Ok(folder) => folder,
-                        Err(problem) => return Ok(Err(problem)),
-                    };
+                let plan = query_plans::compile(query)?;
+                let folder = readable(view, place, folder, &actor, request.expected_uid_validity)?;
                 if let Some(search) = by_flags {
                     let state = FolderState::new(view, token, place.mailbox, &folder)?;
-                    return search.page(&state, request.after_uid).map(Ok);
+                    return Ok(search.page(&state, request.after_uid)?);
                 }
                 let (index, start) = (node.index(&token), Instant::now());
                 let search = Search {
@@ -53,7 +46,7 @@ impl MailboxServer {
                     index: index.as_ref(),
                     check: &|| cancellation.check(),
                 };
-                search.page(&plan, request.after_uid, &|| start.elapsed()).map(Ok)
+                Ok(search.page(&plan, request.after_uid, &|| start.elapsed())?)
             },
         );
         let Seen { value, token, staleness } = read.await?;

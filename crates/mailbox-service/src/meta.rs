@@ -8,7 +8,7 @@ use mailbox::query::{self, Email, Folder, Message};
 use mailbox::rights;
 
 use super::content::Content;
-use super::{Place, check_live, no_folder, parse};
+use super::{Found, Place, check_live, no_folder, parse};
 
 /// A message with what is known of its content, if that was asked for.
 pub(super) type Described = (Message, Option<Email>);
@@ -66,10 +66,8 @@ pub(super) fn readable(
     folder: u32,
     actor: &[String],
     expected_uid_validity: u32,
-) -> Result<Result<Folder, Problem>, ReadFault> {
-    if let Err(problem) = check_live(view, place)? {
-        return Ok(Err(problem));
-    }
+) -> Found<Folder> {
+    check_live(view, place)?;
     visible(view, place, folder, actor, expected_uid_validity)
 }
 
@@ -80,17 +78,15 @@ pub(super) fn visible(
     folder: u32,
     actor: &[String],
     expected_uid_validity: u32,
-) -> Result<Result<Folder, Problem>, ReadFault> {
-    let Some(found) = query::get_folder(&view, place.mailbox, folder)? else {
-        return Ok(Err(no_folder(place, folder)));
-    };
+) -> Found<Folder> {
+    let found = query::get_folder(&view, place.mailbox, folder)?;
+    let found = found.ok_or_else(|| no_folder(place, folder))?;
     if !actor.is_empty() {
         let has = query::rights_of(&view, place.mailbox, folder, actor)?;
-        if let Err(problem) = check_rights(place, folder, has, rights::READ) {
-            return Ok(Err(problem));
-        }
+        check_rights(place, folder, has, rights::READ)?;
     }
-    Ok(check_uid_validity(place, &found, expected_uid_validity).map(|()| found))
+    check_uid_validity(place, &found, expected_uid_validity)?;
+    Ok(found)
 }
 
 /// Where somebody may not even see a folder, there is none (RFC 4314 6).

@@ -12,7 +12,7 @@ use mailbox::query::{self, Item, Page, Whereabouts};
 use tokio::time::Instant;
 
 use super::audit::object;
-use super::{Carried, MailboxServer, Place, Seen, live_mailbox, parse, unexpected};
+use super::{Carried, MailboxServer, Place, Seen, owned_mailbox, parse, unexpected};
 
 impl MailboxServer {
     pub(super) async fn items(
@@ -26,17 +26,11 @@ impl MailboxServer {
         let page = PageToken::of_query(&["items", &place.mailbox.to_string()]);
         let (after, size) = (page.read(&request.page_token)?, page_size(request.page_size));
         let reads_mail = caller.role != Some(Role::Provisioner) && !only_recovers(caller);
-        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
-            let mailbox = match live_mailbox(view, place)? {
-                Ok(mailbox) => mailbox,
-                Err(problem) => return Ok(Err(problem)),
-            };
-            if let Err(problem) = super::check_owner(place, &mailbox, &actor) {
-                return Ok(Err(problem));
-            }
+        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+            owned_mailbox(view, place, &actor)?;
             let Page { items, next } = query::list_items(&view, place.mailbox, after, size)?;
             let items = items.into_iter().map(|item| api_item(view, place, item, reads_mail));
-            Ok(Ok(Page { items: items.collect::<Result<_, _>>()?, next }))
+            Ok(Page { items: items.collect::<Result<_, ReadFault>>()?, next })
         });
         let Seen { value, token, staleness } = read.await?;
         Ok(api::ListRecoverableItemsResponse {
@@ -61,8 +55,8 @@ impl MailboxServer {
         };
         if restore.folder != 0 && only_recovers(caller) {
             let folder = restore.folder;
-            let read = self.read(place, None, deadline, move |view| {
-                Ok(Ok(query::rights_table(&view, place.mailbox, folder)?.entries.is_empty()))
+            let read = self.read_view(place, None, deadline, move |view| {
+                Ok(query::rights_table(&view, place.mailbox, folder)?.entries.is_empty())
             });
             if !read.await?.value {
                 let text = "the target folder is shared, so others could read the messages there";

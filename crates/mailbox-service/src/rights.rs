@@ -23,23 +23,19 @@ impl MailboxServer {
         let place = self.database_of(request.mailbox.as_ref())?;
         let actor = super::actor(request.mailbox.as_ref());
         let folder = need_folder_id(&request.folder_id)?;
-        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
-            if let Err(problem) = check_live(view, place)? {
-                return Ok(Err(problem));
-            }
+        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+            check_live(view, place)?;
             if query::get_folder(&view, place.mailbox, folder)?.is_none() {
-                return Ok(Err(no_folder(place, folder)));
+                return Err(no_folder(place, folder).into());
             }
             let has = query::rights_of(&view, place.mailbox, folder, &actor)?;
-            if let Err(problem) = check_rights(place, folder, has, 0) {
-                return Ok(Err(problem));
-            }
+            check_rights(place, folder, has, 0)?;
             // Only an administrator sees what others have (RFC 4314 4, GETACL).
             let table = match has & rights::ADMINISTER {
                 0 => Default::default(),
                 _ => query::rights_table(&view, place.mailbox, folder)?,
             };
-            Ok(Ok((table, has)))
+            Ok((table, has))
         });
         let Seen { value: (table, has), token, staleness } = read.await?;
         let entry = |entry: mailbox::records::RightsEntry| api::FolderRights {

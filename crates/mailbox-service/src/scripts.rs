@@ -10,7 +10,7 @@ use mailbox::{Command, Outcome, query};
 use tokio::time::Instant;
 
 use super::filter::{api_note, contained};
-use super::{Carried, MailboxServer, Place, Seen, actor, check_owner, live_mailbox, unexpected};
+use super::{Carried, MailboxServer, Place, Seen, actor, owned_mailbox, unexpected};
 
 impl MailboxServer {
     pub(super) async fn scripts(
@@ -21,12 +21,8 @@ impl MailboxServer {
         let (place, actor) =
             (self.database_of(request.mailbox.as_ref())?, actor(request.mailbox.as_ref()));
         let name = request.name;
-        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
-            if let Err(problem) =
-                live_mailbox(view, place)?.and_then(|it| check_owner(place, &it, &actor))
-            {
-                return Ok(Err(problem));
-            }
+        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+            owned_mailbox(view, place, &actor)?;
             let active = query::active_script(&view, place.mailbox)?;
             let all =
                 query::list_scripts(&view, place.mailbox)?.into_iter().map(|it| api::Script {
@@ -35,7 +31,7 @@ impl MailboxServer {
                     text: if name.is_empty() { String::new() } else { it.text },
                     name: it.name,
                 });
-            Ok(select(all, &name))
+            Ok(select(all, &name)?)
         });
         let Seen { value: scripts, token, staleness } = read.await?;
         let extensions = mail_sieve::EXTENSIONS.map(Into::into).into();
@@ -114,9 +110,9 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<Seen<Option<Outcome>>, Problem> {
         let applied = move |view: View<'_>| {
-            Ok(Ok(mailbox::apply(&view, LogId::default(), &command)?.response.outcome))
+            Ok(mailbox::apply(&view, LogId::default(), &command)?.response.outcome)
         };
-        self.read(place, None, deadline, applied).await
+        self.read_view(place, None, deadline, applied).await
     }
 
     pub(super) async fn try_script(
@@ -129,10 +125,8 @@ impl MailboxServer {
         if request.content.len() > limits::SINGLE_FRAME_BYTES_MAX {
             return Err(BadMessage { field: "content", wanted: "at most 1 MiB" }.into());
         }
-        let check = move |view: View<'_>| {
-            Ok(live_mailbox(view, place)?.and_then(|it| check_owner(place, &it, &actor)))
-        };
-        let token = self.read(place, None, deadline, check).await?.token;
+        let check = move |view: View<'_>| owned_mailbox(view, place, &actor).map(drop);
+        let token = self.read_view(place, None, deadline, check).await?.token;
         if let Some(text) = &request.text {
             self.check_script(place.mailbox, text, deadline).await?;
         }

@@ -37,17 +37,14 @@ impl MailboxServer {
         let options = request.read.as_ref();
         let read =
             self.read_on(&self.pools.searches, place, options, deadline, move |view, _, _| {
-                let folder = match readable(view, place, folder, &actor, expected)? {
-                    Ok(folder) => folder,
-                    Err(problem) => return Ok(Err(problem)),
-                };
+                let folder = readable(view, place, folder, &actor, expected)?;
                 let Some(search) = search else {
-                    return Ok(Ok(Listed { folder, messages: Vec::new(), next: None }));
+                    return Ok(Listed { folder, messages: Vec::new(), next: None });
                 };
                 let found =
                     query::search_messages(&view, place.mailbox, folder.id, &search, after, size)?;
                 let messages = describe(view, place, found.items, wanted)?;
-                Ok(Ok(Listed { folder, messages, next: found.next }))
+                Ok(Listed { folder, messages, next: found.next })
             });
         let Seen { value: mut found, token, staleness } = read.await?;
         let messages = found.fitting(place, wanted);

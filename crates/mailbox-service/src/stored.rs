@@ -49,33 +49,25 @@ pub fn mailbox(
     name: &str,
 ) -> Result<Option<api::Mailbox>, ReadFault> {
     let wanted = name.to_ascii_lowercase();
-    let mut after = None;
-    loop {
-        let page = mailboxes(view, database, after, PAGE)?;
-        let is_it = |mailbox: &api::Mailbox| {
-            mailbox.mailbox_id == wanted || mailbox.addresses.contains(&wanted)
-        };
-        if let Some(found) = page.items.into_iter().find(is_it) {
-            return Ok(Some(found));
+    for mailbox in query::all_pages(|after| mailboxes(view, database, after, PAGE)) {
+        let mailbox = mailbox?;
+        if mailbox.mailbox_id == wanted || mailbox.addresses.contains(&wanted) {
+            return Ok(Some(mailbox));
         }
-        if page.next.is_none() {
-            return Ok(None);
-        }
-        after = page.next;
     }
+    Ok(None)
 }
 
 /// All folders of a mailbox.
 pub fn folders(view: View<'_>, mailbox: MailboxId) -> Result<Vec<api::Folder>, ReadFault> {
-    let (mut all, mut after) = (Vec::new(), None);
-    loop {
-        let page = query::list_folders(&view, mailbox, after, PAGE)?;
-        all.extend(page.items.into_iter().map(api_folder));
-        if page.next.is_none() {
-            return Ok(all);
-        }
-        after = page.next;
-    }
+    Ok(all_folders(view, mailbox)?.into_iter().map(api_folder).collect())
+}
+
+pub(super) fn all_folders(
+    view: View<'_>,
+    mailbox: MailboxId,
+) -> Result<Vec<query::Folder>, ReadFault> {
+    query::all_pages(|after| query::list_folders(&view, mailbox, after, PAGE)).collect()
 }
 
 /// A page of the rows of a mailbox's manifest.

@@ -16,7 +16,7 @@ use super::folder::{along, api_folder};
 use super::folder_cache::FolderState;
 use super::meta::{flags_of, in_both_spellings, readable};
 use super::weak::{self, Consistency};
-use super::{Found, MailboxServer, Place, Seen, check_live};
+use super::{Found, MailboxServer, Place, ReadFailure, Seen, check_live};
 use outline::is_present;
 
 /// Bytes of the changes that are listed one by one.
@@ -72,16 +72,17 @@ pub(super) fn find_and_sync(
         None => at_path(view, place, &request.path)?,
     };
     let Some((id, path)) = found else {
-        return Ok(check_live(view, place)?.and(Err(no_path(place))));
+        return check_live(view, place).and(Err(no_path(place).into()));
     };
     let actor = super::actor(request.mailbox.as_ref());
-    let folder = match readable(view, place, id, &actor, request.expected_uid_validity)? {
-        Ok(folder) => folder,
+    let folder = match readable(view, place, id, &actor, request.expected_uid_validity) {
         // A hidden folder looks like a missing one.
-        Err(problem) if problem.reason == Reason::FolderNotFound && !path.is_empty() => {
-            return Ok(Err(no_path(place)));
+        Err(ReadFailure::Rejected(problem))
+            if problem.reason == Reason::FolderNotFound && !path.is_empty() =>
+        {
+            return Err(no_path(place).into());
         }
-        Err(problem) => return Ok(Err(problem)),
+        found => found?,
     };
     let source = FolderState::new(view, token, place.mailbox, &folder)?;
     let mut response = api::SyncFolderResponse { path, ..since(&source, place, request)? };
@@ -89,7 +90,7 @@ pub(super) fn find_and_sync(
         let has = query::rights_of(&view, place.mailbox, id, &actor)?;
         folder.actor_rights = mailbox::rights::letters(has);
     }
-    Ok(Ok(response))
+    Ok(response)
 }
 
 /// The id of the folder at a path, and the path as it is stored.

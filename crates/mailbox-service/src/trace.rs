@@ -71,7 +71,7 @@ impl MailboxServer {
             self.read_on(&self.pools.searches, place, options, deadline, move |view, _, _| {
                 let (found, next) = query::search_trace(&view, &filter, after, size)?;
                 if count_only {
-                    return Ok(Ok((Vec::new(), counts(&found), next)));
+                    return Ok((Vec::new(), counts(&found), next));
                 }
                 let mut events = Vec::new();
                 for traced in &found {
@@ -83,7 +83,7 @@ impl MailboxServer {
                         events.push(event);
                     }
                 }
-                Ok(Ok((events, Vec::new(), next)))
+                Ok((events, Vec::new(), next))
             });
         let Seen { value: (events, counts, next), token, staleness } = read.await?;
         Ok(api::SearchMessageTraceResponse {

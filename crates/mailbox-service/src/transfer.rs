@@ -3,9 +3,7 @@
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
 use dag_node::request::text::need_folder_id;
-use dag_types::DatabaseId;
 use mailbox::command::{CopyMessages, MoveMessages, Transfer, id_bytes};
-use mailbox::response::Transferred;
 use mailbox::{Operation, Outcome};
 use tokio::time::Instant;
 
@@ -23,8 +21,9 @@ impl MailboxServer {
         let copy: CopyMessages = self.way(place, &request, deadline).await?.into();
         let request_id = &request.request_id;
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, copy, deadline);
-        let carried = carried.await.map_err(|it| self.blame_target(place, &request, it))?;
-        let (done, Carried { token, replayed, .. }) = transferred(carried, place.database)?;
+        let Carried { outcome, token, replayed } =
+            carried.await.map_err(|it| self.blame_target(place, &request, it))?;
+        let Outcome::Transferred(done) = outcome else { return Err(unexpected(place.database)) };
         let token = Some(token.into());
         let news = self.news(request.mailbox.as_ref(), token.as_ref(), deadline).await;
         Ok(api::CopyMessagesResponse {
@@ -58,8 +57,9 @@ impl MailboxServer {
         let operation = Operation::from(transfer);
         let request_id = &request.request_id;
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, operation, deadline);
-        let carried = carried.await.map_err(|it| self.blame_target(place, &request, it))?;
-        let (done, Carried { token, replayed, .. }) = transferred(carried, place.database)?;
+        let Carried { outcome, token, replayed } =
+            carried.await.map_err(|it| self.blame_target(place, &request, it))?;
+        let Outcome::Transferred(done) = outcome else { return Err(unexpected(place.database)) };
         let token = Some(token.into());
         let news = self.news(request.mailbox.as_ref(), token.as_ref(), deadline).await;
         Ok(api::MoveMessagesResponse {
@@ -120,12 +120,5 @@ impl MailboxServer {
             to_folder,
             to_expected_uid_validity: request.to_expected_uid_validity,
         })
-    }
-}
-
-fn transferred(carried: Carried, database: DatabaseId) -> Result<(Transferred, Carried), Problem> {
-    match carried.outcome.clone() {
-        Outcome::Transferred(done) => Ok((done, carried)),
-        _ => Err(unexpected(database)),
     }
 }

@@ -24,7 +24,10 @@ use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
 use super::changes::{api_change, folders_since};
-use super::{Found, Frames, MailboxServer, Place, live_mailbox, moved};
+use super::{
+    Found, Frames, MailboxServer, Place, ReadFailure, live_mailbox, moved, owned_mailbox,
+    unless_rejected,
+};
 use crate::pools::Pools;
 
 /// Mailboxes of one watch.
@@ -114,19 +117,14 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<BTreeMap<MailboxId, u64>, Problem> {
         let mailbox = wanted.keys().next().copied().unwrap_or(MailboxId::NIL);
-        let read = self.read(Place { database, mailbox }, None, deadline, move |view| {
+        let read = self.read_view(Place { database, mailbox }, None, deadline, move |view| {
             let mut known = BTreeMap::new();
             for (mailbox, (actor, since)) in wanted {
                 let place = Place { database, mailbox };
-                let found = live_mailbox(view, place)?.and_then(|found| {
-                    super::check_owner(place, &found, &actor).map(|()| found.highest_modseq)
-                });
-                match found {
-                    Ok(now) => known.insert(mailbox, since.unwrap_or(now)),
-                    Err(problem) => return Ok(Err(problem)),
-                };
+                let now = owned_mailbox(view, place, &actor)?.highest_modseq;
+                known.insert(mailbox, since.unwrap_or(now));
             }
-            Ok(Ok(known))
+            Ok(known)
         });
         Ok(read.await?.value)
     }
@@ -203,8 +201,10 @@ impl Watching {
             self.pools.reads.turn(mailbox).await.run(move |cancellation| {
                 news(View(&cancellation.guard(&*view)), place, since, token)
             });
-        let news = work.await?;
-        let news = news.map_err(|fault| status::fault(&fault, self.database))??;
+        let news = work.await?.map_err(|failure| match failure {
+            ReadFailure::Rejected(problem) => problem,
+            ReadFailure::Fault(fault) => status::fault(&fault, self.database),
+        })?;
         self.known.insert(mailbox, news.known);
         self.ready.extend(news.event);
         Ok(())
@@ -218,20 +218,17 @@ struct News {
 }
 
 fn news(view: View<'_>, place: Place, since: u64, token: api::CommitToken) -> Found<News> {
-    let highest = match live_mailbox(view, place)? {
-        Ok(mailbox) => mailbox.highest_modseq,
-        Err(problem) => return Ok(Err(problem)),
-    };
+    let highest = live_mailbox(view, place)?.highest_modseq;
     let mailbox_id = place.mailbox.to_string();
     if since >= highest {
-        return Ok(Ok(News { known: since, event: None }));
+        return Ok(News { known: since, event: None });
     }
     let from = FeedPosition::at(since);
     let changes = query::changes_since(&view, place.mailbox, None, from, CHANGES_MAX)?;
-    let folders = folders_since(view, place, since, CHANGES_MAX)?;
+    let folders = unless_rejected(folders_since(view, place, since, CHANGES_MAX))?;
     let event = match (changes, folders) {
-        (ChangesSince::NotFound, _) => return Ok(Err(moved(place))),
-        (ChangesSince::Changes(changes), Ok((folders, _, false))) if !changes.more => {
+        (ChangesSince::NotFound, _) => return Err(moved(place).into()),
+        (ChangesSince::Changes(changes), Some((folders, _, false))) if !changes.more => {
             let changes: Vec<_> = changes.changes.iter().map(api_change).collect();
             let is_news = !changes.is_empty() || !folders.is_empty();
             let (modseq, token) = (highest, Some(token));
@@ -248,7 +245,7 @@ fn news(view: View<'_>, place: Place, since: u64, token: api::CommitToken) -> Fo
             Some(Event::Overflow(api::WatchOverflow { mailbox_id, modseq, token }))
         }
     };
-    Ok(Ok(News { known: highest, event }))
+    Ok(News { known: highest, event })
 }
 
 #[cfg(test)]

@@ -153,12 +153,13 @@ impl MailboxServer {
 
     pub(super) async fn changed_logins(
         &self,
-        position: &[u8],
+        request: api::WatchLoginsRequest,
         end: Instant,
     ) -> Result<api::WatchLoginsResponse, Problem> {
         let group = self.node.group(DIRECTORY)?;
         let branch = branch(&self.node.token(&group, 0));
-        let known = position.strip_prefix(&branch[..]).and_then(|rest| rest.try_into().ok());
+        let known =
+            request.position.strip_prefix(&branch[..]).and_then(|rest| rest.try_into().ok());
         let known = known.map(u64::from_be_bytes);
         let until = Instant::now() + WATCH.min(end.saturating_duration_since(Instant::now()) / 2);
         let is_quiet = || {

@@ -18,7 +18,7 @@ use crate::{MailboxServer, Seen};
 impl MailboxServer {
     pub(super) async fn operator_scripts(
         &self,
-        name: String,
+        api::ListOperatorScriptsRequest { name }: api::ListOperatorScriptsRequest,
         end: Instant,
     ) -> Result<api::ListOperatorScriptsResponse, Problem> {
         let wanted = name.clone();

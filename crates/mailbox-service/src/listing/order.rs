@@ -94,18 +94,15 @@ impl MailboxServer {
         // The repetition of a key decides nothing.
         let mut seen = std::collections::BTreeSet::new();
         criteria.retain(|(key, _)| seen.insert(*key));
-        let api::SortMessagesRequest {
-            mailbox,
-            folder_id,
-            expected_uid_validity,
-            uids,
-            query,
-            read,
-            skip_damaged,
-            ..
-        } = request;
-        let scope =
-            Scope { mailbox, folder_id, expected_uid_validity, uids, query, read, skip_damaged };
+        let scope = Scope {
+            mailbox: request.mailbox,
+            folder_id: request.folder_id,
+            expected_uid_validity: request.expected_uid_validity,
+            uids: request.uids,
+            query: request.query,
+            read: request.read,
+            skip_damaged: request.skip_damaged,
+        };
         let method = Sorting { criteria, sorter: Sorter::default() };
         let Seen { value, token, staleness } = self.order(scope, method, deadline).await?;
         let declined = value.is_none();
@@ -129,18 +126,15 @@ impl MailboxServer {
         if algorithm == ThreadAlgorithm::Unspecified {
             return Err(BadMessage { field: "algorithm", wanted: "a known algorithm" }.into());
         }
-        let api::ThreadMessagesRequest {
-            mailbox,
-            folder_id,
-            expected_uid_validity,
-            uids,
-            query,
-            read,
-            skip_damaged,
-            ..
-        } = request;
-        let scope =
-            Scope { mailbox, folder_id, expected_uid_validity, uids, query, read, skip_damaged };
+        let scope = Scope {
+            mailbox: request.mailbox,
+            folder_id: request.folder_id,
+            expected_uid_validity: request.expected_uid_validity,
+            uids: request.uids,
+            query: request.query,
+            read: request.read,
+            skip_damaged: request.skip_damaged,
+        };
         let method = Threading { algorithm, threader: Threader::default(), ids: Vec::new() };
         let Seen { value, token, staleness } = self.order(scope, method, deadline).await?;
         let declined = value.is_none();
@@ -175,14 +169,8 @@ impl MailboxServer {
             read.as_ref(),
             deadline,
             move |view, at, cancellation| {
-                let plan = match query.map(query_plans::compile).transpose() {
-                    Ok(plan) => plan,
-                    Err(problem) => return Ok(Err(problem)),
-                };
-                let folder = match readable(view, place, folder, &actor, expected_uid_validity)? {
-                    Ok(folder) => folder,
-                    Err(problem) => return Ok(Err(problem)),
-                };
+                let plan = query.map(query_plans::compile).transpose()?;
+                let folder = readable(view, place, folder, &actor, expected_uid_validity)?;
                 // The other half of the time is for the ordering itself, and for the response.
                 let end = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
                 let (index, check) = (node.index(&at), || cancellation.check());
@@ -215,11 +203,11 @@ impl MailboxServer {
                 };
                 match work() {
                     Ok(result) => {
-                        Ok(check_damage_is_wanted(place, &result.damaged_uids, skip_damaged)
-                            .map(|()| Some(result)))
+                        check_damage_is_wanted(place, &result.damaged_uids, skip_damaged)?;
+                        Ok(Some(result))
                     }
-                    Err(Stop::Declined) => Ok(Ok(None)),
-                    Err(Stop::Fault(fault)) => Err(fault),
+                    Err(Stop::Declined) => Ok(None),
+                    Err(Stop::Fault(fault)) => Err(fault.into()),
                 }
             },
         )

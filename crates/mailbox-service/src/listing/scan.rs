@@ -48,11 +48,7 @@ impl MailboxServer {
         let (node, options) = (self.node.clone(), request.read.take());
         let skips_damaged = request.skip_damaged;
         let read = self.read_at(place, options.as_ref(), deadline, move |view, at, _| {
-            let found = readable(view, place, folder, &actor, request.expected_uid_validity)?;
-            let folder = match found {
-                Ok(folder) => folder,
-                Err(problem) => return Ok(Err(problem)),
-            };
+            let folder = readable(view, place, folder, &actor, request.expected_uid_validity)?;
             let state = FolderState::new(view, at, place.mailbox, &folder)?;
             let (mut rows, highest_modseq) = (FolderRows::open(&state)?, folder.highest_modseq);
             let selection = Selection::new(request.uids.take());
@@ -71,7 +67,7 @@ impl MailboxServer {
                 }
                 (messages, next) = rows.batch(&selection, next)?;
             };
-            Ok(Ok(api::ScanMessagesResponse { next_after_uid, highest_modseq, ..page.finish() }))
+            Ok(api::ScanMessagesResponse { next_after_uid, highest_modseq, ..page.finish() })
         });
         let Seen { value, token, staleness } = read.await?;
         check_damage_is_wanted(place, &value.damaged_uids, skips_damaged)?;
