@@ -137,6 +137,8 @@ impl DagAdminService for AdminService {
         release_old_copies(ReleaseOldCopiesRequest) -> ReleaseOldCopiesResponse;
         raise_dag_version(RaiseDagVersionRequest) -> RaiseDagVersionResponse = raise_version;
         move_path(MovePathRequest) -> MovePathResponse;
+        cancel_operation(CancelOperationRequest) -> CancelOperationResponse = cancel;
+        change_settings(ChangeSettingsRequest) -> ChangeSettingsResponse;
     }
 
     dag_api::handlers! { by_node:
@@ -294,8 +296,7 @@ impl DagAdminService for AdminService {
         request: Request<api::MoveDatabaseRequest>,
     ) -> Result<Response<api::MoveDatabaseResponse>, Status> {
         let _turn = self.node.turns.take(&request.get_ref().request_id).await;
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.move_database(request.into_inner(), caller, deadline).await)
+        by_leader!(self, request, move_database)
     }
 
     async fn plan_move(
@@ -321,8 +322,7 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::DrainNodeResponse>, Status> {
         // All drains share one turn, so that each is judged with the maintenance of the one before it.
         let _turn = self.node.turns.take("every drain").await;
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.drain_node(request.into_inner(), caller, deadline).await)
+        by_leader!(self, request, drain_node)
     }
 
     async fn take_step(
@@ -331,14 +331,6 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::TakeStepResponse>, Status> {
         self.node.check_leader(&request, request.get_ref().control_term)?;
         respond(self.node.take_step(request.into_inner()).await)
-    }
-
-    async fn cancel_operation(
-        &self,
-        request: Request<api::CancelOperationRequest>,
-    ) -> Result<Response<api::CancelOperationResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.cancel(&request.into_inner(), caller, deadline).await)
     }
 
     async fn change_activation(
@@ -361,14 +353,6 @@ impl DagAdminService for AdminService {
         _: Request<api::GetSettingsRequest>,
     ) -> Result<Response<api::GetSettingsResponse>, Status> {
         respond(dag_leader::policies::dag_settings(&self.node))
-    }
-
-    async fn change_settings(
-        &self,
-        request: Request<api::ChangeSettingsRequest>,
-    ) -> Result<Response<api::ChangeSettingsResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.change_settings(&request.into_inner(), caller, deadline).await)
     }
 
     async fn seed_copy(
@@ -432,9 +416,7 @@ impl DagAdminService for AdminService {
         request: Request<api::RehearseSiteRequest>,
     ) -> Result<Response<api::RehearseSiteResponse>, Status> {
         let _turn = self.node.turns.take(&request.get_ref().request_id).await;
-        let deadline = self.deadline(&request);
-        let caller = caller(&request, |request| &request.reason);
-        respond(self.leader.rehearse_site(request.into_inner(), caller, deadline).await)
+        by_leader!(self, request, rehearse_site)
     }
 
     async fn plan_rehearsal(

@@ -45,13 +45,9 @@ impl AdminService {
             Ok::<_, Fault<StateError>>((page, moves::all(&View(&*view))?))
         };
         let found = self.node.blocking(read).await;
-        let (found, moves) = match found {
-            Some(Ok(found)) => found,
-            Some(Err(fault)) => return Err(Problem::new(Reason::RecordCorrupt, fault.to_string())),
-            None => {
-                return Err(Problem::new(Reason::Internal, "the listing stopped without a result"));
-            }
-        };
+        let (found, moves) = found
+            .ok_or_else(|| Problem::new(Reason::Internal, "the listing stopped without a result"))?
+            .map_err(|fault| Problem::new(Reason::RecordCorrupt, fault.to_string()))?;
         let has_more = only.is_none() && found.len() == size;
         let next = has_more.then(|| found.last().map(|(address, _)| address.clone()));
         let has_domain = |address: &str| {

@@ -4,9 +4,7 @@
 //! forgotten by the control group. A stop in between leaves a closed database, which a repetition removes.
 
 use active_manager::control::command::RemoveDatabase;
-use active_manager::control::{
-    ControlState, CreateDatabase, DatabaseRecord, Order, Outcome, Rejection, Response,
-};
+use active_manager::control::{ControlState, CreateDatabase, DatabaseRecord, Order, Outcome};
 use active_manager::old_copy::has_no_current_copy;
 use active_manager::reform::cannot_serve;
 use active_manager::report::CopyReport;
@@ -20,10 +18,9 @@ use dag_node::request::status;
 use dag_node::store::machine::View;
 use dag_types::{CopyStatus, DatabaseId};
 use mailbox::command::CloseDatabase;
-use prost::Message as _;
 use tokio::time::Instant;
 
-use super::orders::{refuse, unreadable};
+use super::orders::{outcome, refuse, unreadable};
 use super::witness::check_choice;
 use super::{Caller, Leader};
 
@@ -50,15 +47,12 @@ impl Leader {
         };
         let order = Order::CreateDatabase(order);
         let answer = self.propose(&request.request_id, order, &caller, deadline).await?;
-        let created = match Response::decode(answer.reply).map(|response| response.outcome) {
-            Ok(Some(Outcome::DatabaseCreated(created))) => created,
-            Ok(Some(Outcome::Rejected(rejected))) => return Err(refused(rejected.reason)),
-            _ => return Err(unreadable()),
-        };
+        let token = answer.token;
+        let Outcome::DatabaseCreated(created) = outcome(answer)? else { return Err(unreadable()) };
         let record = created.database.ok_or_else(unreadable)?;
         Ok(api::CreateDatabaseResponse {
             database: Some(self.node.api_database(&record)),
-            token: Some(answer.token.into()),
+            token: Some(token.into()),
             replayed: created.replayed,
         })
     }
@@ -179,8 +173,4 @@ impl Leader {
         let problem = Problem::new(dag_api::Reason::CheckFailed, text).check("mailboxes");
         Err(problem.database(database.id()).next("dagctl status"))
     }
-}
-
-fn refused(reason: Option<Rejection>) -> Problem {
-    reason.map_or_else(unreadable, |reason| status::control(&reason))
 }

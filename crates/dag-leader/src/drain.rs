@@ -5,7 +5,7 @@ use active_manager::control::{ControlState, NodeRecord, Order};
 use active_manager::drain::{self, DrainPlan, plan_drain};
 use active_manager::movement::StalePlan;
 use dag_api::admin::v1 as api;
-use dag_api::{BadMessage, Problem, Reason};
+use dag_api::{Problem, Reason};
 use dag_node::cluster::reports::STALE;
 use dag_types::NodeId;
 use tokio::time::Instant;
@@ -52,10 +52,7 @@ impl Leader {
         deadline: Instant,
     ) -> Result<api::DrainNodeResponse, Problem> {
         let api::DrainNodeRequest { node_id, skip, token, request_id, .. } = request;
-        if !dag_api::limits::is_request_id(&request_id) {
-            let wanted = "1 to 128 visible ASCII characters";
-            return Err(BadMessage { field: "request_id", wanted }.into());
-        }
+        dag_api::limits::check_request_id(&request_id)?;
         let (lead, node) = (self.confirm(deadline).await?, NodeId(node_id));
         if let Some(operation) = self.node.operation_of(&request_id)? {
             let known = lead.state.operations.iter().find(|known| known.operation == operation);

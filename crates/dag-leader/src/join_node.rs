@@ -268,15 +268,12 @@ impl Leader {
         deadline: Instant,
     ) -> Result<api::JoinNodeResponse, Problem> {
         let mut lead = self.confirm(deadline).await?;
+        let already_begun = |operation, node_id, node_name| {
+            Ok(api::JoinNodeResponse { operation, node_id, node_name, ..Default::default() })
+        };
         let joins = |planned: &Join| planned.request == request.request_id;
         if let Some((operation, planned)) = begun(&lead.state, joins) {
-            let (node_id, node_name) = (planned.node, planned.name);
-            return Ok(api::JoinNodeResponse {
-                operation,
-                node_id,
-                node_name,
-                ..Default::default()
-            });
+            return already_begun(operation, planned.node, planned.name);
         }
         let found = self.find(&lead.state, &request).await?;
         let node_id = found.candidate.node.node;
@@ -287,12 +284,7 @@ impl Leader {
         let running = begun(&lead.state, same);
         let running = running.filter(|(operation, _)| is_running(&lead.state, *operation));
         if let Some((operation, _)) = running.filter(|_| !request.plan_only) {
-            return Ok(api::JoinNodeResponse {
-                operation,
-                node_id,
-                node_name,
-                ..Default::default()
-            });
+            return already_begun(operation, node_id, node_name);
         }
         // What another store of the same node waits for never comes.
         let given_up = |planned: &Join| {
@@ -307,7 +299,7 @@ impl Leader {
             lead.state.sites.push(SiteRecord { name: site.clone(), started: true });
         }
         let reports = self.node.ask_all(STALE).await;
-        let joining = self.judge(&reports, &lead, &found).await?;
+        let joining = self.judge(&reports, &lead, &found);
         let plan = planned(&lead.state, &found, joining.voters.clone(), &request.request_id);
         let was_so = found.settled && plan.copies.is_empty();
         let end = given_up.map(|operation| {
@@ -341,19 +333,14 @@ impl Leader {
         deadline: Instant,
     ) -> Result<(), Problem> {
         let request = api::CancelOperationRequest { operation, ..Default::default() };
-        self.cancel(&request, caller.clone(), deadline).await?;
+        self.cancel(request, caller.clone(), deadline).await?;
         while is_running(&self.confirm(deadline).await?.state, operation) {
             tokio::time::sleep(LOOK).await;
         }
         Ok(())
     }
 
-    async fn judge(
-        &self,
-        reports: &Reports,
-        lead: &Leadership,
-        found: &Found,
-    ) -> Result<Joining, Problem> {
+    fn judge(&self, reports: &Reports, lead: &Leadership, found: &Found) -> Joining {
         let node = NodeId(found.candidate.node.node);
         let wait = match found.kind {
             Kind::Store => self.takeover_wait(lead, &[node]),
@@ -367,7 +354,7 @@ impl Leader {
             joining.checks.retain(|check| matter.contains(&check.name));
             joining.voters = None;
         }
-        Ok(joining)
+        joining
     }
 
     /// Takes a node off again that was joining; whatever else there is stays.

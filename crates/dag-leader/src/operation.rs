@@ -10,6 +10,7 @@
 //! order is not committed, it lets go, and its successor resumes the operation.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::DropGuard;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -312,7 +313,7 @@ impl Leader {
     /// Asks an operation to end.
     pub async fn cancel(
         &self,
-        request: &api::CancelOperationRequest,
+        request: api::CancelOperationRequest,
         caller: Caller,
         deadline: Instant,
     ) -> Result<api::CancelOperationResponse, Problem> {
@@ -372,23 +373,17 @@ fn ended(operation: u64, outcome: &str) -> Problem {
 #[derive(Debug, Default)]
 pub struct Operations(Mutex<BTreeSet<u64>>);
 
-/// An operation under way, until this is dropped.
-struct Running<'a>(&'a Operations, u64);
-
 impl Operations {
-    fn begin(&self, operation: u64) -> Running<'_> {
+    /// Marks an operation as being under way until the returned guard is dropped.
+    fn begin(&self, operation: u64) -> impl Sized {
         self.0.lock().expect(super::UNPOISONED).insert(operation);
-        Running(self, operation)
+        DropGuard::new(operation, |operation| {
+            self.0.lock().expect(super::UNPOISONED).remove(&operation);
+        })
     }
 
     fn has(&self, operation: u64) -> bool {
         self.0.lock().expect(super::UNPOISONED).contains(&operation)
-    }
-}
-
-impl Drop for Running<'_> {
-    fn drop(&mut self) {
-        self.0.0.lock().expect(super::UNPOISONED).remove(&self.1);
     }
 }
 

@@ -63,7 +63,7 @@ impl Leader {
                 planned.was_so = self.change_activation(request, caller, by).await?.was_so;
             }
             Request::ChangeSettings(request) => {
-                planned.was_so = self.change_settings(&request, caller, by).await?.was_so;
+                planned.was_so = self.change_settings(request, caller, by).await?.was_so;
             }
             Request::SeedCopy(request) => {
                 self.seed_copy(request, "", caller, by).await?;
@@ -72,7 +72,7 @@ impl Leader {
                 self.remove_copy(request, caller, by).await?;
             }
             Request::CancelOperation(request) => {
-                planned.was_so = self.cancel(&request, caller, by).await?.was_so;
+                planned.was_so = self.cancel(request, caller, by).await?.was_so;
             }
         }
         Ok(planned)

@@ -54,7 +54,7 @@ impl Leader {
     /// Changes settings of the whole DAG.
     pub async fn change_settings(
         &self,
-        wish: &api::ChangeSettingsRequest,
+        wish: api::ChangeSettingsRequest,
         caller: Caller,
         deadline: Instant,
     ) -> Result<api::ChangeSettingsResponse, Problem> {
@@ -77,7 +77,7 @@ impl Leader {
             rehearsal_check_ms: wish.rehearsal_check_ms.or(before.rehearsal_check_ms),
             expunge_junk_ms: wish.expunge_junk_ms.unwrap_or(before.expunge_junk_ms),
             expunge_trash_ms: wish.expunge_trash_ms.unwrap_or(before.expunge_trash_ms),
-            hooks: hooks(before.hooks, wish),
+            hooks: hooks(before.hooks, &wish),
         };
         let settings = Some(shown(&after));
         let was_so = self.change(Order::SetSettings(after), &caller).await?;

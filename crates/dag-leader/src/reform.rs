@@ -298,7 +298,7 @@ impl Leader {
                 (found, Reform { salvage, ..plan })
             }
             (Some(from), _) => {
-                let found = self.plan_restore(&lead, &reports, &database, from).await?;
+                let found = self.plan_restore(&lead, &reports, &database, from);
                 let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
                 let snapshot = SnapshotId(from.snapshot).to_string();
                 (found, Reform { node: from.node.0, snapshot, ..plan })
@@ -309,7 +309,7 @@ impl Leader {
             }
             (None, None) => {
                 let left = in_started_sites(&lead.state, survivors(&reports, &database));
-                let found = self.plan_reform(&lead, &reports, &database, &left).await?;
+                let found = self.plan_reform(&lead, &reports, &database, &left);
                 let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
                 (found, plan)
             }
@@ -340,16 +340,16 @@ impl Leader {
     }
 
     /// The plan for these copies, by how things stand now.
-    pub(super) async fn plan_reform(
+    pub(super) fn plan_reform(
         &self,
         lead: &Leadership,
         reports: &Reports,
         database: &DatabaseRecord,
         left: &[Survivor],
-    ) -> Result<reform::Reform, Problem> {
+    ) -> reform::Reform {
         let missing = reform::missing(&lead.state, reports, database, left);
         let wait = self.takeover_wait(lead, &missing);
-        Ok(plan_reform(&lead.state, reports, database, left, wait))
+        plan_reform(&lead.state, reports, database, left, wait)
     }
 
     /// Lets the operation go on once its source on a node has been read and found usable.
@@ -432,7 +432,7 @@ impl Leader {
     ) -> Result<Ready, StepError> {
         let reports = self.node.ask_all(STALE).await;
         let left = in_started_sites(&lead.state, self.hold_all(at, database, &reports).await);
-        let found = self.plan_reform(lead, &reports, database, &left).await?;
+        let found = self.plan_reform(lead, &reports, database, &left);
         check_all(&found)?;
         for copy in reform::suspended(&lead.state, &reports, database) {
             self.hold_suspended(at, database, copy.node()).await?;
@@ -707,14 +707,10 @@ fn check_accepted(
 }
 
 fn show(found: &reform::Reform, plan: &Reform) -> api::ReformDatabaseResponse {
-    let verdict = match found.verdict {
-        Verdict::Zero => api::LossVerdict::Zero,
-        Verdict::Unknown => api::LossVerdict::Unknown,
-    };
     api::ReformDatabaseResponse {
         checks: show_checks(&found.checks),
         steps: Reform::STEPS.iter().map(|step| plan.step_words(*step)).collect(),
-        verdict: verdict.into(),
+        verdict: show_verdict(&found.verdict).into(),
         verdict_reason: found.reason.clone(),
         node_id: plan.node,
         generation: plan.next_generation().0,
@@ -726,5 +722,12 @@ fn show(found: &reform::Reform, plan: &Reform) -> api::ReformDatabaseResponse {
         examined_bytes: None,
         source: None,
         no_loss_found: found.no_loss_found,
+    }
+}
+
+pub(super) fn show_verdict(verdict: &Verdict) -> api::LossVerdict {
+    match verdict {
+        Verdict::Zero => api::LossVerdict::Zero,
+        Verdict::Unknown => api::LossVerdict::Unknown,
     }
 }

@@ -125,10 +125,7 @@ impl Leader {
         request: &api::RehearseSiteRequest,
         caller: Caller,
     ) -> Result<u64, Problem> {
-        if !dag_api::limits::is_request_id(&request.request_id) {
-            let wanted = "1 to 128 visible ASCII characters";
-            return Err(BadMessage { field: "request_id", wanted }.into());
-        }
+        dag_api::limits::check_request_id(&request.request_id)?;
         admit(&lead.state, wish)?;
         let found = self.judge_rehearsal(&lead.state, wish).await;
         if let Some(check) = found.record.checks.iter().find(|check| check.forbids()) {

@@ -21,15 +21,15 @@ use super::reform::{Ready, Reform, check_all, snapshot_id};
 
 impl Leader {
     /// The plan, by how things stand now.
-    pub(super) async fn plan_restore(
+    pub(super) fn plan_restore(
         &self,
         lead: &Leadership,
         reports: &Reports,
         database: &DatabaseRecord,
         from: SnapshotPlace,
-    ) -> Result<reform::Reform, Problem> {
+    ) -> reform::Reform {
         let wait = self.takeover_wait(lead, &missing(reports, database));
-        Ok(plan_restore(&lead.state, reports, database, wait, from))
+        plan_restore(&lead.state, reports, database, wait, from)
     }
 
     /// What the next generation is made of, where no copy is left.
@@ -43,7 +43,7 @@ impl Leader {
         let snapshot = snapshot_id(&planned.snapshot).map_err(StepError::Failed)?;
         let from = SnapshotPlace { node: NodeId(planned.node), snapshot: snapshot.0 };
         let reports = self.node.ask_all(STALE).await;
-        check_all(&self.plan_restore(lead, &reports, database, from).await?)?;
+        check_all(&self.plan_restore(lead, &reports, database, from))?;
         // A blank copy still runs, and must not join a returning node in the old generation.
         if !self.hold_all(at, database, &reports).await.is_empty() {
             let text = "a copy has returned since the plan was created, and has more mail than the snapshot";

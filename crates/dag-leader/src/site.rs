@@ -17,7 +17,7 @@ use active_manager::control::rehearsal::{is_rehearsed_activation, running_operat
 use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState, Order};
 use active_manager::course::{Next, Row};
 use active_manager::movement::is_settled;
-use active_manager::reform::{self, Verdict, in_started_sites, survivors};
+use active_manager::reform::{self, in_started_sites, survivors};
 use active_manager::rehearsal::journey::is_moved;
 use active_manager::report::Reports;
 use active_manager::site::{
@@ -38,7 +38,7 @@ use tokio::time::Instant;
 use super::balance::ToSite;
 use super::operation::{Execution, StepError, StepResult, Steps, begun_by, part_of};
 use super::orders::{Leadership, refuse, show_checks, unreadable};
-use super::reform::Reform;
+use super::reform::{Reform, show_verdict};
 use super::{CONTROL, Caller, Leader, Plan};
 
 /// How long databases may take to go on, beyond the takeover wait.
@@ -349,16 +349,8 @@ impl Leader {
         let mut lost: Vec<String> =
             due.silent.iter().map(|node| lead.state.site_of(*node).to_owned()).collect();
         lost.dedup();
-        let (request, site) = (self.node.new_id(), due.site.clone());
-        let plan = Activate {
-            request,
-            site,
-            lost,
-            steps: vec![ActivateStep::Votes],
-            databases: Vec::new(),
-            old_copies: Vec::new(),
-            token: String::new(),
-        };
+        let without_moves = Activate::after_moves(&due.site, &self.node.new_id());
+        let plan = Activate { lost, steps: vec![ActivateStep::Votes], ..without_moves };
         self.give_up(&lead, &plan, caller).await.map(drop)
     }
 
@@ -492,7 +484,7 @@ impl Leader {
         let from_old_copy = last_resort.is_some();
         let found = match last_resort {
             Some((found, _)) => found,
-            None => self.plan_reform(lead, reports, database, &left).await?,
+            None => self.plan_reform(lead, reports, database, &left),
         };
         let is_started = |node| lead.state.is_started(lead.state.site_of(node));
         let is_here = found.best.as_ref().is_some_and(|best| is_started(best.node));
@@ -548,11 +540,7 @@ fn show_database(planned: &Planned) -> api::SiteDatabase {
         Fate::Moves(node) => (api::SiteFate::Moves, node.0, api::LossVerdict::Zero),
         Fate::GoesOn(node, verdict, missing_after) => {
             after = *missing_after;
-            let missing = match verdict {
-                Verdict::Zero => api::LossVerdict::Zero,
-                Verdict::Unknown => api::LossVerdict::Unknown,
-            };
-            (api::SiteFate::GoesOn, node.0, missing)
+            (api::SiteFate::GoesOn, node.0, show_verdict(verdict))
         }
         Fate::FromOldCopy(node, missing_after) => {
             after = *missing_after;
