@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_api::mailbox::v1::{
-    CreateFolderRequest, CreateMailboxRequest, Filing, Folder, FolderPosition, ListFoldersRequest,
-    LocateMailboxRequest, LocateMailboxResponse, Mailbox, MailboxRef, SpecialUse,
+    CreateFolderRequest, CreateMailboxRequest, Filing, Folder, FolderPosition, GetMailboxRequest,
+    ListFoldersRequest, LocateMailboxRequest, LocateMailboxResponse, Mailbox, MailboxRef,
+    SpecialUse,
 };
 use dag_api::{Problem, Reason, convert};
 use dag_types::DatabaseId;
@@ -273,19 +274,10 @@ impl Client {
     /// What the store knows of a mailbox as a whole.
     pub async fn mailbox(&self, name: impl Into<MailboxName>) -> Result<Mailbox, Error> {
         let call = |attempt: Attempt, place: Place| {
-            let read = None;
-            let message = dag_api::mailbox::v1::GetMailboxRequest {
-                mailbox: self.reference(None, place),
-                read,
-            };
-            let request = attempt.request(message);
-            let mut service = attempt.service;
-            async move {
-                let answer = service.get_mailbox(request).await?.into_inner();
-                Ok((answer.mailbox.unwrap_or_default(), answer.token))
-            }
+            let message = GetMailboxRequest { mailbox: self.reference(None, place), read: None };
+            send!(attempt, get_mailbox, message)
         };
-        self.ask_mailbox(&name.into(), call).await
+        Ok(self.ask_mailbox(&name.into(), call).await?.mailbox.unwrap_or_default())
     }
 
     /// All folders of a mailbox.
@@ -341,14 +333,9 @@ impl Client {
                 request_id: request_id.clone(),
                 ..CreateFolderRequest::default()
             };
-            let request = attempt.request(message);
-            let mut service = attempt.service;
-            async move {
-                let answer = service.create_folder(request).await?.into_inner();
-                Ok((answer.folder.unwrap_or_default(), answer.token))
-            }
+            send!(attempt, create_folder, message)
         };
-        self.change_mailbox(&name.into(), call).await
+        Ok(self.change_mailbox(&name.into(), call).await?.folder.unwrap_or_default())
     }
 
     /// Delivers one message; each recipient has its own result.

@@ -3,7 +3,7 @@
 use dag_client::v1::{self as api, Folder};
 use dag_client::{Client, Place};
 use imap_state::Ranges;
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{Account, Error, Result, uid_set};
 use crate::budget::{Budget, Reservation};
@@ -39,14 +39,8 @@ pub struct Pages<R: PageRequest = api::FetchMessagesRequest> {
 
 /// The call for a page that is not needed yet. It ends when this is dropped.
 struct Prefetch<P> {
-    task: JoinHandle<std::result::Result<P, dag_client::Error>>,
+    task: AbortOnDropHandle<std::result::Result<P, dag_client::Error>>,
     _reservation: Reservation,
-}
-
-impl<P> Drop for Prefetch<P> {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
 }
 
 impl Pages {
@@ -82,7 +76,8 @@ impl<R: PageRequest> Pages<R> {
             && let Some(reservation) = budget.reserve_page()
         {
             let call = self.request.clone().send(account.reader(), uid_set(&self.asked()));
-            self.next = Some(Prefetch { task: tokio::spawn(call), _reservation: reservation });
+            let task = AbortOnDropHandle::new(tokio::spawn(call));
+            self.next = Some(Prefetch { task, _reservation: reservation });
         }
     }
 
