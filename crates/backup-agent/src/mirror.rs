@@ -16,7 +16,6 @@ use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fmt, io};
 
 use anyhow::{Context as _, bail, ensure};
 use storage::state::rocks::{SharedResources, StateBudget};
@@ -111,8 +110,8 @@ impl Mirror {
                 if let Some(Err(error)) = other {
                     tracing::warn!("the mirror will be rebuilt from the repository: {error:#}");
                 }
-                ignore_missing(fs::remove_dir_all(&state))?;
-                ignore_missing(fs::remove_file(directory.join("discard")))?;
+                files::if_exists(fs::remove_dir_all(&state))?;
+                files::if_exists(fs::remove_file(directory.join("discard")))?;
                 (engine.create(&state)?, Saved::default())
             }
         };
@@ -158,23 +157,13 @@ impl Mirror {
 }
 
 /// The mirror was left between two points, which only a new start repairs.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot update the mirror; check its disk, and start the agent again")]
 pub struct MirrorFault;
-
-impl fmt::Display for MirrorFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("cannot update the mirror; check its disk, and start the agent again")
-    }
-}
 
 /// Whether the agent cannot continue with its mirror after this error.
 pub fn is_mirror_fault(error: &anyhow::Error) -> bool {
     error.is::<MirrorFault>() || error.is::<StateError>()
-}
-
-fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
-    result
-        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// The least key after `key`.

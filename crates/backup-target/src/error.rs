@@ -121,7 +121,8 @@ impl ErrorKind {
 }
 
 /// A failed call. Its text names the object, the cause and the next step, and never contains a secret.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{} {}", self.summary(), self.kind.advice())]
 pub struct Error {
     /// The cause.
     pub kind: ErrorKind,
@@ -155,14 +156,6 @@ impl Error {
         format!("Cannot {} {}: {detail}.", self.operation.verb(), self.subject)
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.summary(), self.kind.advice())
-    }
-}
-
-impl std::error::Error for Error {}
 
 /// A failure that does not yet name its call and object.
 #[derive(Debug)]

@@ -6,6 +6,6 @@ mod read;
 mod write;
 
 pub use read::{
-    MISPLACED_KEY, has_private_key, parse_toml, read_text, read_toml, secret_file_name,
+    MISPLACED_KEY, has_private_key, if_exists, parse_toml, read_text, read_toml, secret_file_name,
 };
 pub use write::{Access, create, replace, replace_with, sync_parent};

@@ -24,6 +24,14 @@ pub fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
     parse_toml(&read_text(path)?)
 }
 
+/// Treats a file or directory that does not exist as none, and not as an error.
+pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// Parses TOML. An error has the number of the line, the key, and any unusual space that looks like a plain one.
 pub fn parse_toml<T: DeserializeOwned>(text: &str) -> io::Result<T> {
     let text = normalized(text);

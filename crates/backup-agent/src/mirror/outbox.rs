@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 
 use backup::Sealed;
 use bytes::Bytes;
-use files::Access;
-
-use super::ignore_missing;
+use files::{Access, if_exists};
 
 /// A file with one line of text, followed by the object.
 pub struct Outbox {
@@ -38,9 +36,8 @@ impl Outbox {
 
     /// The saved segment, unless it is corrupt or for another repository.
     pub fn read(&self) -> io::Result<Option<Sealed>> {
-        let content = match fs::read(self.path()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            content => Bytes::from(content?),
+        let Some(content) = if_exists(fs::read(self.path()))?.map(Bytes::from) else {
+            return Ok(None);
         };
         let parse = || {
             let end = content.iter().position(|byte| *byte == b'\n')?;
@@ -53,7 +50,7 @@ impl Outbox {
     }
 
     pub fn clear(&self) -> io::Result<()> {
-        ignore_missing(fs::remove_file(self.path()))
+        if_exists(fs::remove_file(self.path())).map(drop)
     }
 
     fn path(&self) -> PathBuf {

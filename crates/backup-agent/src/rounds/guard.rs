@@ -1,7 +1,5 @@
 //! The checks before each round.
 
-use std::fmt;
-
 use anyhow::{Context as _, ensure};
 use backup::{ObjectName, Scope};
 use backup_rules::{accepts_dag, is_sole_writer};
@@ -11,25 +9,16 @@ use crate::context::Context;
 use crate::mirror::Saved;
 
 /// The repository has a segment that this agent did not write.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "another agent is writing to the repository at {location}: it has uploaded {segment}. This one \
+     stops, so that the chain of restore points does not fork. Give each agent its own repository. \
+     If the other one has been stopped, start this one again"
+)]
 pub struct SecondAgent {
     location: String,
     segment: ObjectName,
 }
-
-impl fmt::Display for SecondAgent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "another agent is writing to the repository at {}: it has uploaded {}. This one stops, \
-             so that the chain of restore points does not fork. Give each agent its own repository. \
-             If the other one has been stopped, start this one again",
-            self.location, self.segment
-        )
-    }
-}
-
-impl std::error::Error for SecondAgent {}
 
 /// The repository is still there, its clock agrees with the agent's, and nobody else writes to it.
 pub async fn check_repository(

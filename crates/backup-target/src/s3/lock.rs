@@ -1,6 +1,5 @@
 //! The lock test. Some servers accept every request about Object Lock and delete anyway, so only an attempt tells.
 
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,32 +29,23 @@ pub enum Verdict {
 }
 
 /// Why a bucket is not locked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
     /// A new object has no lock.
+    #[error(
+        "the server did not lock the test object: it has no Object Lock, or the bucket has no \
+         default retention"
+    )]
     NoRetention,
     /// A new object is locked in governance mode.
+    #[error("the bucket locks objects in governance mode, which a privileged user can override")]
     Governance,
     /// The lock of the test object was shortened.
+    #[error("the server let the lock of the test object be shortened")]
     Shortened,
     /// The test object was deleted or replaced in spite of its lock.
+    #[error("the server reported a lock, but let the test object be destroyed")]
     Destroyed,
-}
-
-impl fmt::Display for Flaw {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NoRetention => {
-                "the server did not lock the test object: it has no Object Lock, or the bucket has \
-                 no default retention"
-            }
-            Self::Governance => {
-                "the bucket locks objects in governance mode, which a privileged user can override"
-            }
-            Self::Shortened => "the server let the lock of the test object be shortened",
-            Self::Destroyed => "the server reported a lock, but let the test object be destroyed",
-        })
-    }
 }
 
 impl S3 {

@@ -1,7 +1,6 @@
 //! Files that are not public.
 
 use std::fs::{self, DirBuilder};
-use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
@@ -30,8 +29,5 @@ pub(super) fn replace(
 /// None if the file does not exist.
 pub(super) fn read(directory: &Path, name: &str) -> anyhow::Result<Option<Vec<u8>>> {
     let path = directory.join(name);
-    match fs::read(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).with_context(|| format!("cannot read {}", path.display())),
-    }
+    files::if_exists(fs::read(&path)).with_context(|| format!("cannot read {}", path.display()))
 }

@@ -127,10 +127,8 @@ impl Journal {
         {
             let others = self.sizes.keys().copied().filter(|day| *day != today);
             let Some(day) = others.max_by_key(|day| day.abs_diff(today)) else { break };
-            match fs::remove_file(self.directory.join(file_name(self.shelf, day))) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => self.sizes.remove(&day),
-            };
+            files::if_exists(fs::remove_file(self.directory.join(file_name(self.shelf, day))))?;
+            self.sizes.remove(&day);
         }
         Ok(())
     }

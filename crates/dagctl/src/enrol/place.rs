@@ -1,7 +1,6 @@
 //! Where the files of an enrolled machine are, and how they are written.
 
 use std::fs::{self, File, Permissions, TryLockError};
-use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -9,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use enrolment::layout::Kind;
 use enrolment::refusal::Refusal;
-use files::{Access, sync_parent};
+use files::{Access, if_exists, sync_parent};
 
 use super::refused;
 use crate::exit::Exit;
@@ -193,10 +192,7 @@ pub fn rewrite(path: &Path, content: &[u8]) -> Result {
 
 /// The content of a file, if it exists.
 pub fn read(path: &Path) -> Result<Option<Vec<u8>>> {
-    match fs::read(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        found => Ok(Some(found.with_context(|| format!("Cannot read {}.", path.display()))?)),
-    }
+    Ok(if_exists(fs::read(path)).with_context(|| format!("Cannot read {}.", path.display()))?)
 }
 
 /// Stores a state, followed by its checksum, for its owner alone.
@@ -218,10 +214,8 @@ pub fn load<T: prost::Message + Default>(path: &Path) -> Result<Option<T>> {
 
 /// Removes a state, if it exists.
 pub fn forget(path: &Path) -> Result {
-    match fs::remove_file(path).and_then(|()| sync_parent(path)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        done => Ok(done.with_context(|| format!("Cannot remove {}.", path.display()))?),
-    }
+    let removed = if_exists(fs::remove_file(path).and_then(|()| sync_parent(path)));
+    Ok(removed.map(drop).with_context(|| format!("Cannot remove {}.", path.display()))?)
 }
 
 #[cfg(test)]

@@ -18,10 +18,8 @@ impl SettingsFile {
     /// None if there is no such file.
     pub fn read(file: &Path) -> Result<Option<Self>> {
         let failure = Failure::new(Exit::Failed, format!("Cannot read {}.", file.display()));
-        let text = match files::read_text(file) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            text => text.map_err(|error| failure.clone().why(error))?,
-        };
+        let text = files::if_exists(files::read_text(file));
+        let Some(text) = text.map_err(|error| failure.clone().why(error))? else { return Ok(None) };
         // Its error would quote the line.
         let document = text.parse().map_err(|_| failure.why("it is not valid TOML"))?;
         Ok(Some(Self { file: file.into(), document }))

@@ -188,10 +188,8 @@ impl Store {
         while self.days.len() > FILES_MAX
             && let Some(day) = self.days.iter().copied().max_by_key(|day| day.abs_diff(today))
         {
-            match fs::remove_file(self.directory.join(file_name(day))) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => self.days.remove(&day),
-            };
+            files::if_exists(fs::remove_file(self.directory.join(file_name(day))))?;
+            self.days.remove(&day);
             lock(record).forget(seconds_of(day));
         }
         Ok(())

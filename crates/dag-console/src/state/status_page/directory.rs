@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use files::Access;
+use files::{Access, if_exists};
 
 /// Its methods wait for the disk. Paths are relative to it, and each file has one writer.
 #[derive(Debug, Clone)]
@@ -30,17 +30,14 @@ impl Directory {
     }
 
     pub fn remove(&self, relative: &str) -> io::Result<()> {
-        absent(fs::remove_file(self.root.join(relative)))
+        if_exists(fs::remove_file(self.root.join(relative))).map(drop)
     }
 
     /// The names in a subdirectory, without temporary files.
     pub fn list(&self, subdirectory: &str) -> io::Result<Vec<String>> {
-        let entries = match fs::read_dir(self.root.join(subdirectory)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries?,
-        };
+        let entries = if_exists(fs::read_dir(self.root.join(subdirectory)))?;
         let mut names = Vec::new();
-        for entry in entries {
+        for entry in entries.into_iter().flatten() {
             names.extend(entry?.file_name().into_string().ok().filter(|it| !it.starts_with('.')));
         }
         Ok(names)
@@ -56,10 +53,6 @@ fn create_directory(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         created => created.and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o755))),
     }
-}
-
-fn absent(removal: io::Result<()>) -> io::Result<()> {
-    removal.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 #[cfg(test)]
