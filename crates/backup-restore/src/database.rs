@@ -4,7 +4,7 @@ use backup::Scope;
 use dag_admin::admin::Admin;
 use dag_admin::check::CheckLine;
 use dag_admin::failure::Result;
-use dag_admin::names::{self, Names};
+use dag_admin::names::{self, Names, is_reachable};
 use dag_admin::{recoveries, words};
 use dag_api::admin::v1::{CreateDatabaseRequest, Database, GetStatusResponse};
 
@@ -151,11 +151,6 @@ fn beside(target: &Database, status: &GetStatusResponse) -> CreateDatabaseReques
         survive: target.survive,
         ..Default::default()
     }
-}
-
-fn is_reachable(status: &GetStatusResponse, id: u64) -> bool {
-    let mut reachable = status.nodes.iter().filter(|node| node.reachable);
-    reachable.any(|node| node.node.as_ref().is_some_and(|node| node.node_id == id))
 }
 
 /// A database that is only between two active copies, or has lost its majority, has newer mail than the backup.

@@ -16,6 +16,7 @@ use crate::admin::Admin;
 use crate::connect::{cannot, connect};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::pages::all_pages;
 
 /// The targets of a forward that are checked for typing errors.
 const TARGETS_CHECKED: usize = 20;
@@ -131,20 +132,15 @@ impl Accounts {
         Ok(rows.filter_map(|it| Some(Forward { source: granted(&it.source)?, ..it })).collect())
     }
 
-    async fn forward_rows(&self, mut request: ListForwardsRequest) -> Result<Vec<Forward>> {
-        let mut forwards = Vec::new();
-        loop {
-            let page = self.client.list_forwards(request.clone()).await;
-            let page = page.map_err(cannot("list the forwards"))?;
-            forwards.extend(page.forwards);
-            if page.next_page_token.is_empty() {
-                forwards.sort_by_cached_key(|it| {
-                    it.source.rsplit('@').map(str::to_owned).collect::<Vec<_>>()
-                });
-                return Ok(forwards);
-            }
-            request.page_token = page.next_page_token;
-        }
+    async fn forward_rows(&self, request: ListForwardsRequest) -> Result<Vec<Forward>> {
+        let page = async |page_token| {
+            let request = ListForwardsRequest { page_token, ..request.clone() };
+            self.client.list_forwards(request).await.map(|it| (it.forwards, it.next_page_token))
+        };
+        let mut forwards = all_pages(page).await.map_err(cannot("list the forwards"))?;
+        forwards
+            .sort_by_cached_key(|it| it.source.rsplit('@').map(str::to_owned).collect::<Vec<_>>());
+        Ok(forwards)
     }
 
     /// Sets or removes forwards. Each change has a result.
@@ -229,21 +225,13 @@ pub fn granted(source: &str) -> Option<String> {
     Some(format!("{}@{domain}", local.strip_suffix(SEND_AS)?))
 }
 
-/// Collects all pages, by address. `page` takes a page's token, and returns its accounts and the next token.
+/// The accounts of all pages, by address.
 async fn account_pages(
     page: impl AsyncFn(String) -> Result<(Vec<Account>, String), Error>,
 ) -> Result<Vec<Account>> {
-    let mut accounts = Vec::new();
-    let mut token = String::new();
-    loop {
-        let (found, next) = page(token).await.map_err(cannot("read the accounts"))?;
-        accounts.extend(found);
-        if next.is_empty() {
-            accounts.sort_by(|one, other| one.address.cmp(&other.address));
-            return Ok(accounts);
-        }
-        token = next;
-    }
+    let mut accounts = all_pages(page).await.map_err(cannot("read the accounts"))?;
+    accounts.sort_by(|one, other| one.address.cmp(&other.address));
+    Ok(accounts)
 }
 
 fn expect_results(results: &[ItemResult], count: usize) -> Result {

@@ -7,7 +7,7 @@ use dag_api::admin::v1::{CreateDatabaseRequest, Database, GetStatusResponse, Sur
 use crate::admin::{Admin, Client};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::names::Names;
+use crate::names::{Names, is_reachable};
 
 const CREATE: Duration = Duration::from_secs(10);
 
@@ -65,9 +65,7 @@ pub fn votes_alone(status: &GetStatusResponse, database: &Database) -> bool {
 /// What the unreachable ones among `hosts` mean for a new database. Only its first copy can form the Raft group, and
 /// a witness can pass mail on only to a copy that already has the database's key.
 pub fn creation_warning(status: &GetStatusResponse, hosts: &[u64]) -> Option<String> {
-    let reachable = status.nodes.iter().filter(|it| it.reachable).flat_map(|it| &it.node);
-    let reachable: Vec<u64> = reachable.map(|it| it.node_id).collect();
-    let away: Vec<u64> = hosts.iter().copied().filter(|it| !reachable.contains(it)).collect();
+    let away: Vec<u64> = hosts.iter().copied().filter(|id| !is_reachable(status, *id)).collect();
     let name = Names::of(status).name(*away.first()?);
     if away.first() == hosts.first() {
         return Some(format!(

@@ -9,6 +9,7 @@
 //! | [`member`], [`active`] | calls to one particular node, or to the one on which a database is active |
 //! | [`dag_file`], [`definition`], [`creation`] | `dag.toml`, what the nodes are given of it, and the creation of a DAG |
 //! | [`deadline`] | how long a command may take |
+//! | [`pages`] | lists that arrive in pages |
 //! | [`identity`] | who the caller is to the nodes |
 //! | [`plan`], [`check`] | dry runs, and what they found |
 //! | [`change`] | plans and execution of switchover, drain, seed and site activation |
@@ -60,6 +61,7 @@ pub mod member;
 pub mod names;
 pub mod obstacles;
 pub mod operation;
+pub mod pages;
 pub mod plan;
 pub mod pop3;
 pub mod reader;

@@ -49,6 +49,12 @@ impl Names {
     }
 }
 
+/// Whether the node that gave this status can reach the node with this number.
+pub fn is_reachable(status: &GetStatusResponse, id: u64) -> bool {
+    let reachable = status.nodes.iter().filter(|node| node.reachable);
+    reachable.flat_map(|node| &node.node).any(|node| node.node_id == id)
+}
+
 /// The database of this name, however its letters are cased.
 pub fn database<'a>(status: &'a GetStatusResponse, name: &str) -> Result<&'a Database> {
     let found = status.databases.iter().find(|known| known.name.eq_ignore_ascii_case(name));

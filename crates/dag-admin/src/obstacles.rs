@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use dag_api::Reason;
 use dag_api::admin::v1::{Database, GetStatusResponse, NodeState};
 
-use crate::names::Names;
+use crate::names::{Names, is_reachable};
 
 /// With a site a hundred databases may be lost, each for the same reason.
 const TOLD: usize = 3;
@@ -57,12 +57,7 @@ fn without_active(status: &GetStatusResponse, database: &Database, names: &Names
 }
 
 fn up(status: &GetStatusResponse, voters: &[u64]) -> Vec<u64> {
-    let answers = |id: &&u64| {
-        let known =
-            status.nodes.iter().find(|it| it.node.as_ref().is_some_and(|n| n.node_id == **id));
-        known.is_some_and(|node| node.reachable)
-    };
-    voters.iter().filter(answers).copied().collect()
+    voters.iter().copied().filter(|id| is_reachable(status, *id)).collect()
 }
 
 fn counted(up: &[u64], voters: &[u64], names: &Names) -> String {

@@ -9,6 +9,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::folders::{is_same, path};
 use crate::names::suggestion;
+use crate::pages::all_pages;
 
 /// Messages that are fetched at the same time.
 const FETCHES: usize = 32;
@@ -49,21 +50,16 @@ pub async fn list_with_headers(
     address: &str,
     folder: &Folder,
 ) -> Result<Vec<MessageMeta>> {
-    let mut request = ListMessagesRequest {
-        folder_id: folder.folder_id.clone(),
-        view: MessageView::Full.into(),
-        ..ListMessagesRequest::default()
+    let page = async |page_token| {
+        let request = ListMessagesRequest {
+            folder_id: folder.folder_id.clone(),
+            view: MessageView::Full.into(),
+            page_token,
+            ..ListMessagesRequest::default()
+        };
+        client.list_messages(address, request).await.map(|it| (it.messages, it.next_page_token))
     };
-    let mut messages = Vec::new();
-    loop {
-        let page = client.list_messages(address, request.clone()).await;
-        let page = page.map_err(cannot(format!("list mailbox {address}")))?;
-        messages.extend(page.messages);
-        if page.next_page_token.is_empty() {
-            return Ok(messages);
-        }
-        request.page_token = page.next_page_token;
-    }
+    all_pages(page).await.map_err(cannot(format!("list mailbox {address}")))
 }
 
 /// Each of these messages with its content, in the same order.

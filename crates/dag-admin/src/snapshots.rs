@@ -18,6 +18,7 @@ use crate::failure::{Failure, Result};
 use crate::manifest::Manifest;
 use crate::member::{Member, Stub, is_retryable, retry};
 use crate::names::suggestion;
+use crate::pages::all_pages;
 
 /// The generated client.
 pub type Client = SnapshotServiceClient<PersonChannel>;
@@ -191,20 +192,16 @@ impl Reader {
 
     /// All mailboxes.
     pub async fn mailboxes(&self) -> Result<Vec<Mailbox>> {
-        let (mut all, mut page_token) = (Vec::new(), String::new());
-        loop {
+        all_pages(async |page_token| {
             let request = api::ListSnapshotMailboxesRequest {
                 snapshot_id: self.id(),
                 page_size: PAGE_MAX,
-                page_token: page_token.clone(),
+                page_token,
             };
             let page = self.ask(&request, Client::list_snapshot_mailboxes).await?;
-            all.extend(page.mailboxes);
-            page_token = page.next_page_token;
-            if page_token.is_empty() {
-                return Ok(all);
-            }
-        }
+            Ok((page.mailboxes, page.next_page_token))
+        })
+        .await
     }
 
     /// A mailbox with its folders, by an address that it had or by its id.
@@ -227,22 +224,18 @@ impl Reader {
 
     /// What is in a folder, ascending by UID.
     pub async fn messages(&self, mailbox_id: &str, folder_id: &str) -> Result<Vec<MessageMeta>> {
-        let (mut all, mut page_token) = (Vec::new(), String::new());
-        loop {
+        all_pages(async |page_token| {
             let request = api::ListSnapshotMessagesRequest {
                 snapshot_id: self.id(),
                 mailbox_id: mailbox_id.to_owned(),
                 folder_id: folder_id.to_owned(),
                 page_size: PAGE_MAX,
-                page_token: page_token.clone(),
+                page_token,
             };
             let page = self.ask(&request, Client::list_snapshot_messages).await?;
-            all.extend(page.messages);
-            page_token = page.next_page_token;
-            if page_token.is_empty() {
-                return Ok(all);
-            }
-        }
+            Ok((page.messages, page.next_page_token))
+        })
+        .await
     }
 
     /// A message with its content, checked against its digest.

@@ -11,3 +11,8 @@ pub fn moment(millis: u64) -> Option<String> {
     let moment = jiff::Timestamp::from_millisecond(i64::try_from(millis).ok()?).ok()?;
     (millis > 0).then(|| format!("{moment:.1}"))
 }
+
+/// A time from the API, unless it is out of range.
+pub fn timestamp(time: dag_client::Timestamp) -> Option<jiff::Timestamp> {
+    jiff::Timestamp::new(time.seconds, time.nanos).ok()
+}

@@ -17,6 +17,7 @@ use dag_client::Timestamp;
 use dag_types::DatabaseId;
 
 use crate::failure::Result;
+use crate::time::timestamp;
 pub use copies::{Reading, Search};
 
 /// Databases that are searched at the same time.
@@ -169,29 +170,14 @@ pub fn without_brackets(id: &str) -> String {
 
 /// When it happened.
 pub fn time(event: &TraceEvent) -> Option<jiff::Timestamp> {
-    event.time.and_then(|at| jiff::Timestamp::new(at.seconds, at.nanos).ok())
+    event.time.and_then(timestamp)
 }
 
 /// The stable name of a kind of event.
 pub fn name(kind: TraceEventKind) -> &'static str {
     match kind {
         TraceEventKind::Unspecified => "?",
-        TraceEventKind::Deliver => "DELIVER",
-        TraceEventKind::Duplicate => "DUPLICATE",
-        TraceEventKind::Fail => "FAIL",
-        TraceEventKind::Append => "APPEND",
-        TraceEventKind::Expunge => "EXPUNGE",
-        TraceEventKind::Move => "MOVE",
-        TraceEventKind::Restore => "RESTORE",
-        TraceEventKind::Discard => "DISCARD",
-        TraceEventKind::Redirect => "REDIRECT",
-        TraceEventKind::Send => "SEND",
-        TraceEventKind::Script => "SCRIPT",
-        TraceEventKind::Queued => "QUEUED",
-        TraceEventKind::Deferred => "DEFERRED",
-        TraceEventKind::Held => "HELD",
-        TraceEventKind::TakenOver => "TAKEN_OVER",
-        TraceEventKind::Dequeued => "DEQUEUED",
+        kind => kind.as_str_name().trim_start_matches("TRACE_EVENT_KIND_"),
     }
 }
 

@@ -12,7 +12,7 @@ use serde::Serialize;
 use units::show::span_in_hours as span;
 
 use super::{listed, responder};
-use crate::names::Names;
+use crate::names::{Names, is_reachable};
 use crate::view::site_loss::Loss;
 use crate::view::{gates, rehearsals, sites};
 
@@ -127,9 +127,7 @@ fn gone(best: &GetStatusResponse, responses: &[GetStatusResponse], site: &str) -
     let silences = members.flat_map(|it| sites::data_nodes(it, site)).map(|it| it.last_heard_ms);
     let silence = span(silences.min().unwrap_or(0));
     let evidence = format!("{} had no contact for {silence}", listed(&observers));
-    let reachable = best.nodes.iter().filter(|node| node.reachable).flat_map(|node| &node.node);
-    let ids: Vec<u64> = reachable.map(|node| node.node_id).collect();
-    let mut here = best.gates.iter().filter(|gate| ids.contains(&gate.node_id));
+    let mut here = best.gates.iter().filter(|gate| is_reachable(best, gate.node_id));
     let has_leader = best.control.as_ref().is_some_and(|control| control.leader_node != 0);
     let has_majority = !best.warnings.iter().any(|it| it.code == "CONTROL_MAJORITY_LOST");
     if has_leader && has_majority && here.any(|it| gates::known_state(it) == GateState::Open) {

@@ -9,7 +9,7 @@ use dag_api::admin::v1::{
 use serde::Serialize;
 
 use super::site_loss::Loss;
-use crate::names::Names;
+use crate::names::{Names, is_reachable};
 use crate::time::moment;
 use crate::words;
 
@@ -153,14 +153,8 @@ pub fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
     let is_forked = status.warnings.iter().any(|warning| warning.code == "FORKED")
         && gates.any(|gate| gate.lineage != status.lineage);
     // A site counts as started a moment before its gates open, and cannot take a database until they do.
-    let is_reachable = |id| {
-        status
-            .nodes
-            .iter()
-            .any(|it| it.reachable && it.node.as_ref().is_some_and(|it| it.node_id == id))
-    };
-    let open =
-        status.gates.iter().filter(|it| it.state() == GateState::Open && is_reachable(it.node_id));
+    let reachable = status.gates.iter().filter(|gate| is_reachable(status, gate.node_id));
+    let open = reachable.filter(|gate| gate.state() == GateState::Open);
     let (open_here, open_elsewhere): (Vec<_>, Vec<_>) =
         open.partition(|it| nodes.contains_key(&it.node_id));
     let is_opening = open_here.is_empty() && !open_elsewhere.is_empty();

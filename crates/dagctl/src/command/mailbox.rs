@@ -14,6 +14,7 @@ mod usage;
 use dag_admin::addresses::domain_key;
 use dag_admin::connect::{cannot, connect};
 use dag_admin::folders::path;
+use dag_admin::pages::all_pages;
 use dag_admin::served::{Entry, Service};
 use dag_api::admin::v1::{GetStatusResponse, ListMailboxesRequest, MailboxEntry};
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
@@ -394,20 +395,17 @@ pub async fn set_quota(args: &SetQuotaArgs, admin: &Admin, form: Form) -> Result
 
 fn changed(args: &SetQuotaArgs) -> (MailboxSettings, Vec<String>) {
     const DAY_MS: u64 = 24 * 3_600_000;
-    let mut mask = Vec::new();
-    let mut note = |is_named: bool, name: &str| {
-        if is_named {
-            mask.push(name.to_owned());
-        }
-    };
-    note(args.storage.is_some(), "quota_bytes");
-    note(args.messages.is_some(), "quota_messages");
-    note(args.folders.is_some(), "quota_folders");
-    note(args.recoverable.is_some(), "quota_recoverable_bytes");
-    note(args.append_limit.is_some(), "append_limit_bytes");
-    note(args.retention_days.is_some(), "retention_ms");
-    note(args.hold.is_some(), "litigation_hold");
-    note(args.owner.is_some(), "owner");
+    let fields = [
+        (args.storage.is_some(), "quota_bytes"),
+        (args.messages.is_some(), "quota_messages"),
+        (args.folders.is_some(), "quota_folders"),
+        (args.recoverable.is_some(), "quota_recoverable_bytes"),
+        (args.append_limit.is_some(), "append_limit_bytes"),
+        (args.retention_days.is_some(), "retention_ms"),
+        (args.hold.is_some(), "litigation_hold"),
+        (args.owner.is_some(), "owner"),
+    ];
+    let mask = fields.into_iter().filter(|(is_named, _)| *is_named).map(|(_, name)| name.into());
     let settings = MailboxSettings {
         quota_bytes: args.storage.unwrap_or_default(),
         quota_messages: args.messages.unwrap_or_default(),
@@ -418,7 +416,7 @@ fn changed(args: &SetQuotaArgs) -> (MailboxSettings, Vec<String>) {
         litigation_hold: args.hold.unwrap_or_default(),
         owner: args.owner.clone().unwrap_or_default(),
     };
-    (settings, mask)
+    (settings, mask.collect())
 }
 
 /// The number of the database of this name.
@@ -442,21 +440,18 @@ pub fn name_in(status: &GetStatusResponse, id: DatabaseId) -> String {
 
 /// What the directory knows of a database's mailboxes, or of all (empty).
 pub async fn entries(database: &str, admin: &Admin) -> Result<Vec<MailboxEntry>> {
-    let mut request = ListMailboxesRequest {
-        database_name: database.to_owned(),
-        page_size: 1_000,
-        ..ListMailboxesRequest::default()
-    };
-    let mut entries = Vec::new();
-    loop {
+    all_pages(async |page_token| {
+        let request = ListMailboxesRequest {
+            database_name: database.to_owned(),
+            page_size: 1_000,
+            page_token,
+            ..ListMailboxesRequest::default()
+        };
         let page =
             admin.ask("Cannot list the mailboxes.", &request, Client::list_mailboxes).await?;
-        entries.extend(page.mailboxes);
-        if page.next_page_token.is_empty() {
-            return Ok(entries);
-        }
-        request.page_token = page.next_page_token;
-    }
+        Ok((page.mailboxes, page.next_page_token))
+    })
+    .await
 }
 
 /// Shows the directory.

@@ -175,8 +175,7 @@ struct Shown {
 }
 
 fn text(at: Option<&dag_client::Timestamp>) -> Option<String> {
-    let at = at?;
-    jiff::Timestamp::new(at.seconds, at.nanos).ok().map(|at| at.to_string())
+    dag_admin::time::timestamp(*at?).map(|at| at.to_string())
 }
 
 fn line(holder: &Member, snapshot: &api::Snapshot, now: u64) -> Line {

@@ -54,8 +54,7 @@ pub fn flag_names_with(message: &MessageMeta, keywords: &[String]) -> Vec<String
 
 /// When it was received.
 pub fn internal_date(message: &MessageMeta) -> Option<jiff::Timestamp> {
-    let at = message.internal_date.as_ref()?;
-    jiff::Timestamp::new(at.seconds, at.nanos).ok()
+    message.internal_date.and_then(dag_admin::time::timestamp)
 }
 
 /// Where an export goes.

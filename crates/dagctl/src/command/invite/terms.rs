@@ -10,7 +10,7 @@ use crate::admin::{Admin, Client};
 use crate::enrol::cluster;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::names::{Names, suggestion};
+use crate::names::{Names, is_reachable, suggestion};
 use crate::output::Form;
 
 /// How long a node that was just switched off may still count as reachable.
@@ -164,14 +164,10 @@ async fn check_lost(
     form: Form,
 ) -> Result {
     let end = Instant::now() + NOTICE;
-    let is_reachable = |status: &GetStatusResponse| {
-        let mut reachable = status.nodes.iter().filter(|it| it.reachable);
-        reachable.any(|it| it.node.as_ref().is_some_and(|identity| identity.node_id == node.id))
-    };
-    if is_reachable(&status) {
+    if is_reachable(&status, node.id) {
         form.say(format!("{} still responds; checking whether it has just stopped.", node.name));
     }
-    while is_reachable(&status) {
+    while is_reachable(&status, node.id) {
         if Instant::now() >= end {
             let name = &node.name;
             return Err(Failure::new(

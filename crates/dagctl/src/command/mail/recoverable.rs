@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, HashSet};
 
 use dag_admin::connect::{cannot, connect, rejected_plan};
 use dag_admin::folders::{Folders, levels, path};
+use dag_admin::pages::all_pages;
 use dag_admin::plan::Plan;
 use dag_admin::reader;
 use dag_admin::rights::Rights;
 use dag_admin::text;
+use dag_admin::time::timestamp;
 use dag_admin::words::messages;
 use dag_client::Client;
 use dag_client::v1::{
@@ -203,22 +205,22 @@ async fn select(
     let whose = format!("Mailbox {address}");
     let folder = selection.folder.as_ref().map(|name| reader::named(&folders, name, &whose));
     let folder = folder.transpose()?;
-    let mut request = ListRecoverableItemsRequest { page_size: BATCH as u32, ..Default::default() };
-    let mut lines = Vec::new();
-    loop {
-        let page = client.recoverable_items(address, request.clone()).await;
-        let page = page.map_err(unreadable())?;
+    let page = async |page_token| -> Result<_> {
+        let request = ListRecoverableItemsRequest {
+            page_size: BATCH as u32,
+            page_token,
+            ..Default::default()
+        };
+        let page = client.recoverable_items(address, request).await.map_err(unreadable())?;
         let items = page.items.into_iter();
         let items = items.filter(|item| folder.is_none_or(|it| it.folder_id == item.folder_id));
-        lines.extend(items.map(|item| line(item, &folders)).filter(|line| {
+        let lines = items.map(|item| line(item, &folders)).filter(|line| {
             selection.since.is_none_or(|since| line.expunged >= Some(since))
                 && selection.before.is_none_or(|before| line.expunged < Some(before))
-        }));
-        if page.next_page_token.is_empty() {
-            return Ok((mailbox, lines));
-        }
-        request.page_token = page.next_page_token;
-    }
+        });
+        Ok((lines.collect(), page.next_page_token))
+    };
+    Ok((mailbox, all_pages(page).await?))
 }
 
 /// Many clients file or delete a message by copying it and expunging the original. So a message is recovered only if
@@ -343,7 +345,6 @@ async fn restore(client: &Client, routes: Routes<'_>, recovery: &mut Recovery) -
 }
 
 fn line(item: RecoverableItem, folders: &[Folder]) -> ItemLine {
-    let time = |at: dag_client::Timestamp| Timestamp::new(at.seconds, at.nanos).ok();
     let folder = folders.iter().find(|folder| folder.folder_id == item.folder_id);
     let envelope = item.envelope.unwrap_or_default();
     let trash = folders.iter().find(|folder| folder.special_use() == SpecialUse::Trash);
@@ -351,8 +352,8 @@ fn line(item: RecoverableItem, folders: &[Folder]) -> ItemLine {
     ItemLine {
         in_trash: folder.zip(trash).is_some_and(is_within),
         item: item.item_id,
-        expunged: item.delete_time.and_then(time),
-        kept_until: item.purge_time.and_then(time),
+        expunged: item.delete_time.and_then(timestamp),
+        kept_until: item.purge_time.and_then(timestamp),
         folder: folder.map(|folder| path(folder, folders)),
         from: envelope.from.into_iter().next().map(|it| it.address).unwrap_or_default(),
         subject: envelope.subject,
