@@ -42,15 +42,14 @@ pub async fn run(mut cli: Cli) -> Result {
     }
     let form = cli.output;
     crate::repository::set_patience(cli.timeout, form);
-    if let Command::Mail { command, .. } = &cli.command
-        && let Some((args, root)) = command.offline_export()
-    {
-        return mail::export::offline::run(args, root, form).await;
-    }
-    if let Command::Mail { command, .. } = &cli.command
-        && let Some(args) = command.backup_export()
-    {
-        return mail::export::saved::run(args, form).await;
+    // An export from a data directory or a backup contacts no node.
+    if let Command::Mail { command: mail::MailCommand::Export(args), .. } = &cli.command {
+        if let Some(root) = &args.from_data_dir {
+            return mail::export::offline::run(args, root, form).await;
+        }
+        if args.backup.from_backup {
+            return mail::export::saved::run(args, form).await;
+        }
     }
     let deadline = Invocation::current().deadline(cli.timeout);
     let admin = cli.target.resolve().map(|target| Invocation::current().admin(target, &deadline));

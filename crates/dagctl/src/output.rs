@@ -70,6 +70,11 @@ impl Form {
         }
     }
 
+    /// The form for a step of a larger command, whose JSON must not include that of the step.
+    pub fn for_step(self) -> Self {
+        if self == Self::Json { Self::Quiet } else { self }
+    }
+
     /// Reports a failure, to a person or to a program.
     pub fn fail(self, failure: &Failure) {
         if self != Self::Json {

@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::sync::{Mutex, OnceLock, mpsc};
+use std::sync::{LazyLock, mpsc};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, getpid, kill_process, set_parent_process_death_signal};
@@ -162,23 +162,19 @@ pub fn start(mut command: Command, lifetime: Lifetime) -> io::Result<Child> {
     let job: Job = Box::new(move || {
         let _ = answer.send(command.spawn());
     });
-    let queue = starter().lock().expect("sending does not panic");
-    queue.send(job).expect("the starter lives as long as the process");
-    drop(queue);
+    STARTER.send(job).expect("the starter lives as long as the process");
     answered.recv().map_err(io::Error::other)?
 }
 
-fn starter() -> &'static Mutex<mpsc::Sender<Job>> {
-    static STARTER: OnceLock<Mutex<mpsc::Sender<Job>>> = OnceLock::new();
-    STARTER.get_or_init(|| {
-        let (jobs, queue) = mpsc::channel::<Job>();
-        std::thread::Builder::new()
-            .name("starter".into())
-            .spawn(move || queue.into_iter().for_each(|job| job()))
-            .expect("a thread can be started");
-        Mutex::new(jobs)
-    })
-}
+/// The queue of the thread that starts every child.
+static STARTER: LazyLock<mpsc::Sender<Job>> = LazyLock::new(|| {
+    let (jobs, queue) = mpsc::channel::<Job>();
+    std::thread::Builder::new()
+        .name("starter".into())
+        .spawn(move || queue.into_iter().for_each(|job| job()))
+        .expect("a thread can be started");
+    jobs
+});
 
 #[cfg(test)]
 mod tests {

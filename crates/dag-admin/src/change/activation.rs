@@ -105,12 +105,6 @@ impl DatabaseLine {
     }
 }
 
-impl AsRef<Self> for Activated {
-    fn as_ref(&self) -> &Self {
-        self
-    }
-}
-
 impl Activated {
     /// As a node tells it.
     pub fn of(site: String, answer: &ActivateSiteResponse, names: &Names) -> Self {

@@ -338,7 +338,6 @@ async fn create(
     let admin = admin.because("dagctl init".into()).at_least(Duration::from_secs(60));
     let workstation = Some(own).filter(|own| !own.is_node());
     if let Some(point) = args.point() {
-        let quiet = if form == Form::Json { Form::Quiet } else { form };
         let grant = || cluster::grant(layout.nodes.iter().chain(workstation), &admin);
         // No role is enforced before the first grant, so it does not wait for a restore that may be interrupted.
         let early_grant = async {
@@ -350,7 +349,7 @@ async fn create(
             std::future::pending().await
         };
         let restored = tokio::select! {
-            restored = dag::restore::apply(point, &file, admin.way(), quiet) => restored,
+            restored = dag::restore::apply(point, &file, admin.way(), form.for_step()) => restored,
             never = early_grant => never,
         };
         if restored.is_ok() || admin.get_status().await.is_ok() {

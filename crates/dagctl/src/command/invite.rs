@@ -253,10 +253,8 @@ pub async fn run(
             reconnect::reconnect(false, &moved, Form::Quiet).await?;
         }
         if args.changes_members() {
-            let quiet = if form == Form::Json { Form::Quiet } else { form };
-            let added =
-                add_node(&terms, args.new_site, &admin.at_least(Duration::from_secs(120)), quiet)
-                    .await;
+            let patient = admin.at_least(Duration::from_secs(120));
+            let added = add_node(&terms, args.new_site, &patient, form.for_step()).await;
             added.map_err(|it| {
                 it.next(format!("correct the cause, then run: {}", typed_command()))
             })?;

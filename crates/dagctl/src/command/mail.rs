@@ -7,8 +7,6 @@ mod repair;
 mod restore;
 mod trace;
 
-use std::path::Path;
-
 use dag_admin::connect::{cannot, connect};
 use dag_admin::reader;
 use dag_client::Client;
@@ -73,20 +71,6 @@ pub enum MailCommand {
     /// A repaired message keeps its UID and its flags. The command exits with code 1 while a message
     /// stays damaged.
     Repair(repair::RepairArgs),
-}
-
-impl MailCommand {
-    /// The arguments and the data directory of an export that contacts no node.
-    pub fn offline_export(&self) -> Option<(&ExportArgs, &Path)> {
-        let Self::Export(args) = self else { return None };
-        Some((args, args.from_data_dir.as_deref()?))
-    }
-
-    /// The arguments of an export from a backup, which contacts no node either.
-    pub fn backup_export(&self) -> Option<&ExportArgs> {
-        let Self::Export(args) = self else { return None };
-        args.backup.from_backup.then_some(args)
-    }
 }
 
 /// Carries a command out.

@@ -152,25 +152,27 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
         answer = start((&site, &lost), Approval::new(apply, how.reason), admin).await?;
     }
     let activated = Activated::of(site.clone(), &answer, &Names::of(&status)).compared(&status);
+    let shortfall = activated.shortfall();
     let mut change = Change::new(activated, answer.steps, &answer.checks);
     if answer.was_so {
         return change.done(form);
     }
     change.apply = format!("{} --apply {}", change.apply, answer.token);
     change.look = "dagctl site status".into();
-    end(change, answer.operation, (&site, "become the active site"), admin, form).await
+    end(change, answer.operation, (&site, "become the active site"), &shortfall, admin, form).await
 }
 
 /// As [`Change::end`], with a headline that says what the site would serve, or what it serves after a failure.
-async fn end<T: Object + AsRef<Activated>>(
-    change: Change<T>,
+async fn end(
+    change: Change<impl Object>,
     operation: u64,
     (site, verb): (&str, &str),
+    shortfall: &str,
     admin: &Admin,
     form: Form,
 ) -> Result {
     if operation == 0 {
-        let qualified = format!("{verb}{}", change.object.as_ref().shortfall());
+        let qualified = format!("{verb}{shortfall}");
         let verb = if change.checks.iter().any(CheckLine::fails) { verb } else { &qualified };
         return change.end(0, verb, admin, form).await;
     }

@@ -36,12 +36,6 @@ impl From<Survive> for api::Survive {
     }
 }
 
-impl From<Survive> for i32 {
-    fn from(survive: Survive) -> Self {
-        api::Survive::from(survive).into()
-    }
-}
-
 /// What is changed.
 #[derive(Debug, clap::Args)]
 pub struct SetArgs {
@@ -74,7 +68,7 @@ pub async fn run(args: SetArgs, admin: &Admin, form: Form) -> Result {
     let SetArgs { names, survive, how, .. } = args;
     let mut request = SetSurviveRequest {
         database_names: names,
-        survive: survive.into(),
+        survive: api::Survive::from(survive).into(),
         plan_only: how.plan,
         reason: how.reason,
     };
@@ -110,7 +104,7 @@ pub async fn run(args: SetArgs, admin: &Admin, form: Form) -> Result {
 pub async fn plan_new(admin: &Admin) -> Result<(Vec<CheckLine>, String)> {
     let request = SetSurviveRequest {
         database_names: vec!["directory".into()],
-        survive: Survive::Site.into(),
+        survive: api::Survive::Site.into(),
         plan_only: true,
         ..Default::default()
     };

@@ -118,7 +118,7 @@ pub async fn add(args: AddArgs, target: &TargetArgs, admin: &Admin, form: Form) 
     {
         form.say(format!("Building the copy {copy}."));
         let words = ["add", copy, "--follow", "--reason", &args.how.reason];
-        patiently(async || seed::run(subcommand(&words)?, admin, inner(form)).await)
+        patiently(async || seed::run(subcommand(&words)?, admin, form.for_step()).await)
             .await
             .map_err(resumable)?;
     }
@@ -149,7 +149,7 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
     dag_admin::check::refused(&checks, cannot).map_or(Ok(()), Err)?;
     for copy in &outcome.copies {
         let words = ["remove", copy, "--reason", &args.how.reason];
-        patiently(async || seed::run(subcommand(&words)?, admin, inner(form)).await)
+        patiently(async || seed::run(subcommand(&words)?, admin, form.for_step()).await)
             .await
             .map_err(resumable)?;
     }
@@ -157,8 +157,9 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
     let (own, mut servers) = (members::own_server(admin).await, outcome.servers.clone());
     servers.sort_by_key(|it| Some(it) == own.as_ref());
     for node in &servers {
-        let step =
-            async || members::remove_with_site(node, &args.how.reason, admin, inner(form)).await;
+        let step = async || {
+            members::remove_with_site(node, &args.how.reason, admin, form.for_step()).await
+        };
         if let Err(failure) = patiently(step).await {
             // The site may have failed just before the first check.
             let status = admin.get_status().await.ok();
@@ -255,9 +256,4 @@ async fn patiently(step: impl AsyncFn() -> Result) -> Result {
 
 fn resumable(failure: Failure) -> Failure {
     failure.why(format!("the earlier steps are done, and `{}` resumes", typed_command()))
-}
-
-/// The JSON of the steps is not part of the command's.
-fn inner(form: Form) -> Form {
-    if form == Form::Json { Form::Quiet } else { form }
 }

@@ -38,12 +38,6 @@ struct Recovery {
     activation: Activated,
 }
 
-impl AsRef<Activated> for Recovery {
-    fn as_ref(&self) -> &Activated {
-        &self.activation
-    }
-}
-
 impl Object for Recovery {
     fn name(&self) -> &str {
         "The DAG"
@@ -103,10 +97,11 @@ pub async fn run(args: RecoverArgs, admin: &Admin, form: Form) -> Result {
     if answer.operation != 0 {
         answer.steps.iter().for_each(|step| form.say(format!("The recovery will {step}.")));
     }
+    let shortfall = recovery.activation.shortfall();
     let mut change = Change::new(recovery, answer.steps, &answer.checks);
     change.apply = format!("{} --apply {}", typed_command(), answer.token);
     change.look = "dagctl status".into();
-    end(change, answer.operation, (&site, "be recovered"), admin, form).await
+    end(change, answer.operation, (&site, "be recovered"), &shortfall, admin, form).await
 }
 
 /// Where the control group has quorum, single databases are recovered with `db reform`.

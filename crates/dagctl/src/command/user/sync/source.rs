@@ -260,11 +260,9 @@ pub fn decoded(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
 }
 
 fn from_utf16(bytes: &[u8]) -> Result<String, String> {
-    let unit = if bytes[0] == 0xff { u16::from_le_bytes } else { u16::from_be_bytes };
-    let (pairs, rest) = bytes.as_chunks();
-    let text = String::from_utf16(&pairs.iter().map(|pair| unit(*pair)).collect::<Vec<_>>());
-    let text = text.ok().filter(|_| rest.is_empty());
-    text.ok_or_else(|| "it starts as UTF-16, but is cut off or damaged; save it as UTF-8".into())
+    let decode = if bytes[0] == 0xff { String::from_utf16le } else { String::from_utf16be };
+    decode(bytes)
+        .map_err(|_| "it starts as UTF-16, but is cut off or damaged; save it as UTF-8".into())
 }
 
 /// Whether a line with colons is an inactive row, as `psql -F:` prints it. A passwd file has a user ID in that place.
