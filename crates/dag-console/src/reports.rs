@@ -127,8 +127,7 @@ pub async fn create(visit: Visit) -> Outcome {
 
 /// For `dagctl report`, which reads the nodes itself.
 pub async fn measurements(visit: Visit) -> Outcome {
-    let question: Question = serde_json::from_slice(&visit.body)
-        .map_err(|error| Refusal::invalid("The request is not valid.").why(error))?;
+    let question: Question = visit.json("The request is not valid.")?;
     if question.from >= question.until {
         return Err(Refusal::invalid("The period is empty."));
     }

@@ -7,15 +7,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, bail};
 use daemon::{AlreadyRunning, Misconfigured, Signals};
-use rustix::fs::{Access, access};
 use tokio::net::TcpListener;
 
 use crate::console::{Console, Mode};
 use crate::credentials::{Credentials, Source, expired};
 use crate::serve::listener;
-use crate::settings::Settings;
+use crate::settings::{Settings, check_directory};
 use crate::state::sessions::random_token;
 use crate::{PersonalOptions, history, metrics, routes, sign_in, web};
 
@@ -31,14 +30,7 @@ pub fn check(file: &Path) -> anyhow::Result<()> {
     }
     settings.status_page.as_ref().map_or(Ok(()), |it| it.check())?;
     settings.lookup.check()?;
-    // A directory that is missing may be left to the service manager.
-    if let Some(directory) = settings.directory.filter(|directory| directory.exists()) {
-        let shown = directory.display();
-        ensure!(directory.is_dir(), "directory: {shown} is not a directory");
-        access(&directory, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)
-            .with_context(|| format!("directory: cannot write to {shown}"))?;
-    }
-    Ok(())
+    settings.directory.iter().try_for_each(|it| check_directory("directory", it))
 }
 
 fn configuration(file: &Path) -> anyhow::Result<(Settings, Credentials)> {

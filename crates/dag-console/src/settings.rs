@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use active_manager::access::Name;
 use anyhow::{Context as _, ensure};
 use axum::http::{HeaderName, Uri};
+use rustix::fs::{Access, access};
 use serde::Deserialize;
 use units::HostPort;
 
@@ -261,6 +262,18 @@ impl std::fmt::Display for Origin {
             (false, port) => write!(f, "http://{}:{port}", self.host),
         }
     }
+}
+
+/// Checks that this user can write the directory of the setting `key`. One that is missing may be left to the
+/// service manager.
+pub fn check_directory(key: &str, directory: &Path) -> anyhow::Result<()> {
+    if !directory.exists() {
+        return Ok(());
+    }
+    let shown = directory.display();
+    ensure!(directory.is_dir(), "{key}: {shown} is not a directory");
+    access(directory, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)
+        .with_context(|| format!("{key}: cannot write to {shown}"))
 }
 
 #[cfg(test)]

@@ -144,8 +144,7 @@ struct Request {
 
 pub async fn reset(visit: Visit) -> Outcome {
     let console = &visit.console;
-    let Request { target, plan } = serde_json::from_slice(&visit.body)
-        .map_err(|error| Refusal::invalid("The request names no baseline.").why(error))?;
+    let Request { target, plan } = visit.json("The request names no baseline.")?;
     let (ended_warning, message) = if plan {
         accept(&mut console.baselines.state().learned.clone(), &target)?
     } else {

@@ -46,6 +46,11 @@ impl Call {
             Refusal::invalid("The form is not valid.").why(error).next("Reload the page.")
         })
     }
+
+    /// Reads a body of JSON. If it is not valid, `complaint` is the refusal's headline.
+    pub fn json<T: DeserializeOwned>(&self, complaint: &str) -> Result<T, Refusal> {
+        serde_json::from_slice(&self.body).map_err(|error| Refusal::invalid(complaint).why(error))
+    }
 }
 
 /// A request of a person who has signed in and has a role for the route.

@@ -15,7 +15,7 @@ use crate::lock;
 use crate::settings::Origin;
 use crate::state::arrivals::{Batch, Cursor};
 use crate::state::calendar;
-use crate::web::{Outcome, Refusal, Reply};
+use crate::web::{Outcome, Reply};
 
 pub const PATH: &str = "/peer/notes";
 pub const PAUSE: Duration = Duration::from_secs(1);
@@ -35,8 +35,7 @@ pub async fn ask<T: DeserializeOwned>(
 
 /// Responds to another console with the notes that follow its cursor.
 pub async fn serve(call: Call) -> Outcome {
-    let cursor: Cursor = serde_json::from_slice(&call.body)
-        .map_err(|error| Refusal::invalid("The request for notes is not valid.").why(error))?;
+    let cursor: Cursor = call.json("The request for notes is not valid.")?;
     let batch = lock(&call.console.history.notes).after(&cursor);
     Ok(Reply::json(&batch))
 }

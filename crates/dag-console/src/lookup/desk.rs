@@ -54,16 +54,11 @@ pub async fn list_for_programs(visit: Visit) -> Outcome {
 }
 
 pub async fn issue_for_programs(visit: Visit) -> Outcome {
-    Ok(Reply::json(&issue(&visit, fields(&visit)?).await?))
+    Ok(Reply::json(&issue(&visit, visit.json("The request is not valid.")?).await?))
 }
 
 pub async fn revoke_for_programs(visit: Visit) -> Outcome {
-    Ok(Reply::json(&revoke(&visit, fields(&visit)?).await?))
-}
-
-fn fields(visit: &Visit) -> Result<Fields, Refusal> {
-    serde_json::from_slice(&visit.body)
-        .map_err(|error| Refusal::invalid("The request is not valid.").why(error))
+    Ok(Reply::json(&revoke(&visit, visit.json("The request is not valid.")?).await?))
 }
 
 async fn rows(visit: &Visit) -> Result<Vec<CustomerLink>, Refusal> {

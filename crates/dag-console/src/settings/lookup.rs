@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use rustix::fs::{Access, access};
 use serde::Deserialize;
 use units::Span;
 
@@ -41,13 +40,7 @@ impl Settings {
 
     /// Checks that this user can write the directory.
     pub fn check(&self) -> anyhow::Result<()> {
-        let Some(directory) = self.directory.as_ref().filter(|it| it.exists()) else {
-            return Ok(());
-        };
-        let shown = directory.display();
-        ensure!(directory.is_dir(), "lookup.directory: {shown} is not a directory");
-        access(directory, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)
-            .with_context(|| format!("lookup.directory: cannot write to {shown}"))
+        self.directory.iter().try_for_each(|it| super::check_directory("lookup.directory", it))
     }
 }
 

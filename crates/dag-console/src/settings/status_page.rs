@@ -84,13 +84,7 @@ impl Settings {
 
     /// Checks that this user can write the directory and run the hook.
     pub fn check(&self) -> anyhow::Result<()> {
-        // A directory that is missing may be left to the service manager.
-        if self.directory.exists() {
-            let shown = self.directory.display();
-            ensure!(self.directory.is_dir(), "status_page.directory: {shown} is not a directory");
-            access(&self.directory, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)
-                .with_context(|| format!("status_page.directory: cannot write to {shown}"))?;
-        }
+        super::check_directory("status_page.directory", &self.directory)?;
         if let Some(program) = &self.export {
             let shown = program.display();
             ensure!(program.is_file(), "status_page.export: {shown} is not a file");

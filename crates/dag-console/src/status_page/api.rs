@@ -8,7 +8,7 @@ use super::words::timestamp;
 use crate::console::Visit;
 use crate::state::status_page::Request;
 use crate::watch::now_ms;
-use crate::web::{Outcome, Refusal, Reply};
+use crate::web::{Outcome, Reply};
 
 /// Lists the incidents and maintenances, newest first.
 pub async fn list(visit: Visit) -> Outcome {
@@ -40,19 +40,15 @@ pub async fn list(visit: Visit) -> Outcome {
 }
 
 pub async fn plan(visit: Visit) -> Outcome {
-    let planned = request(&visit)?.preview(&visit)?;
+    let planned = visit.json::<Request>(REJECTED)?.preview(&visit)?;
     let warnings = visit.console.status_page.troubles();
     Ok(Reply::json(&Receipt { note: note(&planned), is_public: false, warnings }))
 }
 
 pub async fn publish(visit: Visit) -> Outcome {
-    let receipt = request(&visit)?.publish(&visit).await?;
+    let receipt = visit.json::<Request>(REJECTED)?.publish(&visit).await?;
     let (note, is_public) = (note(&receipt.note), receipt.is_public);
     Ok(Reply::json(&Receipt { note, is_public, warnings: receipt.warnings }))
-}
-
-fn request(visit: &Visit) -> Result<Request, Refusal> {
-    serde_json::from_slice(&visit.body).map_err(|error| Refusal::invalid(REJECTED).why(error))
 }
 
 fn note(note: &Note) -> json::Note {

@@ -15,7 +15,7 @@ use crate::settings::Origin;
 use crate::state::arrivals::{Batch, Cursor};
 use crate::state::status_page::Task;
 use crate::state::status_page::book::Record;
-use crate::web::{Outcome, Refusal, Reply};
+use crate::web::{Outcome, Reply};
 
 pub const PATH: &str = "/peer/notices";
 
@@ -29,8 +29,7 @@ struct Request {
 
 /// Responds to another console with the notes that follow its cursor.
 pub async fn serve(call: Call) -> Outcome {
-    let request: Request = serde_json::from_slice(&call.body)
-        .map_err(|error| Refusal::invalid("The request for notes is not valid.").why(error))?;
+    let request: Request = call.json("The request for notes is not valid.")?;
     let page = &call.console.status_page;
     let (batch, fetched) = page.book.after(&request.cursor);
     if request.is_public && page.published.is_none() {
