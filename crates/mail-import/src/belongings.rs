@@ -15,18 +15,15 @@ pub mod uidls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use dag_admin::folders::Folders;
 use dag_client::v1::{self as api, ScriptChange};
 use dag_client::{Client, Error, FieldMask};
-use files::Access;
 use mail_mime::uidl::UidlFormat;
 use serde::{Deserialize, Serialize};
 
-use crate::import::brought::record;
+use crate::import::brought::{load, record, save};
 use crate::import::names::adapt;
 use crate::import::report::{Mode, Report};
 
@@ -118,7 +115,9 @@ impl Heir<'_> {
         let folders = Folders::read(self.client, self.address).await?;
         let here = self.present(&mailbox).await?;
         let file = record(self.records, self.address, &source).with_extension("belongings");
-        let mut known = load(&file, &mailbox.mailbox_id).unwrap_or_default();
+        // The record is a list of pairs, because the keys of a JSON object must be strings.
+        let pairs: Vec<_> = load(&file, &mailbox.mailbox_id).unwrap_or_default();
+        let mut known = Values::from_iter(pairs);
         // A verification also finds what only the mailbox has, apart from what the source has no opinion on.
         let is_own = |it: &&Item| matches!(it, Item::Quota(_) | Item::Subscription(_));
         let own = here.keys().filter(|it| self.mode == Mode::Verify && !is_own(it));
@@ -155,7 +154,7 @@ impl Heir<'_> {
             known.extend(wanted.map(|value| (item.clone(), value.clone())));
         }
         if self.mode == Mode::Import
-            && let Err(error) = save(&file, &mailbox.mailbox_id, known)
+            && let Err(error) = save(&file, &mailbox.mailbox_id, Vec::from_iter(known))
         {
             report.leave(file.display().to_string(), error.to_string());
         }
@@ -258,15 +257,4 @@ fn check_scripts(values: &Values, report: &mut Report) {
             }
         }
     }
-}
-
-fn load(file: &Path, mailbox: &str) -> Option<Values> {
-    let (id, values): (String, Vec<_>) = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
-    (id == mailbox).then(|| values.into_iter().collect())
-}
-
-fn save(file: &Path, mailbox: &str, values: Values) -> std::io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
-    let bytes = serde_json::to_vec(&(mailbox, Vec::from_iter(values)))?;
-    files::replace(file, &bytes, Access::mode(0o600))
 }

@@ -42,7 +42,7 @@ use self::essences::Essences;
 use self::known::{Choice, Content, Known, Settled, content_of};
 use self::mailbox::{Target, content};
 pub use self::report::Report;
-use self::report::{Files, Ignored, Mode};
+use self::report::{Ignored, Mode};
 use self::subscriptions::{Subscriber, Subscriptions};
 use crate::belongings::{Belongings, WHOLE_USER};
 use crate::files::{Extras, FolderFacts, Item, Kind, Ledger, Mail, Numbers, Sorter, Survey, Tally};
@@ -204,13 +204,9 @@ impl Import<'_> {
 
 /// The report of files that were settled without reading them.
 pub fn report_of(ledger: Ledger) -> Report {
-    let mut report = Report { files: files(ledger.tally), ..Report::default() };
+    let mut report = Report { files: ledger.tally, ..Report::default() };
     ledger.items.into_iter().for_each(|item| note(&mut report, item));
     report
-}
-
-fn files(Tally { found, read, ignored, skipped }: Tally) -> Files {
-    Files { found, read, ignored, skipped }
 }
 
 /// Enters an item into the books. A message that can be imported still needs its outcome.
@@ -333,7 +329,8 @@ impl<'a> Work<'a> {
                         self.take(item, content, progress)?;
                     }
                     Some(Read::End(tally)) => {
-                        (more, self.report.files) = (false, files(tally));
+                        more = false;
+                        self.report.files = tally;
                         self.batches.close_all();
                     }
                     None => return Err(anyhow::anyhow!("reading the files stopped early").into()),

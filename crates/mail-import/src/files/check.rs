@@ -1,8 +1,6 @@
 //! The one check that bytes are a message, whichever source they come from.
 
-use std::fmt;
-
-use crate::files::form::{Form, Unread, field_name, is_header, split_line};
+use crate::files::form::{Form, Unread, field_name, first_field, header_lines, is_header};
 
 /// Bytes at the start of a message that are examined.
 const HEAD: usize = 16 << 10;
@@ -12,33 +10,26 @@ const SUBSTITUTE: [&str; 2] =
     ["retrieval using the ", " protocol failed for the following message"];
 
 /// Why bytes are not stored as a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Defect {
     /// There is nothing but line endings.
+    #[error("it is empty")]
     Empty,
     /// It is encrypted, compressed or in a container.
+    #[error("{}", .0.words())]
     Unread(Unread),
     /// It is not text.
+    #[error("it is binary data, not a message")]
     Binary,
     /// It is text without a header.
+    #[error("it does not start with a header field, so it is not a message")]
     NoHeader,
     /// It is Exchange's notice about a message that it could not send.
+    #[error(
+        "it is the substitute that Exchange sends for a message that it cannot convert; move or \
+         export the original with Outlook"
+    )]
     Substitute,
-}
-
-impl fmt::Display for Defect {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Empty => "it is empty",
-            Self::Unread(form) => form.words(),
-            Self::Binary => "it is binary data, not a message",
-            Self::NoHeader => "it does not start with a header field, so it is not a message",
-            Self::Substitute => {
-                "it is the substitute that Exchange sends for a message that it cannot convert; \
-                 move or export the original with Outlook"
-            }
-        })
-    }
 }
 
 /// Checks that these bytes look like a message. A malformed header is accepted, since real mail has
@@ -64,26 +55,13 @@ pub fn check_message(content: &[u8]) -> Result<(), Defect> {
     if is_substitute(head) { Err(Defect::Substitute) } else { Ok(()) }
 }
 
-fn header_lines(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let (line, next) = split_line(rest);
-        rest = next;
-        (!line.is_empty()).then_some(line)
-    })
-}
-
 /// A message that travelled has a `Received` field, so a person's question about this error is not
 /// mistaken for it.
 fn is_substitute(head: &[u8]) -> bool {
-    let is_field =
-        |line: &[u8], name: &str| field_name(line).is_some_and(|it| it.eq_ignore_ascii_case(name));
-    if header_lines(head).any(|line| is_field(line, "Received")) {
+    if first_field(head, "Received").is_some() {
         return false;
     }
-    let mut lines = header_lines(head).skip_while(|line| !is_field(line, "Subject"));
-    let Some(first) = lines.next() else { return false };
-    let folded = lines.take_while(|line| matches!(line, [b' ' | b'\t', ..]));
-    let field: Vec<u8> = std::iter::once(first).chain(folded).flatten().copied().collect();
+    let Some(field) = first_field(head, "Subject") else { return false };
     let field = String::from_utf8_lossy(&field).to_lowercase();
     let words: Vec<&str> = field.split_once(':').unwrap_or_default().1.split_whitespace().collect();
     let subject = words.join(" ");

@@ -173,6 +173,24 @@ pub(crate) fn field_name(line: &[u8]) -> Option<&str> {
     fits.then(|| std::str::from_utf8(name).ok()).flatten()
 }
 
+/// The lines before the first empty one, without their endings.
+pub(crate) fn header_lines(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (line, next) = split_line(rest);
+        rest = next;
+        (!line.is_empty()).then_some(line)
+    })
+}
+
+/// The first header field of this name, with the name and unfolded.
+pub(crate) fn first_field(message: &[u8], name: &str) -> Option<Vec<u8>> {
+    let is_named = |line: &[u8]| field_name(line).is_some_and(|it| it.eq_ignore_ascii_case(name));
+    let mut lines = header_lines(message);
+    let first = lines.find(|line| is_named(line))?;
+    let folded = lines.take_while(|line| matches!(line, [b' ' | b'\t', ..]));
+    Some(std::iter::once(first).chain(folded).flatten().copied().collect())
+}
+
 /// Whether a text begins with a mail's header: fields, one of them known. An mbox' own line may stand there.
 pub(crate) fn is_header(text: &[u8]) -> bool {
     let mut rest = text;

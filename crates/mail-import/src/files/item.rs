@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use serde::Serialize;
+
 use crate::files::listing::files_at;
 use crate::files::maildir::Numbers;
 use crate::files::marks::Marks;
@@ -61,7 +63,7 @@ pub enum Item {
 }
 
 /// The files of a source. They are counted when they are found, and again by their outcome.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Tally {
     /// All files.
     pub found: u64,

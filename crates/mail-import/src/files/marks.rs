@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use jiff::Timestamp;
 use mail_parser::{DateTime, HeaderForm, Message, MessageParser};
 
-use crate::files::form::{field_name, split_line};
+use crate::files::form::first_field;
 
 /// Flags, keywords and date of a mail.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -187,21 +187,7 @@ fn text<'h>(header: &'h Message<'_>, name: &'static str) -> &'h str {
 
 /// What the topmost `Received` says: the last server writes it, with the date behind the last semicolon.
 fn taken(mail: &[u8]) -> Option<Timestamp> {
-    let mut field = Vec::new();
-    let mut rest = &mail[..mail.len().min(HEADER_MAX)];
-    while !rest.is_empty() {
-        let (line, next) = split_line(rest);
-        match line {
-            [] => break,
-            [b' ' | b'\t', ..] if !field.is_empty() => field.extend_from_slice(line),
-            _ if !field.is_empty() => break,
-            _ if field_name(line).is_some_and(|name| name.eq_ignore_ascii_case("Received")) => {
-                field.extend_from_slice(line);
-            }
-            _ => {}
-        }
-        rest = next;
-    }
+    let field = first_field(&mail[..mail.len().min(HEADER_MAX)], "Received")?;
     let text = String::from_utf8_lossy(&field);
     let (_, date) = text.rsplit_once(';')?;
     timestamp(DateTime::parse_rfc822(date.trim()))

@@ -105,20 +105,10 @@ pub(crate) async fn secure(
     match secured.await.map_err(|_| late())? {
         Ok(stream) => Ok(Box::new(stream)),
         Err(error) => match error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()) {
-            Some(TlsError::InvalidCertificate(why)) if is_version_1(why) => {
-                Err(Error::Certificate {
-                    server: server.to_string(),
-                    why: "it has the obsolete X.509 version 1, which cannot be used even with \
-                      --fingerprint; give the server a new certificate, for example from `openssl \
-                      req -x509`"
-                        .to_owned(),
-                    shown: None,
-                })
-            }
             Some(TlsError::InvalidCertificate(why)) => Err(Error::Certificate {
                 server: server.to_string(),
                 why: in_words(why),
-                shown: shown.get().copied(),
+                shown: shown.get().copied().filter(|_| !is_version_1(why)),
             }),
             // The server accepted the connection, so another attempt may succeed.
             None => Err(error.into()),
@@ -135,6 +125,11 @@ fn is_version_1(why: &CertificateError) -> bool {
 
 fn in_words(why: &CertificateError) -> String {
     match why {
+        _ if is_version_1(why) => {
+            "it has the obsolete X.509 version 1, which cannot be used even with --fingerprint; \
+             give the server a new certificate, for example from `openssl req -x509`"
+                .to_owned()
+        }
         CertificateError::UnknownIssuer | CertificateError::Other(_) => {
             "it was not signed by a CA that this machine trusts".to_owned()
         }

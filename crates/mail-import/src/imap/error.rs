@@ -1,7 +1,7 @@
 //! What can go wrong with an IMAP server, in words.
 
+use std::io;
 use std::time::Duration;
-use std::{fmt, io};
 
 use crate::imap::connect::Fingerprint;
 
@@ -95,7 +95,8 @@ pub(crate) enum Cause {
 }
 
 /// The text of a NO, BAD or BYE.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
 pub struct Refusal {
     text: String,
     cause: Cause,
@@ -121,12 +122,6 @@ impl Refusal {
     /// Whether the server does not know the command.
     pub(crate) fn is_unknown_command(&self) -> bool {
         self.is_bad && self.cause == Cause::Permanent
-    }
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 

@@ -10,6 +10,8 @@ use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 
 use dag_admin::words::hex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::known::Content;
 
@@ -89,6 +91,18 @@ pub fn record(records: &Path, address: &str, source: &str) -> PathBuf {
     let print = blake3::hash(format!("{source} to {address}").as_bytes()).to_hex();
     let plain = |letter: char| if letter.is_alphanumeric() { letter } else { '_' };
     records.join(format!("{}-{}", address.chars().map(plain).collect::<String>(), &print[..8]))
+}
+
+/// What [`save`] has written to a record, unless it was for another mailbox.
+pub fn load<T: DeserializeOwned>(file: &Path, mailbox: &str) -> Option<T> {
+    let (id, content): (String, T) = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
+    (id == mailbox).then_some(content)
+}
+
+/// Replaces a record with the JSON of `content` and the ID of its mailbox.
+pub fn save(file: &Path, mailbox: &str, content: impl Serialize) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
+    files::replace(file, &serde_json::to_vec(&(mailbox, content))?, files::Access::mode(0o600))
 }
 
 fn parse(line: &str) -> Option<Content> {

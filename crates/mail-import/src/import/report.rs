@@ -13,6 +13,8 @@ use dag_admin::words;
 use serde::Serialize;
 use units::show::bytes;
 
+use crate::files::Tally;
+
 /// Lines of one kind that are shown one by one; `-o json` has them all.
 const SHOWN_MAX: usize = 20;
 
@@ -54,19 +56,6 @@ pub struct IgnoredItems {
     pub count: u64,
     /// The names of the folders.
     pub names: Vec<String>,
-}
-
-/// The books of the files under a source directory.
-#[derive(Debug, Clone, Copy, Default, Serialize)]
-pub struct Files {
-    /// All files.
-    pub found: u64,
-    /// Files that were read to their end.
-    pub read: u64,
-    /// Metadata files, and the files of excluded folders.
-    pub ignored: u64,
-    /// Files that are named in `failures`, or that are in a directory that is named there.
-    pub skipped: u64,
 }
 
 /// What became of an import.
@@ -113,7 +102,7 @@ pub struct Report {
     /// Origin and description of each folder name or keyword that could not be kept.
     pub adapted: Vec<(String, String)>,
     /// The files of the source. All counts are 0 for a server.
-    pub files: Files,
+    pub files: Tally,
     /// Deletions that were not applied because there are too many.
     pub deletions_refused: u64,
     /// Deletions that wait for a run in which nothing fails.
@@ -187,12 +176,7 @@ impl Report {
     pub fn store(&mut self, folder: &str, size: usize) {
         self.stored += 1;
         self.bytes += size as u64;
-        match self.folders.get_mut(folder) {
-            Some(count) => *count += 1,
-            None => {
-                self.folders.insert(folder.to_owned(), 1);
-            }
-        }
+        *self.folders.entry(folder.to_owned()).or_default() += 1;
     }
 
     /// Records files or messages that are left out on purpose.
@@ -241,7 +225,7 @@ impl Report {
 
     /// Describes each sum that does not add up.
     fn imbalances(&self) -> Vec<String> {
-        let Files { found, read, ignored, skipped } = self.files;
+        let Tally { found, read, ignored, skipped } = self.files;
         let outcomes = self.stored + self.already_there + self.deleted + self.skipped;
         let sums =
             [("messages", self.in_source, outcomes), ("files", found, read + ignored + skipped)];
@@ -430,7 +414,7 @@ mod tests {
     #[test]
     fn a_file_without_an_outcome_or_a_reason_fails_the_import() {
         let of = |read, skipped| Report {
-            files: Files { found: 3, read, ignored: 1, skipped },
+            files: Tally { found: 3, read, ignored: 1, skipped },
             ..Report::default()
         };
         assert_eq!(exit(&of(2, 0), Mode::Import), Exit::Done);

@@ -4,17 +4,13 @@
 //! not undo what the user has changed here. Without the record, nothing is unsubscribed.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder};
-use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use dag_admin::folders::Folders;
 use dag_client::v1::ListSubscriptionsRequest;
 use dag_client::{Client, Error};
-use files::Access;
 
-use super::brought::record;
+use super::brought::{load, record, save};
 use super::names::adapt;
 use super::report::{Mode, Report};
 
@@ -57,7 +53,7 @@ impl Subscriber<'_> {
             source.folders.iter().map(|path| adapt(path)).filter(|it| folders.find(it).is_some());
         let now: Paths = made.chain(source.names.iter().map(|path| adapt(path))).collect();
         let file = record(self.records, address, self.source).with_extension("subscriptions");
-        let mut known = load(&file, mailbox).unwrap_or_default();
+        let mut known: Paths = load(&file, mailbox).unwrap_or_default();
         let changed: Vec<_> = now.symmetric_difference(&known).cloned().collect();
         for levels in changed.into_iter().filter(|levels| !(self.excludes)(levels)) {
             let (path, wanted) = (levels.join("/"), now.contains(&levels));
@@ -93,14 +89,4 @@ impl Subscriber<'_> {
         }
         Ok(())
     }
-}
-
-fn load(file: &Path, mailbox: &str) -> Option<Paths> {
-    let (id, paths): (String, Paths) = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
-    (id == mailbox).then_some(paths)
-}
-
-fn save(file: &Path, mailbox: &str, paths: &Paths) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
-    files::replace(file, &serde_json::to_vec(&(mailbox, paths))?, Access::mode(0o600))
 }
