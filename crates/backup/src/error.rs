@@ -4,7 +4,7 @@ use dag_types::MailboxId;
 use jiff::Timestamp;
 use mailbox::keys::BodyDigest;
 
-use crate::text::Hex;
+use crate::text::hex;
 use crate::{MailboxRef, ObjectName};
 
 /// What is wrong with an object.
@@ -114,7 +114,7 @@ pub enum Error {
     MailboxLost { mailbox: MailboxRef, point: u64, cause: Box<Error> },
     #[error("The saved rows do not have the digest that was recorded for them.")]
     WrongDigest,
-    #[error("No saved object has the message body {}.", Hex(.0))]
+    #[error("No saved object has the message body {}.", hex(.0))]
     UnknownBody(BodyDigest),
     /// A writer was given something that would make a wrong object.
     #[error("Cannot write the backup: {0}.")]

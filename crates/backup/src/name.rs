@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use jiff::tz::Offset;
 
 use crate::key::Purpose;
-use crate::text::{Hex, millis, timestamp, unhex};
+use crate::text::{hex, millis, timestamp, unhex};
 use crate::{Key, MailboxRef};
 
 const INDEX_MAC_BYTES: usize = 16;
@@ -163,7 +163,7 @@ impl ObjectName {
     }
 
     fn with_own_mac(mut self, key: &Key) -> Self {
-        let start = format!("{}-{}", self.kind, Hex(&self.mac[..INDEX_MAC_BYTES]));
+        let start = format!("{}-{}", self.kind, hex(&self.mac[..INDEX_MAC_BYTES]));
         let mac = key.mac(Purpose::Name, start.as_bytes());
         self.mac[INDEX_MAC_BYTES..].copy_from_slice(&mac.as_bytes()[..MAC_BYTES - INDEX_MAC_BYTES]);
         self
@@ -187,7 +187,7 @@ impl ObjectName {
 
 impl fmt::Display for ObjectName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.kind, Hex(&self.mac))
+        write!(f, "{}-{}", self.kind, hex(&self.mac))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The text forms of identifiers, hashes and times in names and JSON.
 
-use std::fmt::{self, Display};
+use std::fmt::Display;
 use std::str::FromStr;
 
 use data_encoding::HEXLOWER;
@@ -20,12 +20,8 @@ pub fn millis(time: Timestamp) -> u64 {
 }
 
 /// Shows bytes as lower-case hexadecimal digits.
-pub(crate) struct Hex<'a>(pub &'a [u8]);
-
-impl Display for Hex<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&HEXLOWER.encode(self.0))
-    }
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    HEXLOWER.encode(bytes)
 }
 
 pub(crate) fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {

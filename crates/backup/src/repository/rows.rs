@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 use dag_types::Write;
-use mailbox::backup::{RowSum, body_of};
-use mailbox::keys::BodyDigest;
+use mailbox::backup::RowSum;
 use mailbox::map_view::MapView;
 use mailbox::view::Row;
 
@@ -31,12 +30,6 @@ impl SavedMailbox {
     /// Its rows, by key.
     pub fn rows(&self) -> &BTreeMap<Bytes, Bytes> {
         self.view.rows()
-    }
-
-    /// The bodies that its rows reference, each once, in the order in which they are fastest to read.
-    pub fn body_hashes(&self) -> Vec<BodyDigest> {
-        let bodies = self.rows().iter().filter_map(|(key, value)| body_of(key, value).ok()?);
-        self.bodies.in_stored_order(bodies.map(|body| body.digest))
     }
 }
 

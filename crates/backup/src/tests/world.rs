@@ -399,3 +399,11 @@ fn difference(old: &Rows, new: &Rows) -> Vec<Write> {
     let puts = changed.map(|(key, value)| Write::Put { key: key.clone(), value: value.clone() });
     gone.map(|key| Write::Delete { key: key.clone() }).chain(puts).collect()
 }
+
+impl crate::SavedMailbox {
+    /// The bodies that its rows reference, each once, in the order in which they are fastest to read.
+    pub fn body_hashes(&self) -> Vec<BodyDigest> {
+        let bodies = self.rows().iter().filter_map(|(key, value)| body_of(key, value).ok()?);
+        self.bodies.in_stored_order(bodies.map(|body| body.digest))
+    }
+}

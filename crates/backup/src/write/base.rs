@@ -10,7 +10,7 @@ use mailbox::view::Row;
 use super::message_list::MessageList;
 use super::segment::check_key;
 use super::{Packer, Sealed, Sealer, number_of};
-use crate::text::Hex;
+use crate::text::hex;
 use crate::{Error, HEAD, Kind, MailboxEntry, ObjectName, wire};
 
 /// Writes a base. Add the rows, each once and in any order, and then the bodies that [`Self::missing_bodies`] lists.
@@ -107,7 +107,7 @@ impl BaseWriter {
         let is_missing =
             |hash: &BodyDigest| !self.packer.has_body(hash) && !self.gaps.contains(hash);
         if let Some(hash) = self.list.bodies().find(is_missing) {
-            return Err(Error::Invalid(format!("mailbox {mailbox} lacks the body {}", Hex(&hash))));
+            return Err(Error::Invalid(format!("mailbox {mailbox} lacks the body {}", hex(&hash))));
         }
         // The list comes last, so the head always has a file with the addresses.
         self.packer.make_blocks();

@@ -7,7 +7,7 @@ use mailbox::keys::BodyDigest;
 
 use super::{Sealed, Sealer};
 use crate::index::Index;
-use crate::text::Hex;
+use crate::text::hex;
 use crate::{Error, Kind, ObjectName, archive};
 
 /// Where a body is stored.
@@ -76,16 +76,16 @@ impl BodyWriter {
 }
 
 pub(super) fn member_name(hash: &BodyDigest) -> String {
-    format!("{}.eml.zst", Hex(hash))
+    format!("{}.eml.zst", hex(hash))
 }
 
 /// Every body passes through here, so none is stored under a wrong hash.
 pub(super) fn compress_body(hash: &BodyDigest, body: &[u8]) -> Result<Vec<u8>, Error> {
     if body.len() as u64 > archive::MEMBER_BYTES / 2 {
-        return Err(Error::Invalid(format!("the body {} is larger than 128 MiB", Hex(hash))));
+        return Err(Error::Invalid(format!("the body {} is larger than 128 MiB", hex(hash))));
     }
     if blake3::hash(body) != *hash {
-        return Err(Error::Invalid(format!("the body {} does not have that hash", Hex(hash))));
+        return Err(Error::Invalid(format!("the body {} does not have that hash", hex(hash))));
     }
     Ok(archive::compress(body))
 }

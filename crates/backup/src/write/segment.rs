@@ -8,7 +8,7 @@ use mailbox::backup::{Counters, owner_of};
 use mailbox::keys::{BodyDigest, table};
 
 use super::{BodyLocation, Packer, Sealed, Sealer, number_of};
-use crate::text::{Hex, millis, timestamp};
+use crate::text::{hex, millis, timestamp};
 use crate::wire::{self, Catalog};
 use crate::{Error, Findings, Kind, MailboxEntry, MailboxRef, ObjectName, PointHeader};
 
@@ -170,5 +170,5 @@ pub(super) fn check_key(mailbox: MailboxRef, key: &[u8]) -> Result<(), Error> {
     if owner_of(key) == Some(mailbox.id) {
         return Ok(());
     }
-    Err(Error::Invalid(format!("the row {} does not belong to mailbox {mailbox}", Hex(key))))
+    Err(Error::Invalid(format!("the row {} does not belong to mailbox {mailbox}", hex(key))))
 }
