@@ -8,7 +8,6 @@
 //!
 //! Nothing but the ID is synced. A lost mark only makes the server queue a message again.
 
-use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -119,18 +118,14 @@ impl QueueFiles {
         self.mark_path(shadow, entry).ok()?.metadata().ok()?.modified().ok()?.elapsed().ok()
     }
 
-    /// The entry of each marked shadow.
-    pub fn marks(&self) -> io::Result<HashMap<Bytes, String>> {
-        let mut marks = HashMap::new();
-        for file in fs::read_dir(self.0.join(MARKS))? {
-            let name = file?.file_name();
-            let parts =
-                name.to_str().and_then(|it| it.split_once('.')).filter(|it| is_queue_entry(it.1));
-            marks.extend(
-                parts.and_then(|(shadow, entry)| Some((parse_id(shadow)?, entry.to_owned()))),
-            );
-        }
-        Ok(marks)
+    /// Each marked shadow, with its entry.
+    pub fn marks(&self) -> io::Result<impl Iterator<Item = io::Result<(Bytes, String)>>> {
+        let parse = |file: fs::DirEntry| {
+            let name = file.file_name();
+            let (shadow, entry) = name.to_str()?.split_once('.')?;
+            is_queue_entry(entry).then_some((parse_id(shadow)?, entry.to_owned()))
+        };
+        Ok(fs::read_dir(self.0.join(MARKS))?.filter_map(move |it| it.map(parse).transpose()))
     }
 
     fn mark_path(&self, shadow: &[u8], entry: &str) -> io::Result<PathBuf> {
@@ -167,12 +162,12 @@ mod tests {
         files.open().unwrap();
         files.close().unwrap();
         files.open().unwrap();
-        assert_eq!(Vec::from_iter(files.marks().unwrap().into_values()), ["4Q"]);
+        assert_eq!(Vec::from_iter(files.marks().unwrap().map(|it| it.unwrap().1)), ["4Q"]);
 
         fs::write(directory.path().join(BOOT_ID), "an earlier boot").unwrap();
         assert!(!files.are_marks_valid().unwrap());
         files.open().unwrap();
-        assert!(files.are_marks_valid().unwrap() && files.marks().unwrap().is_empty());
+        assert!(files.are_marks_valid().unwrap() && files.marks().unwrap().next().is_none());
         assert!(files.mark(&new_id(), "../4Q").is_err());
     }
 

@@ -182,6 +182,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-types",
             "directory",
             "enrolment",
+            "external-sort",
             "files",
             "local-cluster",
             "mail-import",

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 use dag_api::admin::v1::PostfixState;
 use files::Access;
 
-use super::programs::{output, run};
-use super::queue::Queue;
+use super::programs::{output, run, run_for_lines};
+use super::queue::{LIST, Queued, RETRIED, Summary};
 use super::shared::{certificate_files, leaf};
 use crate::enrol::place::{self, Place};
 use crate::failure::Result;
@@ -42,18 +42,13 @@ const OTHERS: [&str; 5] = [
 const SNI_MAP: &str = "holdfast-sni";
 /// How often deferred messages are retried, and a long queue is read.
 const QUEUE_INTERVAL: Duration = Duration::from_secs(30);
-/// A younger message in the queue is probably being delivered.
-const IN_TRANSIT: Duration = Duration::from_secs(3);
-/// How many deferred messages are retried at a time.
-const RETRIED: usize = 10;
 
 /// What is remembered from look to look.
 #[derive(Default)]
 pub struct Watch {
     was_stopped: bool,
-    /// The number of late messages, the age of the oldest, and the number of waiting ones.
-    counts: (u64, u64, u64),
-    queue_is_short: bool,
+    /// The queue at its last listing.
+    summary: Summary,
     last_retry: Option<Instant>,
     /// The messages that were retried then.
     retried: Vec<String>,
@@ -75,20 +70,15 @@ impl Watch {
             run(&["postfix", "reload"]).await?;
         }
         let is_due = self.last_retry.is_none_or(|at| at.elapsed() >= QUEUE_INTERVAL);
-        if is_due || self.queue_is_short {
-            let now = jiff::Timestamp::now().as_second().unsigned_abs();
-            let queue = Queue::parse(&run(&["postqueue", "-j"]).await?);
-            let (late, oldest_ms) = queue.late(now, limit);
-            self.counts = (late, oldest_ms, queue.waiting(now, IN_TRANSIT));
-            self.queue_is_short = queue.is_short();
+        if is_due || self.summary.is_short() {
+            let is_back = self.list(limit).await?;
             if is_due {
                 self.last_retry = Some(Instant::now());
             }
             if is_due && !is_stopped {
-                self.retry(&queue.deferred()).await?;
+                self.retry(is_back).await?;
             }
         }
-        let (late_messages, oldest_ms, waiting_messages) = self.counts;
         let words = |name: &str| settings[name].split([',', ' ', '\t']).filter(|it| !it.is_empty());
         let digest = |name| {
             let hash = blake3::hash(words(name).collect::<Vec<_>>().join(" ").as_bytes());
@@ -98,23 +88,40 @@ impl Watch {
         let counted = COUNTED.map(|name| (name.into(), words(name).count() as u64));
         Ok(Some(PostfixState {
             running,
-            late_messages,
-            oldest_ms,
-            waiting_messages,
+            late_messages: self.summary.late,
+            oldest_ms: self.summary.oldest_ms,
+            waiting_messages: self.summary.waiting,
             settings: compared.into_iter().chain(counted).collect(),
             ..PostfixState::default()
         }))
     }
 
+    /// Counts the queue. Returns whether a message of the last retry is no longer deferred.
+    async fn list(&mut self, limit: Duration) -> Result<bool> {
+        let now = jiff::Timestamp::now().as_second().unsigned_abs();
+        let mut summary = Summary::default();
+        let mut relieved = self.retried.clone();
+        let count = |line: &str| {
+            if let Some(queued) = Queued::parse(line) {
+                relieved.retain(|id| *id != queued.queue_id || !queued.is_deferred_by_outage());
+                summary.add(queued, now, limit);
+            }
+            Ok(())
+        };
+        run_for_lines(LIST, count).await?;
+        self.summary = summary;
+        Ok(!relieved.is_empty())
+    }
+
     /// After an outage, Postfix would wait for up to an hour more. A few messages show whether service is back.
-    async fn retry(&mut self, deferred: &[&str]) -> Result {
-        let is_back = self.retried.drain(..).any(|id| !deferred.contains(&&*id));
-        if is_back && deferred.len() > RETRIED {
+    async fn retry(&mut self, is_back: bool) -> Result {
+        self.retried.clear();
+        if is_back && self.summary.deferred > RETRIED {
             return run(&["postqueue", "-f"]).await.map(drop);
         }
-        for id in deferred.iter().take(RETRIED) {
+        for (_, id) in self.summary.newest_deferred.iter().rev() {
             run(&["postqueue", "-i", id]).await?;
-            self.retried.push((*id).to_owned());
+            self.retried.push(id.clone());
         }
         Ok(())
     }

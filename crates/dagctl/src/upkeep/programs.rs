@@ -1,8 +1,12 @@
 //! Runs Postfix's programs.
 
+use std::io;
 use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::Command;
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -16,18 +20,49 @@ pub async fn run(words: &[impl AsRef<str>]) -> Result<String> {
 }
 
 pub async fn run_for_bytes(words: &[impl AsRef<str>]) -> Result<Vec<u8>> {
-    let output = output(words).await?;
+    expect_success(words, output(words).await?)
+}
+
+/// Passes each line of a program's standard output to `take`, and keeps none.
+pub async fn run_for_lines(words: &[&str], mut take: impl FnMut(&str) -> io::Result<()>) -> Result {
+    let read = async {
+        let mut child = command(words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let stdout = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let read_lines = async {
+            let mut lines = BufReader::new(stdout).split(b'\n');
+            while let Some(line) = lines.next_segment().await? {
+                take(&String::from_utf8_lossy(&line))?;
+            }
+            Ok(())
+        };
+        Ok(tokio::try_join!(child.wait_with_output(), read_lines)?.0)
+    };
+    expect_success(words, within_limit(words, read).await?).map(drop)
+}
+
+pub async fn output(words: &[impl AsRef<str>]) -> Result<Output> {
+    within_limit(words, command(words).output()).await
+}
+
+fn command(words: &[impl AsRef<str>]) -> Command {
+    let mut command = Command::new(Path::new("/usr/sbin").join(words[0].as_ref()));
+    command.args(words[1..].iter().map(AsRef::as_ref)).stdin(Stdio::null()).kill_on_drop(true);
+    command
+}
+
+async fn within_limit(
+    words: &[impl AsRef<str>],
+    running: impl Future<Output = io::Result<Output>>,
+) -> Result<Output> {
+    let output = tokio::time::timeout(TIME_LIMIT, running).await;
+    output.unwrap_or_else(|late| Err(late.into())).map_err(|error| failed(words).why(error))
+}
+
+fn expect_success(words: &[impl AsRef<str>], output: Output) -> Result<Vec<u8>> {
     match output.status.success() {
         true => Ok(output.stdout),
         false => Err(failed(words).why(String::from_utf8_lossy(&output.stderr).trim())),
     }
-}
-
-pub async fn output(words: &[impl AsRef<str>]) -> Result<Output> {
-    let mut command = tokio::process::Command::new(Path::new("/usr/sbin").join(words[0].as_ref()));
-    command.args(words[1..].iter().map(AsRef::as_ref)).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(TIME_LIMIT, command.output()).await;
-    output.unwrap_or_else(|late| Err(late.into())).map_err(|error| failed(words).why(error))
 }
 
 fn failed(words: &[impl AsRef<str>]) -> Failure {

@@ -1,14 +1,33 @@
 //! Postfix's queue, as `postqueue -j` lists it.
 
-use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::Deserialize;
 
-/// The messages, the newest first.
+/// The command that lists the queue, one message in each line.
+pub const LIST: &[&str] = &["postqueue", "-j"];
+/// A younger message in the queue is probably being delivered.
+const IN_TRANSIT: Duration = Duration::from_secs(3);
+/// How many deferred messages are retried at a time.
+pub const RETRIED: usize = 10;
+
+/// The totals of a listing.
 #[derive(Default)]
-pub struct Queue(pub Vec<Queued>);
+pub struct Summary {
+    pub messages: u64,
+    /// The messages that have waited too long for this server.
+    pub late: u64,
+    /// The age of the oldest of those.
+    pub oldest_ms: u64,
+    /// The messages that are not in transit, and may still need this server's gateway.
+    pub waiting: u64,
+    /// The messages that an outage has deferred.
+    pub deferred: usize,
+    /// The arrival times and IDs of the newest of those, which are the ones to retry.
+    pub newest_deferred: BTreeSet<(u64, String)>,
+}
 
 #[derive(Deserialize)]
 pub struct Queued {
@@ -62,6 +81,11 @@ impl Recipient {
 }
 
 impl Queued {
+    /// None for a line that cannot be read, so a message that a listing lacks may still be queued.
+    pub fn parse(line: &str) -> Option<Self> {
+        serde_json::from_str(line).ok()
+    }
+
     /// Why it waits for this server, and not for another provider.
     fn own_reasons(&self) -> impl Iterator<Item = &str> {
         let waiting = self.recipients.iter().filter(|it| it.waits_for_this_server());
@@ -71,49 +95,46 @@ impl Queued {
     pub fn is_held(&self) -> bool {
         self.queue_name == "hold"
     }
+
+    /// A full mailbox (RFC 3463, X.2.2) is no outage.
+    pub fn is_deferred_by_outage(&self) -> bool {
+        self.queue_name == "deferred" && self.own_reasons().any(|it| !it.contains(" 4.2.2 "))
+    }
+
+    fn is_stuck(&self) -> bool {
+        let is_unread = ["maildrop", "incoming"].contains(&&*self.queue_name);
+        !self.is_held() && (is_unread || self.own_reasons().next().is_some())
+    }
+
+    fn is_outbound(&self) -> bool {
+        !self.is_held()
+            && !self.recipients.is_empty()
+            && self.recipients.iter().all(Recipient::waits_for_another_provider)
+    }
 }
 
-impl Queue {
-    /// Skips a line that it cannot read, so a message that is missing here may still be queued.
-    pub fn parse(listing: &str) -> Self {
-        let all = listing.lines().filter_map(|line| serde_json::from_str::<Queued>(line).ok());
-        let mut all: Vec<Queued> = all.collect();
-        all.sort_by_key(|it| Reverse(it.arrival_time));
-        Self(all)
+impl Summary {
+    /// Counts a message. It is late if it has waited for this server for `limit`.
+    pub fn add(&mut self, queued: Queued, now: u64, limit: Duration) {
+        let age = now.saturating_sub(queued.arrival_time);
+        self.messages += 1;
+        self.waiting += u64::from(age >= IN_TRANSIT.as_secs() && !queued.is_outbound());
+        if age >= limit.as_secs() && queued.is_stuck() {
+            self.late += 1;
+            self.oldest_ms = self.oldest_ms.max(age * 1_000);
+        }
+        if queued.is_deferred_by_outage() {
+            self.deferred += 1;
+            self.newest_deferred.insert((queued.arrival_time, queued.queue_id));
+            if self.newest_deferred.len() > RETRIED {
+                self.newest_deferred.pop_first();
+            }
+        }
     }
 
-    /// The number of messages that have waited for this server for `limit`, and the age of the oldest in milliseconds.
-    pub fn late(&self, now: u64, limit: Duration) -> (u64, u64) {
-        let is_stuck = |it: &&Queued| {
-            ["maildrop", "incoming"].contains(&&*it.queue_name) || it.own_reasons().next().is_some()
-        };
-        let stuck = self.0.iter().filter(|it| !it.is_held()).filter(is_stuck);
-        let ages = stuck.map(|it| now.saturating_sub(it.arrival_time));
-        ages.filter(|age| *age >= limit.as_secs())
-            .fold((0, 0), |(count, oldest), age| (count + 1, oldest.max(age * 1_000)))
-    }
-
-    /// The number of messages from an age of `limit` that may still need this server's gateway.
-    pub fn waiting(&self, now: u64, limit: Duration) -> u64 {
-        let is_outbound = |it: &Queued| {
-            !it.recipients.is_empty()
-                && it.recipients.iter().all(Recipient::waits_for_another_provider)
-        };
-        let old = self.0.iter().filter(|it| now.saturating_sub(it.arrival_time) >= limit.as_secs());
-        old.filter(|it| it.is_held() || !is_outbound(it)).count() as u64
-    }
-
-    /// Whether listing it again costs next to nothing.
+    /// Whether listing the queue again costs next to nothing.
     pub fn is_short(&self) -> bool {
-        self.0.len() <= 100
-    }
-
-    /// The IDs of the messages that an outage has deferred. A full mailbox (RFC 3463, X.2.2) is no outage.
-    pub fn deferred(&self) -> Vec<&str> {
-        let waits = |it: &&Queued| {
-            it.queue_name == "deferred" && it.own_reasons().any(|it| !it.contains(" 4.2.2 "))
-        };
-        self.0.iter().filter(waits).map(|it| it.queue_id.as_str()).collect()
+        self.messages <= 100
     }
 }
 
@@ -147,10 +168,23 @@ mod tests {
             line("active", 4, ""),
             line("active", 999, ""),
         ];
-        let queue = Queue::parse(&lines.join("\n"));
-        assert_eq!(queue.late(1_000, Duration::from_secs(60)), (2, 950_000));
-        assert_eq!(queue.deferred(), ["Q990", "Q100"]);
+        let mut summary = Summary::default();
+        for line in lines {
+            summary.add(Queued::parse(&line).unwrap(), 1_000, Duration::from_secs(60));
+        }
+        assert_eq!((summary.late, summary.oldest_ms), (2, 950_000));
+        assert_eq!(
+            Vec::from_iter(summary.newest_deferred.iter().map(|it| &it.1)),
+            ["Q100", "Q990"]
+        );
         // A removal disregards only what the other provider has deferred, and the message that has just arrived.
-        assert_eq!(queue.waiting(1_000, Duration::from_secs(3)), 8);
+        assert_eq!(summary.waiting, 8);
+
+        for time in 200..300 {
+            let queued = Queued::parse(&line("deferred", time, ours)).unwrap();
+            summary.add(queued, 1_000, Duration::from_secs(60));
+        }
+        assert_eq!((summary.deferred, summary.newest_deferred.len()), (102, RETRIED));
+        assert_eq!(summary.newest_deferred.first().unwrap().1, "Q291");
     }
 }

@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | [`setup`] | the settings that Postfix needs |
 //! | [`checks`] | the operator's rules that keep mail from the milter |
-//! | [`reconcile`] | compares the queue with its shadows, and corrects either |
+//! | [`survey`] | pairs the entries of the queue with their shadows |
+//! | [`reconcile`] | corrects the queue or the shadows where they differ |
 //! | [`entries`], [`submit`] | reads a message from the queue; puts one into it |
 
 mod checks;
@@ -13,6 +14,7 @@ mod queue_file;
 mod reconcile;
 mod setup;
 mod submit;
+mod survey;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

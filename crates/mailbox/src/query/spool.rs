@@ -12,7 +12,7 @@ use crate::transaction::decode;
 use crate::view::MailboxView;
 
 /// A page of shadows ends before the row with which it would exceed this length, unless that is its first.
-const PAGE_BYTES: usize = 2 << 20;
+const PAGE_BYTES: usize = 128 << 10;
 const ROWS_PER_SCAN: usize = 64;
 
 /// A shadow, or a ceded entry.

@@ -1,9 +1,9 @@
 //! Reads the entries of Postfix's queue for the spool.
 
 use std::collections::HashMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufReader, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use dag_api::limits::{ENVELOPE_BYTES_MAX, is_queue_entry};
@@ -14,51 +14,50 @@ use super::queue_file::QueueFile;
 use crate::upkeep::programs::run_for_bytes;
 use crate::upkeep::queue::Queued;
 
-const QUEUES: [&str; 5] = ["maildrop", "incoming", "active", "deferred", "hold"];
 /// The cause of a deferral is cut to this length, and further if there are many recipients.
 const DEFERRAL_BYTES_MAX: usize = 400;
 
-/// The paths of the queue's files, by their names. Unlike `postqueue`, this includes the messages that are still being received.
-pub struct Files {
-    pub queued: HashMap<String, PathBuf>,
-    /// Postfix has given these up as unreadable.
-    pub corrupt: HashMap<String, PathBuf>,
+/// What Postfix has under one queue ID.
+#[derive(Default)]
+pub struct Entry {
+    pub id: String,
+    /// Its file. Unlike `postqueue`, the directories also show a message that is still being received.
+    pub path: Option<PathBuf>,
+    /// Postfix has given it up as unreadable.
+    pub is_corrupt: bool,
+    /// What `postqueue` has listed.
+    pub listed: Option<Queued>,
 }
 
-impl Files {
-    /// Reads the directories twice, because a file that moves between two of them can be missed once.
-    pub fn read(queue: &Path) -> io::Result<Self> {
-        let mut files = Self { queued: HashMap::new(), corrupt: HashMap::new() };
-        for name in QUEUES.iter().chain(&QUEUES) {
-            collect(&queue.join(name), &mut files.queued)?;
-        }
-        collect(&queue.join("corrupt"), &mut files.corrupt)?;
-        Ok(files)
-    }
-
+impl Entry {
     /// None if the entry has left the queue, or has moved within it.
-    fn envelope(&self, entry: &str) -> io::Result<Option<QueueFile>> {
-        match self.queued.get(entry).map(File::open).transpose() {
+    fn envelope(&self) -> io::Result<Option<QueueFile>> {
+        match self.path.as_ref().map(File::open).transpose() {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             file => file?.map(|it| QueueFile::read(BufReader::new(it))).transpose(),
         }
     }
 
+    /// Whether Postfix has accepted it for delivery. Mail in `maildrop` has not passed the milters yet.
+    pub fn is_accepted(&self) -> bool {
+        let is_mail = |it: &Queued| it.queue_name != "maildrop" && !it.recipients.is_empty();
+        is_queue_entry(&self.id) && self.listed.as_ref().is_some_and(is_mail)
+    }
+
     /// A shadow's envelope as the queue has it now. None if the old one has to do.
-    pub fn narrowed(&self, old: &ShadowEnvelope, queued: &Queued) -> Option<ShadowEnvelope> {
-        let new = envelope(old, self.envelope(&queued.queue_id).ok()??, queued);
+    pub fn narrowed(&self, old: &ShadowEnvelope) -> Option<ShadowEnvelope> {
+        let queued = self.listed.as_ref()?;
+        let new = envelope(old, self.envelope().ok()??, queued);
         (!new.recipients.is_empty() && new.encoded_len() <= ENVELOPE_BYTES_MAX).then_some(new)
     }
 
     /// The envelope and the content of a message that has passed no milter, such as a bounce. None if it needs no
     /// shadow now.
-    pub async fn message(
-        &self,
-        queued: &Queued,
-    ) -> anyhow::Result<Option<(ShadowEnvelope, Bytes)>> {
-        let id = queued.queue_id.as_str();
+    pub async fn message(&self) -> anyhow::Result<Option<(ShadowEnvelope, Bytes)>> {
+        let Some(queued) = &self.listed else { return Ok(None) };
+        let id = self.id.as_str();
         let is_mail = |it: &QueueFile| !it.is_probe && !it.recipients.is_empty();
-        let Some(mut file) = self.envelope(id)?.filter(is_mail) else { return Ok(None) };
+        let Some(mut file) = self.envelope()?.filter(is_mail) else { return Ok(None) };
         let content = match run_for_bytes(&["postcat", "-qhb", id]).await {
             Err(failure) if failure.why.iter().any(|it| it.contains("No such file")) => {
                 return Ok(None);
@@ -74,18 +73,6 @@ impl Files {
         let envelope = envelope(&template, file, queued);
         Ok(Some((envelope, mail_mime::to_crlf(&content).to_vec().into())))
     }
-}
-
-fn collect(directory: &Path, names: &mut HashMap<String, PathBuf>) -> io::Result<()> {
-    for file in fs::read_dir(directory)? {
-        let file = file?;
-        if file.file_type()?.is_dir() {
-            collect(&file.path(), names)?;
-        } else {
-            names.extend(file.file_name().into_string().map(|name| (name, file.path())));
-        }
-    }
-    Ok(())
 }
 
 /// The listing only adds the causes of deferrals. A recipient keeps its first, so that a retry changes nothing.
@@ -115,7 +102,6 @@ fn envelope(old: &ShadowEnvelope, file: QueueFile, queued: &Queued) -> ShadowEnv
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::upkeep::queue::Queue;
 
     fn narrowed(old: &ShadowEnvelope, cause: &str) -> ShadowEnvelope {
         let listed = ["ann@x", "NEXTRCPT NOT UPDATED"]
@@ -127,7 +113,7 @@ mod tests {
             recipients: ["bob@z", "ann@x"].map(recipient).into(),
             ..Default::default()
         };
-        envelope(old, file, &Queue::parse(&line.to_string()).0[0])
+        envelope(old, file, &Queued::parse(&line.to_string()).unwrap())
     }
 
     #[test]

@@ -4,33 +4,38 @@
 //! is gone. A mark is written before its shadow, so the marks that are read last cover all shadows.
 
 use std::collections::{HashMap, HashSet};
+use std::io;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daemon::queue_files::{QueueFiles, new_id};
-use dag_api::limits::{ENVELOPE_BYTES_MAX, MESSAGES_PER_CALL_MAX, is_queue_entry};
+use dag_api::limits::{ENVELOPE_BYTES_MAX, MESSAGES_PER_CALL_MAX};
 use dag_client::Client;
 use dag_client::v1::{ListShadowsRequest, QueueCounts, Shadow, UpdateQueueRequest};
 use futures::future::join_all;
 use mailbox::spool::{Action, Observation, decide};
 use prost::Message as _;
 
-use super::entries::Files;
+use super::entries::Entry;
 use super::submit::{is_postfix_stopped, submit};
-use crate::upkeep::programs::run;
-use crate::upkeep::queue::{Queue, Queued};
+use super::survey::{Backlog, Known, Pair, Pairs, Survey};
+use crate::upkeep::programs::{run, run_for_lines};
+use crate::upkeep::queue::LIST;
 
 /// Reading or submitting messages pauses after this time, so that the rest of the queue stays current.
 const WORK_TIME: Duration = Duration::from_secs(10);
 /// So many messages are read or submitted at a time, unless they are larger together than `BATCH_BYTES`.
 const BATCH_MESSAGES: usize = 16;
-const BATCH_BYTES: u64 = 16 << 20;
+const BATCH_BYTES: usize = 16 << 20;
 /// A message that could not be read or submitted is retried after this time.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// A mark without a shadow is kept this long, because a commit whose outcome was unknown may still appear.
 const ORPHAN_AGE: Duration = Duration::from_secs(3_600);
 const DELETIONS_PER_COMMAND: usize = 1_000;
+/// How many entries wait for a second round before they get a shadow. Further ones wait longer.
+const UNSHADOWED_MAX: usize = 4_096;
 
 pub struct Reconciler {
     pub client: Client,
@@ -53,131 +58,87 @@ pub struct Findings {
     pub has_more_work: bool,
 }
 
-/// A shadow and the entry that it has, or last had, in this queue.
-struct Known {
-    shadow: Shadow,
-    entry: String,
-    is_marked: bool,
-}
-
 impl Reconciler {
     pub async fn round(&mut self) -> anyhow::Result<Findings> {
-        let shadows = self.list().await?;
-        let files = Files::read(&self.queue_directory)?;
-        let listing = match files.queued.is_empty() {
-            true => Queue::default(),
-            false => Queue::parse(&run(&["postqueue", "-j"]).await?),
-        };
-        anyhow::ensure!(self.files.are_marks_valid()?, "the gateway has not started");
-        let mut marks = self.files.marks()?;
+        let mut findings = Findings::default();
+        let pairs = self.survey(&mut findings.counts).await?;
         self.failures.retain(|_, (time, _)| time.elapsed() < RETRY_INTERVAL);
-
-        let mut findings = Findings { counts: count(&shadows), ..Findings::default() };
-        let known = shadows.into_iter().map(|shadow| {
-            let mark = marks.remove(&shadow.shadow_id);
-            Known {
-                is_marked: mark.is_some(),
-                entry: mark.unwrap_or_else(|| shadow.entry.clone()),
-                shadow,
-            }
-        });
-        let known: Vec<Known> = known.collect();
         // A bounce gets its shadow before the message that caused it loses its own.
-        self.adopt(&files, &listing, &known, &marks, &mut findings).await?;
-
-        let listed: HashMap<&str, &Queued> =
-            listing.0.iter().map(|it| (&*it.queue_id, it)).collect();
-        let mut changed = Vec::new();
-        let mut finished = Vec::new();
-        let mut missing = Vec::new();
-        let mut ceded = Vec::new();
-        for it in &known {
-            match decide(Observation {
-                is_ceded: it.shadow.envelope.is_none(),
-                is_queued: files.queued.contains_key(&it.entry),
-                was_queued: it.is_marked && !files.corrupt.contains_key(&it.entry),
-            }) {
-                Action::Follow => {
-                    changed.extend(self.follow(it, &files, listed.get(&*it.entry).copied())?)
-                }
-                Action::Remove => finished.push(it),
-                Action::Submit => missing.push(it),
-                Action::DeleteEntry => ceded.push(it.entry.as_str()),
-            }
-        }
-        self.change(changed).await?;
-        self.remove(&finished).await?;
-        findings.has_more_work |= !ceded.is_empty();
-        delete_entries(&ceded).await?;
+        self.adopt(pairs.clone(), &mut findings).await?;
+        let missing = self.correct(pairs, &mut findings).await?;
         self.submit_all(missing, &mut findings).await?;
-        for (id, entry) in &marks {
-            if self.files.mark_age(id, entry).is_some_and(|age| age > ORPHAN_AGE) {
-                self.files.unmark(id, entry)?;
-            }
-        }
         Ok(findings)
     }
 
-    async fn list(&self) -> anyhow::Result<Vec<Shadow>> {
+    async fn survey(&self, counts: &mut QueueCounts) -> anyhow::Result<Pairs> {
+        let mut survey = Survey::default();
         let mut request =
             ListShadowsRequest { queue_id: self.queue_id.clone(), ..Default::default() };
-        let mut shadows = Vec::new();
         loop {
             let page = self.client.list_shadows(request.clone()).await?;
-            shadows.extend(page.shadows);
+            for shadow in &page.shadows {
+                count(counts, shadow);
+                survey.add_shadow(shadow)?;
+            }
             if page.next_page_token.is_empty() {
-                return Ok(shadows);
+                break;
             }
             request.page_token = page.next_page_token;
         }
+        if survey.add_files(&self.queue_directory)? > 0 {
+            run_for_lines(LIST, |line| survey.add_listed(line)).await?;
+        }
+        anyhow::ensure!(self.files.are_marks_valid()?, "the gateway has not started");
+        for mark in self.files.marks()? {
+            let (shadow_id, entry) = mark?;
+            survey.add_mark(&shadow_id, &entry)?;
+        }
+        Ok(survey.pairs()?)
     }
 
-    /// Stores the shadows of entries that have none. `new_marks` are those whose shadows were not listed.
-    async fn adopt(
-        &mut self,
-        files: &Files,
-        listing: &Queue,
-        known: &[Known],
-        new_marks: &HashMap<Bytes, String>,
-        findings: &mut Findings,
-    ) -> anyhow::Result<()> {
-        let shadowed: HashSet<&str> = known.iter().map(|it| &*it.entry).collect();
-        let marked: HashSet<&str> = new_marks.values().map(String::as_str).collect();
-        // Mail in `maildrop` has not passed the milters yet.
-        let accepted =
-            listing.0.iter().filter(|it| it.queue_name != "maildrop" && !it.recipients.is_empty());
-        let bare =
-            accepted.filter(|it| is_queue_entry(&it.queue_id) && !shadowed.contains(&*it.queue_id));
-        let bare: Vec<&Queued> = bare.collect();
-        let earlier = std::mem::replace(
-            &mut self.unshadowed,
-            bare.iter().map(|it| it.queue_id.clone()).collect(),
-        );
-        // The milter may have stored a shadow since they were listed.
-        let due = bare
-            .iter()
-            .filter(|it| !marked.contains(&*it.queue_id) || earlier.contains(&it.queue_id));
+    /// Stores the shadows of entries that have none.
+    async fn adopt(&mut self, pairs: Pairs, findings: &mut Findings) -> anyhow::Result<()> {
+        let earlier = std::mem::take(&mut self.unshadowed);
         let start = Instant::now();
-        for queued in due {
-            let id = Bytes::from(queued.queue_id.clone());
+        for pair in pairs {
+            let Pair::Unshadowed { entry, is_marked } = pair? else { continue };
+            if !entry.is_accepted() {
+                continue;
+            }
+            let id = Bytes::from(entry.id.clone());
+            let is_late = start.elapsed() > WORK_TIME;
             if self.failures.contains_key(&id) {
                 findings.unshadowed += 1;
-            } else if start.elapsed() > WORK_TIME {
+            } else if is_marked && !earlier.contains(&entry.id) {
+                // The milter may have stored its shadow since they were listed.
+                if self.unshadowed.len() < UNSHADOWED_MAX {
+                    self.unshadowed.insert(entry.id.clone());
+                } else {
+                    findings.unshadowed += 1;
+                    findings.has_more_work = true;
+                }
+            } else if is_late {
                 findings.unshadowed += 1;
                 findings.has_more_work = true;
-            } else if let Err(error) = self.store(files, queued).await {
-                self.note_failure(id, format!("message {} has no shadow", queued.queue_id), error)?;
+                if is_marked {
+                    self.unshadowed.insert(entry.id.clone());
+                }
+            } else if let Err(error) = self.store(&entry).await {
+                self.note_failure(id, format!("message {} has no shadow", entry.id), error)?;
                 findings.unshadowed += 1;
             }
         }
         Ok(())
     }
 
-    async fn store(&self, files: &Files, queued: &Queued) -> anyhow::Result<()> {
-        let Some((envelope, content)) = files.message(queued).await? else { return Ok(()) };
-        let entry = queued.queue_id.clone();
-        let shadow =
-            Shadow { shadow_id: new_id(), entry, envelope: Some(envelope), ..Shadow::default() };
+    async fn store(&self, entry: &Entry) -> anyhow::Result<()> {
+        let Some((envelope, content)) = entry.message().await? else { return Ok(()) };
+        let shadow = Shadow {
+            shadow_id: new_id(),
+            entry: entry.id.clone(),
+            envelope: Some(envelope),
+            ..Shadow::default()
+        };
         self.files.mark(&shadow.shadow_id, &shadow.entry)?;
         self.client.store_shadow(&self.queue_id, shadow, &content).await?;
         Ok(())
@@ -197,96 +158,133 @@ impl Reconciler {
         Ok(())
     }
 
+    /// Acts on each shadow and each leftover mark. Returns the messages that Postfix lacks.
+    async fn correct(&self, pairs: Pairs, findings: &mut Findings) -> anyhow::Result<Backlog> {
+        let mut changed = Batch::new(MESSAGES_PER_CALL_MAX as usize, ENVELOPE_BYTES_MAX);
+        let mut finished = Batch::new(MESSAGES_PER_CALL_MAX as usize, ENVELOPE_BYTES_MAX);
+        let mut ceded = Batch::new(DELETIONS_PER_COMMAND, usize::MAX);
+        let mut missing = Backlog::default();
+        for pair in pairs {
+            let (known, entry) = match pair? {
+                Pair::Shadow(known, entry) => (*known, entry),
+                Pair::Mark { shadow_id, entry } => {
+                    if self.files.mark_age(&shadow_id, &entry).is_some_and(|it| it > ORPHAN_AGE) {
+                        self.files.unmark(&shadow_id, &entry)?;
+                    }
+                    continue;
+                }
+                Pair::Unshadowed { .. } => continue,
+            };
+            match decide(Observation {
+                is_ceded: known.shadow.envelope.is_none(),
+                is_queued: entry.path.is_some(),
+                was_queued: known.mark.is_some() && !entry.is_corrupt,
+            }) {
+                Action::Follow => {
+                    let Some(change) = self.follow(&known, &entry)? else { continue };
+                    self.change(changed.add(change.encoded_len(), change)).await?;
+                }
+                Action::Remove => self.remove(finished.add(known.encoded_len(), known)).await?,
+                Action::Submit if self.failures.contains_key(&known.shadow.shadow_id) => {}
+                Action::Submit => missing.add(&known)?,
+                Action::DeleteEntry => {
+                    findings.has_more_work = true;
+                    delete_entries(ceded.add(0, entry.id.clone())).await?;
+                }
+            }
+        }
+        self.change(changed.items).await?;
+        self.remove(finished.items).await?;
+        delete_entries(ceded.items).await?;
+        Ok(missing)
+    }
+
     /// Returns the change that the shadow of a queued message needs.
-    fn follow(
-        &self,
-        known: &Known,
-        files: &Files,
-        listed: Option<&Queued>,
-    ) -> anyhow::Result<Option<Shadow>> {
-        if !known.is_marked {
-            self.files.mark(&known.shadow.shadow_id, &known.entry)?;
+    fn follow(&self, known: &Known, entry: &Entry) -> anyhow::Result<Option<Shadow>> {
+        if known.mark.is_none() {
+            self.files.mark(&known.shadow.shadow_id, &entry.id)?;
         }
         let old = known.shadow.envelope.as_ref();
-        let envelope = old
-            .zip(listed)
-            .and_then(|(old, it)| files.narrowed(old, it))
-            .filter(|new| Some(new) != old);
+        let envelope = old.and_then(|it| entry.narrowed(it)).filter(|new| Some(new) != old);
         let shadow_id = known.shadow.shadow_id.clone();
-        let is_changed = envelope.is_some() || known.entry != known.shadow.entry;
+        let is_changed = envelope.is_some() || entry.id != known.shadow.entry;
         Ok(is_changed.then(|| Shadow {
             shadow_id,
-            entry: known.entry.clone(),
+            entry: entry.id.clone(),
             envelope,
             ..Shadow::default()
         }))
     }
 
     async fn change(&self, changed: Vec<Shadow>) -> anyhow::Result<()> {
-        for batch in commands(&changed, Shadow::encoded_len) {
-            let request = UpdateQueueRequest { changed: batch.to_vec(), ..self.request() };
-            self.client.update_queue(request).await?;
+        if !changed.is_empty() {
+            self.client.update_queue(UpdateQueueRequest { changed, ..self.request() }).await?;
         }
         Ok(())
     }
 
-    async fn remove(&self, finished: &[&Known]) -> anyhow::Result<()> {
-        for batch in commands(finished, |it| it.shadow.encoded_len()) {
-            let removed = batch.iter().map(|it| it.shadow.shadow_id.clone()).collect();
-            self.client.update_queue(UpdateQueueRequest { removed, ..self.request() }).await?;
-            for it in batch.iter().filter(|it| it.is_marked) {
-                self.files.unmark(&it.shadow.shadow_id, &it.entry)?;
-            }
+    async fn remove(&self, finished: Vec<Known>) -> anyhow::Result<()> {
+        if finished.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let removed = finished.iter().map(|it| it.shadow.shadow_id.clone()).collect();
+        self.client.update_queue(UpdateQueueRequest { removed, ..self.request() }).await?;
+        Ok(finished.iter().try_for_each(|it| self.unmark(it))?)
+    }
+
+    fn unmark(&self, known: &Known) -> io::Result<()> {
+        known.mark.iter().try_for_each(|entry| self.files.unmark(&known.shadow.shadow_id, entry))
     }
 
     /// Queues the messages that Postfix lacks, the oldest first.
     async fn submit_all(
         &mut self,
-        mut missing: Vec<&Known>,
+        missing: Backlog,
         findings: &mut Findings,
     ) -> anyhow::Result<()> {
-        missing.retain(|it| !self.failures.contains_key(&it.shadow.shadow_id));
-        missing.sort_by_key(|it| it.shadow.stored_ms);
+        let mut batch = Batch::new(BATCH_MESSAGES, BATCH_BYTES);
         let start = Instant::now();
-        for batch in batches(&missing, BATCH_MESSAGES, BATCH_BYTES, |it| it.shadow.size) {
+        for known in missing.oldest_first()? {
             if start.elapsed() > WORK_TIME {
                 findings.has_more_work = true;
-                break;
+                return Ok(());
             }
-            let results = join_all(batch.iter().map(|it| self.submit(it))).await;
-            let mut changed = Vec::new();
-            for (it, result) in batch.iter().zip(results) {
-                let shadow_id = it.shadow.shadow_id.clone();
-                match result {
-                    Ok(entry) => changed.push(Shadow { shadow_id, entry, ..Shadow::default() }),
-                    // The next round tries again, and a stopped Postfix is a finding of its own.
-                    Err(error) if error.downcast_ref().is_some_and(is_postfix_stopped) => {
-                        return self.change(changed).await;
-                    }
-                    Err(error) => {
-                        let id = it.shadow.envelope.as_ref().map_or("", |it| &it.delivery_id);
-                        self.note_failure(
-                            shadow_id,
-                            format!("message {id} cannot be queued again"),
-                            error,
-                        )?;
-                    }
+            let known = known?;
+            if self.submit_batch(batch.add(known.shadow.size as usize, known)).await?.is_break() {
+                return Ok(());
+            }
+        }
+        self.submit_batch(batch.items).await.map(drop)
+    }
+
+    /// Breaks if Postfix is stopped. That is a finding of its own, and the next round tries again.
+    async fn submit_batch(&mut self, batch: Vec<Known>) -> anyhow::Result<ControlFlow<()>> {
+        let results = join_all(batch.iter().map(|it| self.submit(it))).await;
+        let mut changed = Vec::new();
+        let mut flow = ControlFlow::Continue(());
+        for (Known { shadow, .. }, result) in batch.into_iter().zip(results) {
+            let shadow_id = shadow.shadow_id;
+            match result {
+                Ok(entry) => changed.push(Shadow { shadow_id, entry, ..Shadow::default() }),
+                Err(error) if error.downcast_ref().is_some_and(is_postfix_stopped) => {
+                    flow = ControlFlow::Break(());
+                }
+                Err(error) => {
+                    let id = shadow.envelope.unwrap_or_default().delivery_id;
+                    let what = format!("message {id} cannot be queued again");
+                    self.note_failure(shadow_id, what, error)?;
                 }
             }
-            self.change(changed).await?;
         }
-        Ok(())
+        self.change(changed).await?;
+        Ok(flow)
     }
 
     async fn submit(&self, known: &Known) -> anyhow::Result<String> {
         let shadow = &known.shadow;
         let envelope = shadow.envelope.clone().unwrap_or_default();
         let content = self.client.read_shadow(&self.queue_id, shadow).await?;
-        if known.is_marked {
-            self.files.unmark(&shadow.shadow_id, &known.entry)?;
-        }
+        self.unmark(known)?;
         let entry = submit(&self.queue_directory, &envelope, &content).await?;
         self.files.mark(&shadow.shadow_id, &entry)?;
         Ok(entry)
@@ -297,56 +295,66 @@ impl Reconciler {
     }
 }
 
-async fn delete_entries(entries: &[&str]) -> anyhow::Result<()> {
-    for batch in entries.chunks(DELETIONS_PER_COMMAND) {
-        let options = batch.iter().flat_map(|entry| ["-d", entry]);
-        run(&Vec::from_iter(["postsuper"].into_iter().chain(options))).await?;
-        tracing::info!(
-            messages = batch.len(),
-            "deleted queued mail that another server has taken over"
-        );
+async fn delete_entries(entries: Vec<String>) -> anyhow::Result<()> {
+    if entries.is_empty() {
+        return Ok(());
     }
+    let options = entries.iter().flat_map(|entry| ["-d", entry]);
+    run(&Vec::from_iter(["postsuper"].into_iter().chain(options))).await?;
+    tracing::info!(
+        messages = entries.len(),
+        "deleted queued mail that another server has taken over"
+    );
     Ok(())
 }
 
-fn count(shadows: &[Shadow]) -> QueueCounts {
-    let envelopes = || shadows.iter().filter_map(|it| it.envelope.as_ref());
-    let is_deferred = |it: &dag_client::v1::ShadowRecipient| !it.deferral.is_empty();
-    QueueCounts {
-        deferred: envelopes().filter(|it| !it.held && it.recipients.iter().any(is_deferred)).count()
-            as u64,
-        held: envelopes().filter(|it| it.held).count() as u64,
-        oldest_ms: shadows
-            .iter()
-            .filter(|it| it.envelope.is_some())
-            .map(|it| it.stored_ms)
-            .min()
-            .unwrap_or(0),
+fn count(counts: &mut QueueCounts, shadow: &Shadow) {
+    let Some(envelope) = &shadow.envelope else { return };
+    let is_deferred = envelope.recipients.iter().any(|it| !it.deferral.is_empty());
+    counts.deferred += u64::from(is_deferred && !envelope.held);
+    counts.held += u64::from(envelope.held);
+    if counts.oldest_ms == 0 || shadow.stored_ms < counts.oldest_ms {
+        counts.oldest_ms = shadow.stored_ms;
     }
 }
 
-/// Divides items among calls of `UpdateQueue`.
-fn commands<T>(items: &[T], bytes: impl Fn(&T) -> usize) -> Vec<&[T]> {
-    batches(items, MESSAGES_PER_CALL_MAX as usize, ENVELOPE_BYTES_MAX as u64, |it| bytes(it) as u64)
-}
-
-/// Each batch has at least one item, and is otherwise within both limits.
-fn batches<T>(
-    mut items: &[T],
+/// Collects items for one call. It is within both limits, unless it has only one item.
+struct Batch<T> {
+    items: Vec<T>,
+    bytes: usize,
     count_max: usize,
-    bytes_max: u64,
-    bytes: impl Fn(&T) -> u64,
-) -> Vec<&[T]> {
-    let mut batches = Vec::new();
-    while !items.is_empty() {
-        let mut sum = 0;
-        let fitting = items.iter().take(count_max).take_while(|it| {
-            sum += bytes(it);
-            sum <= bytes_max
-        });
-        let (batch, rest) = items.split_at(fitting.count().max(1));
-        batches.push(batch);
-        items = rest;
+    bytes_max: usize,
+}
+
+impl<T> Batch<T> {
+    fn new(count_max: usize, bytes_max: usize) -> Self {
+        Self { items: Vec::new(), bytes: 0, count_max, bytes_max }
     }
-    batches
+
+    /// Returns the earlier items if this one does not fit beside them, and otherwise none.
+    #[must_use]
+    fn add(&mut self, bytes: usize, item: T) -> Vec<T> {
+        let mut full = Vec::new();
+        if self.items.len() == self.count_max || self.bytes + bytes > self.bytes_max {
+            full = std::mem::take(&mut self.items);
+            self.bytes = 0;
+        }
+        self.items.push(item);
+        self.bytes += bytes;
+        full
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_within_both_limits_unless_it_has_one_item() {
+        let mut batch = Batch::new(3, 10);
+        let mut batches = Vec::from([11, 1, 1, 1, 1, 9, 1].map(|it| batch.add(it, it)));
+        batches.push(batch.items);
+        batches.retain(|it| !it.is_empty());
+        assert_eq!(batches, [vec![11], vec![1, 1, 1], vec![1, 9], vec![1]]);
+    }
 }
