@@ -14,7 +14,7 @@ use crate::nemesis::{Fault, Planned};
 use crate::run::run;
 use crate::schedule::Schedule;
 use crate::upgrade;
-use crate::{body_files, flip, leases, lost_site, sick, witness};
+use crate::{body_files, flip, interrupted, leases, lost_site, sick, witness};
 
 /// Those of the gate that one lineage is enough for. What only an activation can break, and a word of
 /// a peer, which no shell hands to the gate, are hunted by `chaos-tests/model`.
@@ -37,6 +37,7 @@ fn hunted() -> impl Iterator<Item = Mutant> {
         .chain(Mutant::WITNESS)
         .chain([Mutant::ExpiryByOneClock, Mutant::TailNotScanned, Mutant::RepairNotVerified])
         .chain([Mutant::MergeSkipsProperty])
+        .chain([Mutant::ChoiceForgotten, Mutant::ReplacedCopyFails, Mutant::PathMovePlannedAgain])
 }
 
 /// How a mutant fared.
@@ -93,6 +94,9 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         Mutant::ExpiryByOneClock => return crate::clock_jumps::run(seed),
         Mutant::TailNotScanned => return crate::indexing::run(seed).findings,
         Mutant::RepairNotVerified => return crate::bad_bodies::run(seed),
+        Mutant::ChoiceForgotten => return interrupted::reform(seed),
+        Mutant::ReplacedCopyFails => return interrupted::reseed(seed),
+        Mutant::PathMovePlannedAgain => return interrupted::path_move(seed),
         Mutant::SeedUnchecked => return flip::run(seed),
         Mutant::ColdStartUnconfirmed | Mutant::ConfirmationNeverLapses => {
             return leases::silent_site(seed);

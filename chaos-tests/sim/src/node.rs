@@ -35,7 +35,7 @@ use crate::dice::Dice;
 use crate::host::{Rt, SimHost};
 use crate::power::PowerDisk;
 use crate::schedule::{TICK_MS, Weather};
-use crate::shape::{NODES, addresses, form, root_folder, store};
+use crate::shape::{addresses, form, root_folder, store};
 use crate::trace::Trace;
 
 /// A node, with or without power.
@@ -81,7 +81,7 @@ impl Node {
         let in_place = !dice.fork("copy on write").bits().is_multiple_of(3);
         let options = SimDiskOptions { in_place, ..SimDiskOptions::default() };
         let disk = PowerDisk::new(SimDisk::new(dice.fork("disk").bits(), options));
-        if id <= NODES {
+        if weather.founders().contains(&id) {
             NodeRoot::format(&disk, &root_folder(id), NodeId(id), store(id))
                 .expect("an empty disk");
             form(&disk, &root_folder(id), id, weather);

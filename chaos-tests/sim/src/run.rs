@@ -220,7 +220,7 @@ fn compare_searches(world: &mut World) {
 
 /// Starts all nodes, and makes the databases and their mailboxes; false where that fails.
 pub fn setup(world: &mut World) -> bool {
-    (1..=NODES).for_each(|id| world.start(id));
+    world.schedule.weather.founders().for_each(|id| world.start(id));
     let open = world.until(60_000, |world| {
         (1..=DATA_NODES).all(|id| world.gate_is_open(id)) && world.control().is_some()
     });

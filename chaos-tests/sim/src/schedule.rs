@@ -3,6 +3,8 @@
 //! The seed is drawn out into a schedule before the run begins; from then on only the schedule
 //! counts. So a failing one can be stored, replayed, and made smaller by taking faults out.
 
+use std::ops::RangeInclusive;
+
 use active_manager::control::Timeouts;
 use dac::LeaseTimes;
 use dag_node::cluster::gate::lease_times;
@@ -13,7 +15,7 @@ use crate::dice::Dice;
 use crate::nemesis::{self, Fault, Planned};
 use crate::operator::{self, Asked, What};
 use crate::seeds;
-use crate::shape::{LAST_DATABASE, WITNESS, copies_of};
+use crate::shape::{DATA_NODES, LAST_DATABASE, NODES, WITNESS, copies_of};
 use crate::sick::{self, Sickness};
 use crate::witness::Loss;
 
@@ -80,6 +82,9 @@ pub struct Weather {
     /// The witness votes in every database.
     #[serde(default)]
     pub witness_votes: bool,
+    /// The DAG has only its data nodes. Only scenes use this.
+    #[serde(default)]
+    pub has_no_witness: bool,
     /// Nodes compress the messages that they store.
     #[serde(default)]
     pub compresses: bool,
@@ -161,10 +166,16 @@ impl Weather {
             body_bytes_min: Some(*dice.pick(&[1, 1, 250])),
             gather_ms: dice.chance(400).then_some(200),
             witness_votes: false,
+            has_no_witness: false,
             compresses: dice.fork("compresses").chance(700),
             erases: dice.fork("erases").chance(300),
             segment_emails: None,
         }
+    }
+
+    /// The nodes that found the DAG.
+    pub fn founders(&self) -> RangeInclusive<u64> {
+        1..=if self.has_no_witness { DATA_NODES } else { NODES }
     }
 
     /// How long leases last.

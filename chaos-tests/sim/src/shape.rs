@@ -102,8 +102,8 @@ fn definition(weather: &Weather) -> api::DagDefinition {
     api::DagDefinition {
         name: "sim".to_owned(),
         sites: SITES.map(|name| api::SiteDefinition { name: name.to_owned() }).to_vec(),
-        nodes: (1..=NODES).map(node).collect(),
-        control_voters: (1..=NODES).collect(),
+        nodes: weather.founders().map(node).collect(),
+        control_voters: if weather.has_no_witness { vec![1, 2, 3] } else { (1..=NODES).collect() },
         database_timeouts: Some(timeouts.clone()),
         control_timeouts: Some(timeouts),
     }
@@ -124,7 +124,7 @@ pub fn form(disk: &dyn Disk, root: &Path, id: u64, weather: &Weather) {
         restoring: false,
         dag_id: dag_id.into(),
         definition_digest: digest.into(),
-        members: (1..=NODES).map(member).collect(),
+        members: weather.founders().map(member).collect(),
         first_activation_id: LINEAGE.activation.0.to_vec().into(),
         dag_version: ReadableVersions::OURS.newest.0,
     };

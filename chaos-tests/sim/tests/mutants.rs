@@ -5,7 +5,7 @@
 
 use dag_types::Mutant;
 use sim::witness::{Loss, of_losses};
-use sim::{flip, leases, panics, sick, stale, stray, turned_back, upgrade};
+use sim::{flip, interrupted, leases, panics, sick, stale, stray, turned_back, upgrade};
 
 fn lose(seed: u64, loss: Loss) -> Vec<String> {
     sim::run::run(&of_losses(seed, vec![loss]), false).words()
@@ -15,7 +15,7 @@ fn lose(seed: u64, loss: Loss) -> Vec<String> {
 fn every_planted_fault_breaks_its_scene() {
     panics::keep();
     type Scene = fn(u64) -> Vec<String>;
-    let scenes: [(Mutant, Scene, &str); 14] = [
+    let scenes: [(Mutant, Scene, &str); 17] = [
         (Mutant::SickLeaderStays, sick::leader, "L1"),
         (Mutant::LeaseRead, stale::run, "R1"),
         (Mutant::HeartbeatIgnoresVote, stale::run, "R1"),
@@ -30,6 +30,9 @@ fn every_planted_fault_breaks_its_scene() {
         (Mutant::ExpiryByOneClock, sim::clock_jumps::run, "T1"),
         (Mutant::RepairNotVerified, sim::bad_bodies::run, "B1"),
         (Mutant::TailNotScanned, |seed| sim::indexing::run(seed).findings, "X1"),
+        (Mutant::ChoiceForgotten, interrupted::reform, "J1"),
+        (Mutant::ReplacedCopyFails, interrupted::reseed, "F1"),
+        (Mutant::PathMovePlannedAgain, interrupted::path_move, "J3"),
     ];
     for (mutant, scene, rule) in scenes {
         for seed in 1..=3 {

@@ -28,7 +28,7 @@ use dag_node::cluster::reports::STALE;
 use dag_node::node::Node;
 use dag_node::request::named::named;
 use dag_node::store::paths::PathRefusal;
-use dag_types::{DatabaseId, NodeId};
+use dag_types::{DatabaseId, Mutant, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -185,7 +185,9 @@ impl Leader {
     ) -> Result<api::MovePathResponse, Problem> {
         let lead = self.confirm(deadline).await?;
         let database = named(&lead.state, &request.database_name)?.clone();
-        if let Some(operation) = repeated(&lead.state, &database, &request) {
+        if let Some(operation) = repeated(&lead.state, &database, &request)
+            && !Mutant::PathMovePlannedAgain.planted()
+        {
             return Ok(api::MovePathResponse { operation, moves: Vec::new() });
         }
         let reports = self.node.ask_all(STALE).await;

@@ -116,6 +116,12 @@ pub enum Mutant {
     ShorterLeaseAwaited,
     /// A call into another user's mailbox is carried out without its actor.
     NoActor,
+    /// The copy that a reform has chosen does not know that the reform is lossless.
+    ChoiceForgotten,
+    /// A copy that an outdated control state names, and that has been replaced, counts as failed.
+    ReplacedCopyFails,
+    /// A retried request for a path move is planned again.
+    PathMovePlannedAgain,
 }
 
 impl Mutant {

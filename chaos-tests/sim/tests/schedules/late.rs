@@ -1,8 +1,8 @@
-//! The scenes of [`sim::late`].
+//! The scenes of [`sim::late`], and the check of any scene with two seeds.
 
 use sim::{late, panics};
 
-fn holds(scene: fn(u64) -> Vec<String>) {
+pub fn holds(scene: fn(u64) -> Vec<String>) {
     panics::keep();
     let first = super::number("SIM_SEED", 1);
     for seed in first..first + 2 {

@@ -302,6 +302,21 @@ fn a_bit_that_flips_on_its_way_to_a_new_copy_goes_no_further() {
 }
 
 #[test]
+fn a_lossless_reform_keeps_the_uids_if_the_chosen_copy_loses_its_power() {
+    late::holds(sim::interrupted::reform);
+}
+
+#[test]
+fn a_node_that_loses_its_power_after_a_reseed_keeps_the_new_copy() {
+    late::holds(sim::interrupted::reseed);
+}
+
+#[test]
+fn a_retried_path_move_finds_its_operation() {
+    late::holds(sim::interrupted::path_move);
+}
+
+#[test]
 fn no_copy_minds_a_copy_of_another_generation() {
     panics::keep();
     for seed in 1..=3 {

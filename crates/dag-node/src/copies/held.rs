@@ -12,7 +12,7 @@ use active_manager::control::ControlState;
 use active_manager::reform::Survivor;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, Generation, LogId};
+use dag_types::{DatabaseId, Generation, LogId, Mutant};
 use replication::reform::Loss;
 
 use crate::cluster::steps::is_over;
@@ -90,6 +90,7 @@ impl CopyNode {
     ) -> Option<Loss> {
         let saved = self.store.read_record::<api::HoldCopyRequest>(&choice_file(database));
         let saved = saved.ok().flatten().filter(|saved| saved.generation == generation.0);
+        let saved = saved.filter(|_| !Mutant::ChoiceForgotten.planted());
         let chosen = saved.and_then(|saved| saved.chosen).unwrap_or_default();
         let committed = chosen.committed.map(LogId::from);
         (!chosen.lossless).then_some(Loss { committed, random, marks_replayed: true })
