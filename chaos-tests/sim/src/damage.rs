@@ -17,7 +17,8 @@ use bytes::Bytes;
 use dag_format::envelope::Envelope;
 use dag_format::log::{BATCH_START_BYTES, BatchStart, LogRecord};
 use dag_format::record::{self, Place};
-use storage::disk::{BLOCK, SimDisk};
+use sim_disk::SimDisk;
+use storage::disk::BLOCK;
 
 /// Which logs were damaged. A copy that comes back by reseed has a new folder, and a log that may
 /// be damaged again.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dag_types::DatabaseId;
 use history::event::Fault as Happened;
-use storage::disk::SimDisk;
+use sim_disk::SimDisk;
 
 use crate::damage::Atlas;
 use crate::nemesis::{DiskCall, Fault, Planned};

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use storage::disk::{Disk, DiskFile, DiskLock, OpenMode, SimDisk};
+use sim_disk::SimDisk;
+use storage::disk::{Disk, DiskFile, DiskLock, OpenMode};
 
 /// A simulated disk and its power. Clones are the same disk.
 #[derive(Clone)]

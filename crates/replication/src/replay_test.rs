@@ -9,8 +9,9 @@ use dag_format::envelope::{Body, Envelope};
 use dag_types::{
     DatabaseId, Generation, Lineage, LogId, Millis, NodeId, ReplicaId, StoreId, Write,
 };
+use sim_disk::{SimDisk, SimDiskOptions};
 use storage::copy_directory::{CopyDirectory, CopyPlace, CopyStart};
-use storage::disk::{Disk, SimDisk, SimDiskOptions};
+use storage::disk::Disk;
 use storage::identity::NodeRoot;
 use storage::log::{EntryCache, LogEntry};
 use storage::state::map::MapEngine;

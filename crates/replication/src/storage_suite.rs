@@ -19,8 +19,9 @@ use openraft::storage::{
 };
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, OptionalSend, StorageError};
+use sim_disk::{SimDisk, SimDiskOptions};
 use storage::copy_directory::{CopyDirectory, CopyPlace, CopyStart};
-use storage::disk::{Disk, RealDisk, SimDisk, SimDiskOptions};
+use storage::disk::{Disk, RealDisk};
 use storage::identity::NodeRoot;
 use storage::log::{CopyLog, EntryCache, LogEntry};
 use storage::state::StateEngine;

@@ -169,7 +169,7 @@ fn claims(bytes: &[u8]) -> Vec<Claim> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use storage::disk::{SimDisk, SimDiskOptions};
+    use sim_disk::{SimDisk, SimDiskOptions};
 
     fn ranges(file: u32) -> Claim {
         let range = Range { file, range: 1, digest: vec![7; 32] };

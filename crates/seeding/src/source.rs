@@ -484,7 +484,7 @@ pub(crate) fn remove_all(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use storage::disk::{SimDisk, SimDiskOptions};
+    use sim_disk::{SimDisk, SimDiskOptions};
 
     use super::*;
 

@@ -138,7 +138,7 @@ pub fn size(disk: &dyn Disk, path: &Path) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use storage::disk::{SimDisk, SimDiskOptions};
+    use sim_disk::{SimDisk, SimDiskOptions};
 
     fn entry(name: &str, since: u64, bytes: u64) -> Discarded {
         Discarded { name: name.into(), since: Millis(since), bytes }

@@ -1,8 +1,7 @@
 //! The seam to a volume: everything that the log, META and seeding do to files goes through here.
 //!
-//! Two implementations: the real file system, and a simulated disk that keeps written and synced
-//! apart, tears writes, fails, fills up and rots by a seed. The calls block; they are made from the
-//! log thread (or from the simulation's own executor), never from a runtime thread.
+//! [`RealDisk`] is the file system, and tests use the crate `sim-disk` instead. The calls block, so they are made from
+//! the log thread or the simulation's executor, never from a runtime thread.
 
 mod aligned;
 mod behind;
@@ -10,7 +9,6 @@ mod durable;
 mod guarded;
 mod presence;
 mod real;
-mod sim;
 mod together;
 
 use std::any::Any;
@@ -30,7 +28,6 @@ pub use durable::{
 pub use guarded::{DirectoryGuard, GuardedDisk};
 pub use presence::{FileFacts, FileId, FileLoss, LossKind, expect_file};
 pub use real::RealDisk;
-pub use sim::{SimDisk, SimDiskImage, SimDiskOptions, SyncStall};
 pub use together::{BlockWrite, WRITES_MAX, WriteQueue};
 
 /// Alignment, in bytes, of every offset, length and buffer of a file opened with `direct`.

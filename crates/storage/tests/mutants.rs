@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use dag_format::envelope::Envelope;
 use dag_types::{LogId, Millis, Mutant};
-use storage::disk::{Disk, OpenMode, SimDisk, SimDiskOptions};
+use sim_disk::{SimDisk, SimDiskOptions};
+use storage::disk::{Disk, OpenMode};
 use storage::log::{
     CopyLog, EntryCache, LogEntry, LogExpectations, LogObserver, LogOpenFault, LogPlace, Position,
     VoteRecord,

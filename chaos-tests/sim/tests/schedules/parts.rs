@@ -13,7 +13,8 @@ use sim::promise::Promise;
 use sim::schedule::Schedule;
 use sim::seeds::Hit;
 use sim::shape::WITNESS;
-use storage::disk::{AlignedBuffer, BLOCK, Disk, OpenMode, SimDisk, SimDiskOptions};
+use sim_disk::{SimDisk, SimDiskOptions};
+use storage::disk::{AlignedBuffer, BLOCK, Disk, OpenMode};
 
 #[test]
 fn the_same_seed_draws_the_same_and_forks_are_independent() {

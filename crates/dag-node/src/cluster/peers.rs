@@ -363,7 +363,7 @@ mod tests {
             read_to: 20,
             admitted_for: 0,
         });
-        let disk = Arc::new(storage::disk::SimDisk::new(1, Default::default()));
+        let disk = Arc::new(sim_disk::SimDisk::new(1, Default::default()));
         let addresses = Arc::new(Addresses::open(disk, "/root".as_ref()).expect("an empty disk"));
         Peers { known, addresses, gate: OnceLock::new(), not_counted: Mutex::default() }
     }

@@ -317,8 +317,9 @@ mod tests {
     use super::*;
     use crate::store::{StoreParts, start_root};
     use dag_types::NodeId;
+    use sim_disk::SimDisk;
     use std::sync::atomic::{AtomicU64, Ordering};
-    use storage::disk::{RealDisk, SimDisk};
+    use storage::disk::RealDisk;
     use storage::flusher::{FlushRules, Flusher};
     use storage::state::map::MapEngine;
     use storage::volume::{Volume, VolumeOptions};

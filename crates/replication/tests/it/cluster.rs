@@ -19,8 +19,9 @@ use replication::{
     DigestAt, Event, EventSink, Group, GroupEvent, GroupSpec, GroupStatus, Member, OpenCopy,
     Options, ProposeError, Registry, ServingGate, StartError, Timeouts,
 };
+use sim_disk::{SimDisk, SimDiskOptions};
 use storage::copy_directory::{CopyDirectory, CopyPlace, CopyStart};
-use storage::disk::{Disk, RealDisk, SimDisk, SimDiskOptions};
+use storage::disk::{Disk, RealDisk};
 use storage::flusher::{Attached, FlushFault, FlushRules, Flusher};
 use storage::identity::NodeRoot;
 use storage::log::EntryCache;

@@ -12,7 +12,8 @@ use seeding::delta::{
     DeltaContent, DeltaRequest, DeltaSource, DeltaStep, DeltaTally, DeltaTarget, LISTED_BYTES,
     SUM_BYTES_MAX, range_rows,
 };
-use storage::disk::{Disk, SimDisk, SimDiskOptions};
+use sim_disk::{SimDisk, SimDiskOptions};
+use storage::disk::Disk;
 use storage::state::map::MapState;
 use storage::state::{APPLIED_KEY, Row, StateError, StateRead, StateStore, applied, applied_write};
 

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use dag_types::{
     ActivationId, DagId, DatabaseId, Generation, Lineage, LogId, Millis, NodeId, ReplicaId, StoreId,
 };
+use sim_disk::{SimDisk, SimDiskOptions};
 use storage::copy_directory::{CopyDirectory, CopyPlace, CopyStart, OpenFault};
-use storage::disk::{Disk, SimDisk, SimDiskOptions, read_whole, replace_whole};
+use storage::disk::{Disk, read_whole, replace_whole};
 use storage::identity::{CopyIdentity, NodeRoot, RootFault};
 use storage::log::{EntryCache, LogEntry, LogOpenFault, VoteRecord};
 use storage::state::applied_write;

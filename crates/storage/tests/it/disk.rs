@@ -4,9 +4,9 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use sim_disk::{SimDisk, SimDiskOptions};
 use storage::disk::{
-    AlignedBuffer, BLOCK, Disk, DiskFile, OpenMode, RealDisk, SimDisk, SimDiskOptions, read_whole,
-    replace_whole, take_lock,
+    AlignedBuffer, BLOCK, Disk, DiskFile, OpenMode, RealDisk, read_whole, replace_whole, take_lock,
 };
 
 struct Subject {

@@ -1,5 +1,6 @@
 //! Tests of the whole crate over real files, a simulated disk, and real RocksDB.
 
+mod behind;
 mod copy_directory;
 mod disk;
 mod log;

@@ -188,7 +188,7 @@ fn a_log_begins_behind_a_seeded_state() {
     let mut rig = Rig::new(10, small_segments());
     rig.fill(7, 12, 10);
     let start = position(rig.log(), 11);
-    let disk = storage::disk::SimDisk::new(1, Default::default());
+    let disk = sim_disk::SimDisk::new(1, Default::default());
     let mut seeded = Rig::on(disk, small_segments(), Some(start));
     assert_eq!(seeded.log().bounds().last, Some(id(7, 11)));
     seeded.append(vec![entry(7, 12, 10)]);

@@ -97,8 +97,8 @@ fn a_damaged_entry_is_a_fault_of_the_log_not_an_answer() {
 #[test]
 fn every_file_is_synced_where_the_device_is_not_trusted_or_the_cache_not_bypassed() {
     for (direct, sync_every_file) in [(true, true), (false, false)] {
-        let options = storage::disk::SimDiskOptions { direct, ..Default::default() };
-        let disk = storage::disk::SimDisk::new(7, options);
+        let options = sim_disk::SimDiskOptions { direct, ..Default::default() };
+        let disk = sim_disk::SimDisk::new(7, options);
         let volume = storage::volume::VolumeOptions { sync_every_file, ..small_segments() };
         let mut rig = Rig::on(disk, volume, None);
         rig.fill(1, 100, 5000);

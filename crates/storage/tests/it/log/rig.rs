@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dag_types::{LogId, Millis};
-use storage::disk::{SimDisk, SimDiskOptions};
+use sim_disk::{SimDisk, SimDiskOptions};
 use storage::log::{
     CopyLog, Done, EntryCache, LogEntry, LogExpectations, LogFault, LogObserver, LogOpenFault,
     LogPlace, Position, SegmentSizes, VoteRecord,

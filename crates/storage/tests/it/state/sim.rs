@@ -4,7 +4,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-use storage::disk::{Disk, SimDisk, SimDiskOptions};
+use sim_disk::{SimDisk, SimDiskOptions};
+use storage::disk::Disk;
 use storage::state::map::{MapState, Planted};
 use storage::state::{StateError, StateRead, StateStore};
 

@@ -25,10 +25,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
+use storage::disk::{Disk, DiskFile, DiskLock, OpenMode};
+
 use self::file::{Content, SimFile};
 use self::names::Names;
 use self::rng::Rng;
-use super::{Disk, DiskFile, DiskLock, OpenMode};
 
 /// How a simulated disk behaves.
 #[derive(Debug, Clone)]

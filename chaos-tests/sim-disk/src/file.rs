@@ -3,7 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use super::super::{BLOCK, DiskFile, OpenMode};
+use storage::disk::{BLOCK, DiskFile, OpenMode};
+
 use super::pages::Pages;
 use super::rng::Rng;
 use super::{SimDisk, State};
