@@ -59,7 +59,7 @@ impl MailboxServer {
         read: impl FnOnce(&View<'_>) -> Result<T, Fault> + Clone + Send + 'static,
     ) -> Result<Seen<T>, Problem> {
         let place = super::Place::whole(DIRECTORY);
-        self.read_view(place, None, self.step_deadline(end), move |view| match read(&view) {
+        self.read(place, None, self.step_deadline(end), move |view| match read(&view) {
             Err(Fault::Store(error)) => Err(ReadFault::Store(error).into()),
             found => Ok(found.map_err(|fault| directory_fault(&fault))?),
         })

@@ -51,7 +51,7 @@ impl MailboxServer {
         let at = page.read::<Position>(&request.page_token)?;
         let from = at.map_or(FeedPosition::at(since), |Position(at)| at);
         let size = page_size(request.page_size);
-        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             match folder {
                 Some(folder) => drop(readable(view, place, folder, &actor, 0)?),
                 None => drop(owned_mailbox(view, place, &actor)?),
@@ -85,7 +85,7 @@ impl MailboxServer {
         let page = PageToken::of_query(&["folder changes", &mailbox, &since.to_string()]);
         let from = page.read(&request.page_token)?.unwrap_or(since);
         let size = page_size(request.page_size);
-        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             owned_mailbox(view, place, &actor)?;
             folders_since(view, place, from, size)
         });

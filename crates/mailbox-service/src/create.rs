@@ -309,7 +309,7 @@ impl MailboxServer {
         replayed: bool,
         deadline: Instant,
     ) -> Result<api::CreateMailboxResponse, Problem> {
-        let read = self.read_view(place, None, deadline, move |view| {
+        let read = self.read(place, None, deadline, move |view| {
             let mailbox = query::get_mailbox(&view, place.mailbox)?;
             let inbox = query::get_folder(&view, place.mailbox, INBOX)?;
             Ok(mailbox.zip(inbox).ok_or_else(|| super::moved(place))?)

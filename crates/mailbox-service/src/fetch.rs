@@ -82,9 +82,8 @@ impl MailboxServer {
             offset,
             length: request.length,
         };
-        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
-            find(view, place, &wanted)
-        });
+        let read = self
+            .read(place, request.read.as_ref(), deadline, move |view| find(view, place, &wanted));
         let Seen { value, token, staleness } = read.await?;
         let weak = staleness.is_some();
         let first = api::FetchMessageResponse {

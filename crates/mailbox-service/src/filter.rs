@@ -67,7 +67,7 @@ impl MailboxServer {
         }
         // Only a copy that serves is sure to have every script that was acknowledged.
         if !self.node.group(place.database).is_ok_and(|it| it.serving().is_ok()) {
-            Box::pin(self.read_view(place, None, deadline, |_| Ok(()))).await?;
+            Box::pin(self.read(place, None, deadline, |_| Ok(()))).await?;
         }
         if self.has_operator_scripts() {
             return Ok(true);

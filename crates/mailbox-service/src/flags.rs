@@ -45,7 +45,7 @@ impl MailboxServer {
             let (folder, actor) =
                 (need_folder_id(&request.folder_id)?, super::actor(request.mailbox.as_ref()));
             // This copy has applied the change.
-            let read = self.read_view(place, Some(&HERE), deadline, move |view| {
+            let read = self.read(place, Some(&HERE), deadline, move |view| {
                 // A move may have sealed the mailbox since. Its rows are then those that the new database begins
                 // with. Once they are gone, the caller repeats the request there.
                 if !mailbox::query::has_all_rows(&view, place.mailbox)? {

@@ -30,7 +30,7 @@ impl MailboxServer {
         let directory = || self.node.group(DatabaseId::DIRECTORY).map(|it| it.view());
         let names = request.with_shares.then(directory).transpose()?;
         let sharers = request.with_sharers.then(directory).and_then(Result::ok);
-        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             check_live(view, place)?;
             let mut folders = match request.path.as_str() {
                 "" => query::list_folders(&view, place.mailbox, after, size)?,
@@ -192,7 +192,7 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<api::ListSubscriptionsResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
-        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             check_live(view, place)?;
             Ok(query::list_subscribed_names(&view, place.mailbox)?)
         });

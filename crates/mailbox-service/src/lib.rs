@@ -358,7 +358,7 @@ impl MailboxServer {
 
     /// Reads from a snapshot as new as was asked for, on a thread that may wait for the disk. The view fails once the
     /// caller has given up.
-    async fn read_view<T: Send + 'static>(
+    async fn read<T: Send + 'static>(
         &self,
         place: Place,
         options: Option<&api::ReadOptions>,
@@ -447,17 +447,6 @@ impl MailboxServer {
         };
         let (found, bad_rows, _permit) = result?;
         Ok(Attempt { found, bad_rows, reading, staleness })
-    }
-
-    /// [`Self::read_view`] for a closure that returns its rejection inside its result.
-    async fn read<T: Send + 'static>(
-        &self,
-        place: Place,
-        options: Option<&api::ReadOptions>,
-        deadline: Instant,
-        read: impl FnOnce(View<'_>) -> Result<Result<T, Problem>, ReadFault> + Clone + Send + 'static,
-    ) -> Result<Seen<T>, Problem> {
-        self.read_view(place, options, deadline, |view| Ok(read(view)??)).await
     }
 
     fn read_failed(&self, database: DatabaseId, fault: &ReadFault) -> Problem {

@@ -56,8 +56,7 @@ impl MailboxServer {
     ) -> Result<api::GetMailboxResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
         let options = request.read.as_ref();
-        let read =
-            || self.read_view(place, options, deadline, move |view| live_mailbox(view, place));
+        let read = || self.read(place, options, deadline, move |view| live_mailbox(view, place));
         let Seen { value, token, staleness } = match read().await {
             Err(problem) if options.is_none() && problem == super::probe::unused(place) => {
                 Box::pin(self.create_probe(place, deadline)).await?;
@@ -95,7 +94,7 @@ impl MailboxServer {
         let (expected, changed_since) = (request.expected_uid_validity, request.changed_since);
         let filter =
             MessageFilter { uids: ranges(&uids), changed_since, ..MessageFilter::default() };
-        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             let folder = readable(view, place, folder, &actor, expected)?;
             let page = query::list_messages(&view, place.mailbox, folder.id, &filter, after, size)?;
             let messages = describe(view, place, page.items, wanted)?;

@@ -23,7 +23,7 @@ impl MailboxServer {
     ) -> Result<api::LocateFolderResponse, Problem> {
         let place = self.place_of(request.mailbox.as_ref())?;
         let wanted = request.folder.ok_or_else(|| missing("folder"))?;
-        let read = self.read_view(place, None, deadline, move |view| {
+        let read = self.read(place, None, deadline, move |view| {
             check_live(view, place)?;
             Ok(all_folders(view, place.mailbox)?)
         });

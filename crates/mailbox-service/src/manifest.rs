@@ -14,7 +14,7 @@ impl MailboxServer {
     ) -> Result<api::ReadManifestResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
         let (actor, after) = (super::actor(request.mailbox.as_ref()), request.page_token);
-        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             owned_mailbox(view, place, &actor)?;
             Ok(stored::manifest_page(view, place.mailbox, &after)?)
         });

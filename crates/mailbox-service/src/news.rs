@@ -44,7 +44,7 @@ impl MailboxServer {
         let serving = self.serving(place.database);
         // Otherwise the barrier finds the reason, and the node to ask instead.
         let options = serving.map(|_| HERE);
-        let read = self.read_view(place, options.as_ref(), deadline, move |view| {
+        let read = self.read(place, options.as_ref(), deadline, move |view| {
             Ok(at_path(view, place, &path)?.map_or(NO_FOLDER, |(id, _)| id))
         });
         let folder = read.await?.value;

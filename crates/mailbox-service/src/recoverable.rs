@@ -26,7 +26,7 @@ impl MailboxServer {
         let page = PageToken::of_query(&["items", &place.mailbox.to_string()]);
         let (after, size) = (page.read(&request.page_token)?, page_size(request.page_size));
         let reads_mail = caller.role != Some(Role::Provisioner) && !only_recovers(caller);
-        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             owned_mailbox(view, place, &actor)?;
             let Page { items, next } = query::list_items(&view, place.mailbox, after, size)?;
             let items = items.into_iter().map(|item| api_item(view, place, item, reads_mail));
@@ -55,7 +55,7 @@ impl MailboxServer {
         };
         if restore.folder != 0 && only_recovers(caller) {
             let folder = restore.folder;
-            let read = self.read_view(place, None, deadline, move |view| {
+            let read = self.read(place, None, deadline, move |view| {
                 Ok(query::rights_table(&view, place.mailbox, folder)?.entries.is_empty())
             });
             if !read.await?.value {

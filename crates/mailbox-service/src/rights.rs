@@ -23,7 +23,7 @@ impl MailboxServer {
         let place = self.database_of(request.mailbox.as_ref())?;
         let actor = super::actor(request.mailbox.as_ref());
         let folder = need_folder_id(&request.folder_id)?;
-        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             check_live(view, place)?;
             if query::get_folder(&view, place.mailbox, folder)?.is_none() {
                 return Err(no_folder(place, folder).into());

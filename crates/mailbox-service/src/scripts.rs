@@ -21,7 +21,7 @@ impl MailboxServer {
         let (place, actor) =
             (self.database_of(request.mailbox.as_ref())?, actor(request.mailbox.as_ref()));
         let name = request.name;
-        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             owned_mailbox(view, place, &actor)?;
             let active = query::active_script(&view, place.mailbox)?;
             let all =
@@ -112,7 +112,7 @@ impl MailboxServer {
         let applied = move |view: View<'_>| {
             Ok(mailbox::apply(&view, LogId::default(), &command)?.response.outcome)
         };
-        self.read_view(place, None, deadline, applied).await
+        self.read(place, None, deadline, applied).await
     }
 
     pub(super) async fn try_script(
@@ -126,7 +126,7 @@ impl MailboxServer {
             return Err(BadMessage { field: "content", wanted: "at most 1 MiB" }.into());
         }
         let check = move |view: View<'_>| owned_mailbox(view, place, &actor).map(drop);
-        let token = self.read_view(place, None, deadline, check).await?.token;
+        let token = self.read(place, None, deadline, check).await?.token;
         if let Some(text) = &request.text {
             self.check_script(place.mailbox, text, deadline).await?;
         }

@@ -28,7 +28,7 @@ impl MailboxServer {
             ..UpdateMailbox::new(place.mailbox, settings_change.clone())
         };
         let request_id = &request.request_id;
-        let read = self.read_view(place, None, deadline, move |view| {
+        let read = self.read(place, None, deadline, move |view| {
             Ok(query::get_mailbox(&view, place.mailbox)?.map(|mailbox| mailbox.settings))
         });
         let before = read.await?.value.unwrap_or_default();
@@ -63,9 +63,8 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<api::GetQuotaResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
-        let read = self.read_view(place, request.read.as_ref(), deadline, move |view| {
-            live_mailbox(view, place)
-        });
+        let read = self
+            .read(place, request.read.as_ref(), deadline, move |view| live_mailbox(view, place));
         let Seen { value, token, staleness } = read.await?;
         Ok(api::GetQuotaResponse { quotas: quotas(&value), token, staleness })
     }

@@ -150,7 +150,7 @@ impl MailboxServer {
         place: Place,
         deadline: Instant,
     ) -> Result<Vec<(SpoolId, QueueRecord)>, Problem> {
-        Ok(self.read(place, None, deadline, |view| Ok(Ok(query::list_queues(&view)?))).await?.value)
+        Ok(self.read(place, None, deadline, |view| Ok(query::list_queues(&view)?)).await?.value)
     }
 
     async fn shadows(
@@ -160,7 +160,7 @@ impl MailboxServer {
     ) -> Result<api::ListShadowsResponse, Problem> {
         let queue = convert::id(&request.queue_id)?;
         let read = self.read(self.spool()?, None, deadline, move |view| {
-            Ok(Ok(query::list_shadows(&view, &queue, &request.page_token)?))
+            Ok(query::list_shadows(&view, &queue, &request.page_token)?)
         });
         let Seen { value: page, token, .. } = read.await?;
         Ok(api::ListShadowsResponse {
@@ -180,11 +180,11 @@ impl MailboxServer {
         let read = self.read(self.spool()?, None, deadline, move |view| {
             let Some(body) = query::shadow_body(&view, &queue, &shadow)? else {
                 let text = "the message has left this queue, or was taken over";
-                return Ok(Err(Problem::new(Reason::MessageNotFound, text)));
+                return Err(Problem::new(Reason::MessageNotFound, text).into());
             };
             let start = request.offset.min(body.record.size);
             let end = body.record.size.min(start + SINGLE_FRAME_BYTES_MAX as u64);
-            Ok(Ok(read_stretch(view, &body.rows(), start..end)?))
+            Ok(read_stretch(view, &body.rows(), start..end)?)
         });
         let Seen { value: data, token, .. } = read.await?;
         Ok(api::ReadShadowResponse { data, token })

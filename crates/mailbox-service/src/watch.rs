@@ -117,7 +117,7 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<BTreeMap<MailboxId, u64>, Problem> {
         let mailbox = wanted.keys().next().copied().unwrap_or(MailboxId::NIL);
-        let read = self.read_view(Place { database, mailbox }, None, deadline, move |view| {
+        let read = self.read(Place { database, mailbox }, None, deadline, move |view| {
             let mut known = BTreeMap::new();
             for (mailbox, (actor, since)) in wanted {
                 let place = Place { database, mailbox };
