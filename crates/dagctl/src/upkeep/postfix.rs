@@ -52,7 +52,7 @@ pub struct Watch {
     last_retry: Option<Instant>,
     /// The messages that were retried then.
     retried: Vec<String>,
-    /// When the gateway created its socket for lookups, as of the previous look.
+    /// The time of the gateway's socket for lookups, as of the previous look.
     socket: Option<Option<SystemTime>>,
 }
 
@@ -186,7 +186,7 @@ pub(super) async fn settings(place: &Place) -> Result<Option<BTreeMap<&'static s
     Ok(settings["virtual_mailbox_maps"].contains("/lookup:recipient").then_some(settings))
 }
 
-/// The gateway creates the socket anew at each start.
+/// The gateway sets this time at each start, and when its lookups of domains have stopped failing.
 fn lookup_socket_time(settings: &BTreeMap<&str, String>) -> Option<SystemTime> {
     Path::new(&settings["queue_directory"])
         .join(lookup_socket(settings)?)

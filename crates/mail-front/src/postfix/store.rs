@@ -117,13 +117,16 @@ impl Backend {
         domain: &str,
         lookup: impl Future<Output = Result<Entry, Unavailable>>,
     ) -> Result<Entry, Unavailable> {
-        let is_hosted =
-            self.domains.is_hosted(domain, async { Ok(lookup.await?.is_hosted) }).await?;
-        match self.shadows.permission().await {
-            Permission::All => {}
-            Permission::HostedOnly if is_hosted => {}
-            Permission::HostedOnly | Permission::Nothing => return Err(Unavailable),
-        }
+        let is_hosted = self.domains.is_hosted(domain, async { Ok(lookup.await?.is_hosted) }).await;
+        let is_hosted = match (is_hosted, self.shadows.permission().await) {
+            (Ok(is_hosted), Permission::All) | (Ok(is_hosted @ true), Permission::HostedOnly) => {
+                is_hosted
+            }
+            _ => {
+                self.shadows.note_failed_lookup();
+                return Err(Unavailable);
+            }
+        };
         Ok(Entry { is_hosted, ..Entry::default() })
     }
 }
