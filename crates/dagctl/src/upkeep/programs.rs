@@ -25,19 +25,25 @@ pub async fn run_for_bytes(words: &[impl AsRef<str>]) -> Result<Vec<u8>> {
 
 /// Passes each line of a program's standard output to `take`, and keeps none.
 pub async fn run_for_lines(words: &[&str], mut take: impl FnMut(&str) -> io::Result<()>) -> Result {
+    let mut taken = Ok(());
     let read = async {
         let mut child = command(words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let stdout = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let read_lines = async {
             let mut lines = BufReader::new(stdout).split(b'\n');
-            while let Some(line) = lines.next_segment().await? {
-                take(&String::from_utf8_lossy(&line))?;
+            while taken.is_ok()
+                && let Some(line) = lines.next_segment().await?
+            {
+                taken = take(&String::from_utf8_lossy(&line));
             }
             Ok(())
         };
         Ok(tokio::try_join!(child.wait_with_output(), read_lines)?.0)
     };
-    expect_success(words, within_limit(words, read).await?).map(drop)
+    let output = within_limit(words, read).await?;
+    // The program then fails too, because its output is closed.
+    taken.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+    expect_success(words, output).map(drop)
 }
 
 pub async fn output(words: &[impl AsRef<str>]) -> Result<Output> {

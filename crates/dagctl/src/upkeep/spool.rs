@@ -285,6 +285,7 @@ impl Worker {
             queue_directory: postfix.queue.clone(),
             files,
             unshadowed: Default::default(),
+            kept: Default::default(),
             failures: Default::default(),
         };
         let holdings = Holdings::find(&self.place);

@@ -38,6 +38,11 @@ impl Entry {
         }
     }
 
+    /// Whether its file is no longer where it was found.
+    pub fn has_left(&self) -> bool {
+        self.path.as_ref().is_some_and(|it| !it.exists())
+    }
+
     /// Whether Postfix has accepted it for delivery. Mail in `maildrop` has not passed the milters yet.
     pub fn is_accepted(&self) -> bool {
         let is_mail = |it: &Queued| it.queue_name != "maildrop" && !it.recipients.is_empty();

@@ -34,8 +34,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// A mark without a shadow is kept this long, because a commit whose outcome was unknown may still appear.
 const ORPHAN_AGE: Duration = Duration::from_secs(3_600);
 const DELETIONS_PER_COMMAND: usize = 1_000;
-/// How many entries wait for a second round before they get a shadow. Further ones wait longer.
-const UNSHADOWED_MAX: usize = 4_096;
+/// How many entries, and how many shadows, a round remembers for the next one. Further ones wait longer.
+const REMEMBERED_MAX: usize = 4_096;
 
 pub struct Reconciler {
     pub client: Client,
@@ -44,6 +44,8 @@ pub struct Reconciler {
     pub files: QueueFiles,
     /// The entries that had a mark but no shadow in the previous round.
     pub unshadowed: HashSet<String>,
+    /// The finished shadows that the previous round has kept, because it may have missed an entry.
+    pub kept: HashSet<Bytes>,
     /// When and why the work on a shadow or an entry has failed, by its ID.
     pub failures: HashMap<Bytes, (Instant, String)>,
 }
@@ -58,14 +60,24 @@ pub struct Findings {
     pub has_more_work: bool,
 }
 
+/// How far a round got with the entries that have no shadow. A bounce or a requeued message must get its shadow before
+/// the message that it came from loses its own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Adoption {
+    Complete,
+    /// An entry has left its place during the round. If it has only moved, the next round finds it.
+    Uncertain,
+    /// Entries are left for the next round.
+    Unfinished,
+}
+
 impl Reconciler {
     pub async fn round(&mut self) -> anyhow::Result<Findings> {
         let mut findings = Findings::default();
         let pairs = self.survey(&mut findings.counts).await?;
         self.failures.retain(|_, (time, _)| time.elapsed() < RETRY_INTERVAL);
-        // A bounce gets its shadow before the message that caused it loses its own.
-        self.adopt(pairs.clone(), &mut findings).await?;
-        let missing = self.correct(pairs, &mut findings).await?;
+        let adoption = self.adopt(pairs.clone(), &mut findings).await?;
+        let missing = self.correct(pairs, adoption, &mut findings).await?;
         self.submit_all(missing, &mut findings).await?;
         Ok(findings)
     }
@@ -97,11 +109,16 @@ impl Reconciler {
     }
 
     /// Stores the shadows of entries that have none.
-    async fn adopt(&mut self, pairs: Pairs, findings: &mut Findings) -> anyhow::Result<()> {
+    async fn adopt(&mut self, pairs: Pairs, findings: &mut Findings) -> anyhow::Result<Adoption> {
         let earlier = std::mem::take(&mut self.unshadowed);
+        let mut adoption = Adoption::Complete;
         let start = Instant::now();
         for pair in pairs {
             let Pair::Unshadowed { entry, is_marked } = pair? else { continue };
+            if !is_marked && entry.has_left() {
+                adoption = Adoption::Uncertain;
+                continue;
+            }
             if !entry.is_accepted() {
                 continue;
             }
@@ -111,7 +128,7 @@ impl Reconciler {
                 findings.unshadowed += 1;
             } else if is_marked && !earlier.contains(&entry.id) {
                 // The milter may have stored its shadow since they were listed.
-                if self.unshadowed.len() < UNSHADOWED_MAX {
+                if self.unshadowed.len() < REMEMBERED_MAX {
                     self.unshadowed.insert(entry.id.clone());
                 } else {
                     findings.unshadowed += 1;
@@ -123,16 +140,27 @@ impl Reconciler {
                 if is_marked {
                     self.unshadowed.insert(entry.id.clone());
                 }
-            } else if let Err(error) = self.store(&entry).await {
-                self.note_failure(id, format!("message {} has no shadow", entry.id), error)?;
-                findings.unshadowed += 1;
+            } else {
+                match self.store(&entry).await {
+                    Ok(false) if entry.has_left() => adoption = Adoption::Uncertain,
+                    Ok(_) => {}
+                    Err(error) => {
+                        self.note_failure(
+                            id,
+                            format!("message {} has no shadow", entry.id),
+                            error,
+                        )?;
+                        findings.unshadowed += 1;
+                    }
+                }
             }
         }
-        Ok(())
+        Ok(if findings.has_more_work { Adoption::Unfinished } else { adoption })
     }
 
-    async fn store(&self, entry: &Entry) -> anyhow::Result<()> {
-        let Some((envelope, content)) = entry.message().await? else { return Ok(()) };
+    /// Returns whether the entry has a shadow now.
+    async fn store(&self, entry: &Entry) -> anyhow::Result<bool> {
+        let Some((envelope, content)) = entry.message().await? else { return Ok(false) };
         let shadow = Shadow {
             shadow_id: new_id(),
             entry: entry.id.clone(),
@@ -141,7 +169,7 @@ impl Reconciler {
         };
         self.files.mark(&shadow.shadow_id, &shadow.entry)?;
         self.client.store_shadow(&self.queue_id, shadow, &content).await?;
-        Ok(())
+        Ok(true)
     }
 
     /// The failure of one message does not hold up the others, but an outage of the spool ends the round.
@@ -159,11 +187,17 @@ impl Reconciler {
     }
 
     /// Acts on each shadow and each leftover mark. Returns the messages that Postfix lacks.
-    async fn correct(&self, pairs: Pairs, findings: &mut Findings) -> anyhow::Result<Backlog> {
+    async fn correct(
+        &mut self,
+        pairs: Pairs,
+        adoption: Adoption,
+        findings: &mut Findings,
+    ) -> anyhow::Result<Backlog> {
         let mut changed = Batch::new(MESSAGES_PER_CALL_MAX as usize, ENVELOPE_BYTES_MAX);
         let mut finished = Batch::new(MESSAGES_PER_CALL_MAX as usize, ENVELOPE_BYTES_MAX);
         let mut ceded = Batch::new(DELETIONS_PER_COMMAND, usize::MAX);
         let mut missing = Backlog::default();
+        let kept_before = std::mem::take(&mut self.kept);
         for pair in pairs {
             let (known, entry) = match pair? {
                 Pair::Shadow(known, entry) => (*known, entry),
@@ -184,7 +218,19 @@ impl Reconciler {
                     let Some(change) = self.follow(&known, &entry)? else { continue };
                     self.change(changed.add(change.encoded_len(), change)).await?;
                 }
-                Action::Remove => self.remove(finished.add(known.encoded_len(), known)).await?,
+                Action::Remove => {
+                    let id = &known.shadow.shadow_id;
+                    let is_due = match adoption {
+                        Adoption::Complete => true,
+                        Adoption::Uncertain => kept_before.contains(id),
+                        Adoption::Unfinished => false,
+                    };
+                    if is_due || known.shadow.envelope.is_none() {
+                        self.remove(finished.add(known.encoded_len(), known)).await?;
+                    } else if adoption == Adoption::Uncertain && self.kept.len() < REMEMBERED_MAX {
+                        self.kept.insert(id.clone());
+                    }
+                }
                 Action::Submit if self.failures.contains_key(&known.shadow.shadow_id) => {}
                 Action::Submit => missing.add(&known)?,
                 Action::DeleteEntry => {
@@ -193,6 +239,7 @@ impl Reconciler {
                 }
             }
         }
+        findings.has_more_work |= !self.kept.is_empty() && kept_before.is_empty();
         self.change(changed.items).await?;
         self.remove(finished.items).await?;
         delete_entries(ceded.items).await?;
