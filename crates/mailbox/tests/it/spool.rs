@@ -187,7 +187,7 @@ fn a_long_queue_is_listed_and_taken_over_in_parts() {
     for entry in ["Q1", "Q2", "Q3", "Q4", "Q5"] {
         world.run(StoreShadow { envelope: envelope(entry, &recipients), ..shadow(&N1, entry) });
     }
-    assert_eq!(query::list_shadows(&world.view, &N1, b"").unwrap().items.len(), 3);
+    assert_eq!(query::list_shadows(&world.view, &N1, b"").unwrap().items.len(), 1);
     for left in [1, 0] {
         world.run(take_over(&N2, &N1));
         assert_eq!((record(&world, &N1).messages, shadows(&world, &N1).len()), (left, 5));
