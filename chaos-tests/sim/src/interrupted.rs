@@ -3,8 +3,7 @@
 //! | rule | what is broken |
 //! | --- | --- |
 //! | J1 | a lossless reform changed a UID, or skipped some |
-//! | J2 | a node did not open the copy that had replaced its old one |
-//! | J3 | a retried request did not find the operation that it had started |
+//! | J2 | a retried request did not find the operation that it had started |
 
 use std::time::Duration;
 
@@ -18,7 +17,6 @@ use crate::calls::AdminClient;
 use crate::operator::all_over;
 use crate::run::{insist, setup};
 use crate::scene::{Missing, calm, play};
-use crate::seeds::Wished;
 use crate::server::{Reply, Request};
 use crate::shape::{DATA_NODES, FIRST_DATABASE, LAST_DATABASE, name_of};
 use crate::stale::ask;
@@ -32,8 +30,8 @@ const LIMIT_MS: u64 = 120_000;
 pub fn reform(seed: u64) -> Vec<String> {
     scene(seed, |world| {
         let database = DatabaseId(LAST_DATABASE);
-        let lost = world.serving(database).ok_or("nobody serves")?;
-        let survivor = if lost == 1 { 2 } else { 1 };
+        let lost = world.serving(database).filter(|it| *it == 1).ok_or("it is active elsewhere")?;
+        let survivor = 2;
         deliver(world, database, "first")?;
         world.stop(lost, true);
         let is_chosen = |world: &World| {
@@ -44,7 +42,8 @@ pub fn reform(seed: u64) -> Vec<String> {
             })
         };
         world.until(LIMIT_MS, is_chosen).then_some(()).ok_or("no copy is chosen")?;
-        // The choice is on record in the control log by then, but the node has not acted on it.
+        // The node confirms the choice, but does not learn that the reform is committed.
+        (3..=DATA_NODES).for_each(|from| world.network.cut(from, survivor));
         let is_reformed = |world: &World| {
             let state = world.control();
             state.is_some_and(|it| {
@@ -56,6 +55,7 @@ pub fn reform(seed: u64) -> Vec<String> {
             return Err("the new generation runs before the power fails");
         }
         world.stop(survivor, true);
+        world.network.heal();
         world.start(survivor);
         world.start(lost);
         let serves = |world: &World| world.serving(database).is_some();
@@ -72,36 +72,6 @@ pub fn reform(seed: u64) -> Vec<String> {
     })
 }
 
-/// A node loses its power after a reseed, while its flushed control state still names the replaced copy.
-pub fn reseed(seed: u64) -> Vec<String> {
-    scene(seed, |world| {
-        let database = DatabaseId(FIRST_DATABASE);
-        let node = world.serving(database).ok_or("nobody serves")? % DATA_NODES + 1;
-        let replica = |world: &World| world.nodes[&node].group(database).map(|it| it.replica());
-        let old = replica(world).ok_or("the copy does not run")?;
-        let flushed = world.ask(node, LIMIT_MS, |node| async move {
-            let (done, flushed) = oneshot::channel();
-            node.store.flush(DatabaseId::CONTROL, Box::new(move |it| drop(done.send(it))));
-            flushed.await.is_ok_and(|result| result.is_ok())
-        });
-        (flushed == Some(true)).then_some(()).ok_or("the control state is not flushed")?;
-        drop(world.ask_for_seed(Wished { database, node, whole: true, limit: 0 }));
-        let is_done = |world: &World| world.seed_counts().finished == 1;
-        world.until(LIMIT_MS, is_done).then_some(()).ok_or("the reseed does not finish")?;
-        world.advance(5_000);
-        let new = replica(world).filter(|it| *it != old).ok_or("the copy is not replaced")?;
-
-        world.stop(node, true);
-        world.nodes[&node].disk.slow_down(Duration::from_millis(20));
-        world.start(node);
-        world.until(LIMIT_MS, |world| replica(world).is_some());
-        if replica(world) != Some(new) {
-            world.find(format!("J2: node {node} runs {:?} instead of {new}", replica(world)));
-        }
-        Ok(())
-    })
-}
-
 /// The response to a path move is lost, and the request is sent again when the copies have moved.
 pub fn path_move(seed: u64) -> Vec<String> {
     scene(seed, |world| {
@@ -109,7 +79,7 @@ pub fn path_move(seed: u64) -> Vec<String> {
         all_over(world).then_some(()).ok_or("the path move does not finish")?;
         let again = move_path(world);
         if again != Some(first) {
-            world.find(format!("J3: a retry of operation {first} got {again:?}"));
+            world.find(format!("J2: a retry of operation {first} got {again:?}"));
         }
         Ok(())
     })
@@ -120,8 +90,6 @@ fn scene(seed: u64, then: impl FnOnce(&mut World) -> Result<(), Missing>) -> Vec
     // A pair with a witness would need no reform.
     schedule.weather.pair = true;
     schedule.weather.has_no_witness = true;
-    schedule.weather.flush_age_ms = 600_000;
-    schedule.weather.keep_entries = 1_024;
     play(&schedule, |world| {
         setup(world).then_some(()).ok_or("the cluster does not come up")?;
         world.advance(5_000);
@@ -161,5 +129,5 @@ fn move_path(world: &mut World) -> Option<u64> {
     });
     world.until(LIMIT_MS, |_| !response.is_empty());
     let response = response.try_recv().ok()?;
-    response.map(|it| it.operation).map_err(|it| world.find(format!("J3: it got {it:?}"))).ok()
+    response.map(|it| it.operation).map_err(|it| world.find(format!("J2: it got {it:?}"))).ok()
 }

@@ -19,7 +19,7 @@
 //! | [`witness`], [`witness_rules`] | schedules in which the witness votes in databases, and what it may never do |
 //! | [`sick`] | leaders that answer heartbeats and cannot serve |
 //! | [`late`] | late, paused and distant nodes, which cause no election; crashes, which cause one at once |
-//! | [`interrupted`] | a reform, a reseed and a path move, each interrupted at its worst moment |
+//! | [`interrupted`] | a reform and a path move, each interrupted at its worst moment |
 //! | [`promise`] | what a copy told, and must still know after a loss of power |
 //! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, an older disk, a leader with a new disk, a site that is activated over |
 //! | [`parted_sites`] | accounts, addresses, holds, rights and mail that change at two parted sites, and their merge |

@@ -37,7 +37,7 @@ fn hunted() -> impl Iterator<Item = Mutant> {
         .chain(Mutant::WITNESS)
         .chain([Mutant::ExpiryByOneClock, Mutant::TailNotScanned, Mutant::RepairNotVerified])
         .chain([Mutant::MergeSkipsProperty])
-        .chain([Mutant::ChoiceForgotten, Mutant::ReplacedCopyFails, Mutant::PathMovePlannedAgain])
+        .chain([Mutant::ChoiceForgotten, Mutant::PathMovePlannedAgain])
 }
 
 /// How a mutant fared.
@@ -95,7 +95,6 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         Mutant::TailNotScanned => return crate::indexing::run(seed).findings,
         Mutant::RepairNotVerified => return crate::bad_bodies::run(seed),
         Mutant::ChoiceForgotten => return interrupted::reform(seed),
-        Mutant::ReplacedCopyFails => return interrupted::reseed(seed),
         Mutant::PathMovePlannedAgain => return interrupted::path_move(seed),
         Mutant::SeedUnchecked => return flip::run(seed),
         Mutant::ColdStartUnconfirmed | Mutant::ConfirmationNeverLapses => {

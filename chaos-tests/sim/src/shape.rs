@@ -103,7 +103,7 @@ fn definition(weather: &Weather) -> api::DagDefinition {
         name: "sim".to_owned(),
         sites: SITES.map(|name| api::SiteDefinition { name: name.to_owned() }).to_vec(),
         nodes: weather.founders().map(node).collect(),
-        control_voters: if weather.has_no_witness { vec![1, 2, 3] } else { (1..=NODES).collect() },
+        control_voters: if weather.has_no_witness { vec![1, 3, 4] } else { (1..=NODES).collect() },
         database_timeouts: Some(timeouts.clone()),
         control_timeouts: Some(timeouts),
     }

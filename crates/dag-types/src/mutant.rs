@@ -118,8 +118,6 @@ pub enum Mutant {
     NoActor,
     /// The copy that a reform has chosen does not know that the reform is lossless.
     ChoiceForgotten,
-    /// A copy that an outdated control state names, and that has been replaced, counts as failed.
-    ReplacedCopyFails,
     /// A retried request for a path move is planned again.
     PathMovePlannedAgain,
 }

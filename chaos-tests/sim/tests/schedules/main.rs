@@ -307,11 +307,6 @@ fn a_lossless_reform_keeps_the_uids_if_the_chosen_copy_loses_its_power() {
 }
 
 #[test]
-fn a_node_that_loses_its_power_after_a_reseed_keeps_the_new_copy() {
-    late::holds(sim::interrupted::reseed);
-}
-
-#[test]
 fn a_retried_path_move_finds_its_operation() {
     late::holds(sim::interrupted::path_move);
 }

@@ -24,9 +24,7 @@ use active_manager::report::Reports;
 use dac::keeper::Heard;
 use dag_api::admin::v1::ListCopiesRequest;
 use dag_types::change::Fault;
-use dag_types::{
-    Boot, Candidacy, DatabaseId, Generation, LogId, Mutant, NodeId, ReplicaId, StoreId,
-};
+use dag_types::{Boot, Candidacy, DatabaseId, Generation, LogId, NodeId, ReplicaId, StoreId};
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt, stream};
 use prost::Message as _;
@@ -589,8 +587,7 @@ impl Driver {
         }
         // Until the control log is replayed, its state may name a copy that this node has already replaced.
         let is_behind = self.node.control().is_some() && self.node.control_state().is_err();
-        let is_missing = matches!(fault, SeedFault::Copy(OpenFault::Missing { .. }));
-        if is_missing && !Mutant::ReplacedCopyFails.planted() {
+        if matches!(fault, SeedFault::Copy(OpenFault::Missing { .. })) {
             if is_behind {
                 return;
             }
