@@ -40,6 +40,24 @@ pub fn decide(seen: Observation) -> Action {
     }
 }
 
+/// How far a round got with the entries that have no shadow. A bounce or a requeued message must get its shadow before
+/// the message that it came from loses its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Adoption {
+    Complete,
+    /// An entry has left its place during the round. If it has only moved, the next round finds it.
+    Uncertain,
+    /// Entries are left for the next round.
+    Unfinished,
+}
+
+impl Adoption {
+    /// Whether a finished shadow may go. A busy queue makes every round uncertain, so that delays it by one round only.
+    pub fn permits_removal(self, was_kept_in_previous_round: bool) -> bool {
+        self == Self::Complete || (self == Self::Uncertain && was_kept_in_previous_round)
+    }
+}
+
 /// Whether a queue's heartbeats have stopped. A heartbeat in the future is as old as one in the past.
 pub fn is_silent(queue: &QueueRecord, now_ms: u64) -> bool {
     now_ms.abs_diff(queue.heard_ms) > SILENCE_MS

@@ -9,7 +9,7 @@ use mailbox::keys::{self, SpoolId, table};
 use mailbox::query::{self, Shadow, TraceFilter};
 use mailbox::records::{QueueRecord, ShadowEnvelope, ShadowRecipient};
 use mailbox::response::{Outcome, Reason};
-use mailbox::spool::{Action, Observation, abandoned, decide};
+use mailbox::spool::{Action, Adoption, Observation, abandoned, decide};
 use mailbox::{Command, Operation};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
@@ -367,4 +367,12 @@ fn a_server_that_returns_does_not_send_what_was_taken_over() {
     let there_and_back =
         [(0, Step::TakeOver), (1, Step::Send), (1, Step::TakeOver), (1, Step::Send)];
     assert_eq!(Model::play(&[&steps[..], &there_and_back].concat()).sent.len(), 2);
+}
+
+#[test]
+fn a_finished_shadow_outlasts_an_uncertain_round_and_every_unfinished_one() {
+    let permitted = |adoption: Adoption| [false, true].map(|it| adoption.permits_removal(it));
+    assert_eq!(permitted(Adoption::Complete), [true, true]);
+    assert_eq!(permitted(Adoption::Uncertain), [false, true]);
+    assert_eq!(permitted(Adoption::Unfinished), [false, false]);
 }

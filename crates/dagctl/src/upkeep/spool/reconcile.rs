@@ -15,7 +15,7 @@ use dag_api::limits::{ENVELOPE_BYTES_MAX, MESSAGES_PER_CALL_MAX};
 use dag_client::Client;
 use dag_client::v1::{ListShadowsRequest, QueueCounts, Shadow, UpdateQueueRequest};
 use futures::future::join_all;
-use mailbox::spool::{Action, Observation, decide};
+use mailbox::spool::{Action, Adoption, Observation, decide};
 use prost::Message as _;
 
 use super::entries::Entry;
@@ -58,17 +58,6 @@ pub struct Findings {
     pub unshadowed: usize,
     /// The next round should start immediately.
     pub has_more_work: bool,
-}
-
-/// How far a round got with the entries that have no shadow. A bounce or a requeued message must get its shadow before
-/// the message that it came from loses its own.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Adoption {
-    Complete,
-    /// An entry has left its place during the round. If it has only moved, the next round finds it.
-    Uncertain,
-    /// Entries are left for the next round.
-    Unfinished,
 }
 
 impl Reconciler {
@@ -220,12 +209,8 @@ impl Reconciler {
                 }
                 Action::Remove => {
                     let id = &known.shadow.shadow_id;
-                    let is_due = match adoption {
-                        Adoption::Complete => true,
-                        Adoption::Uncertain => kept_before.contains(id),
-                        Adoption::Unfinished => false,
-                    };
-                    if is_due || known.shadow.envelope.is_none() {
+                    let is_ceded = known.shadow.envelope.is_none();
+                    if is_ceded || adoption.permits_removal(kept_before.contains(id)) {
                         self.remove(finished.add(known.encoded_len(), known)).await?;
                     } else if adoption == Adoption::Uncertain && self.kept.len() < REMEMBERED_MAX {
                         self.kept.insert(id.clone());
