@@ -7,6 +7,7 @@
 //! | [`sasl`], [`socketmap`], [`policy`], [`milter`] | the protocols |
 //! | [`store`], [`domains`] | what they ask the nodes; what is remembered |
 //! | [`shadows`] | the copies of queued mail in the spool |
+//! | [`recovery`] | the reload of Postfix after an outage |
 //!
 //! Postfix turns a negative response into a permanent rejection, so only the directory's active copy can cause one,
 //! except in the domains of `postfix.alert_domains`.
@@ -22,6 +23,7 @@ mod milter_test;
 mod policy;
 #[cfg(test)]
 mod protocol_test;
+mod recovery;
 mod sasl;
 mod shadows;
 mod socketmap;

@@ -67,6 +67,7 @@ impl Watch {
         let socket = lookup_socket_time(&settings);
         let is_new = self.socket.replace(socket).is_some_and(|it| it != socket);
         if is_new && socket.is_some() && !is_stopped {
+            tracing::info!("reloading Postfix, because the gateway has started or recovered");
             run(&["postfix", "reload"]).await?;
         }
         let is_due = self.last_retry.is_none_or(|at| at.elapsed() >= QUEUE_INTERVAL);

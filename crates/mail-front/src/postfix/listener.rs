@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::Protocol;
+use super::recovery::request_reloads;
 use super::shadows::Shadows;
 use super::store::Backend;
 use super::wire::Wire;
@@ -42,8 +43,15 @@ pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<Option<UnixListene
     }
     let shadows = Shadows::start(directory.map(|it| QueueFiles(it.into())), gateway.client.clone());
     let shadows = shadows.context("postfix.directory")?;
-    let backend =
-        Arc::new(Backend { gateway: gateway.clone(), domains: Default::default(), shadows });
+    let backend = Arc::new(Backend {
+        gateway: gateway.clone(),
+        domains: Default::default(),
+        shadows,
+        failed_lookups: Default::default(),
+    });
+    if let Some(directory) = directory {
+        tokio::spawn(request_reloads(backend.clone(), directory.join(Protocol::Socketmap.name())));
+    }
     for protocol in Protocol::ALL {
         let name = protocol.name();
         if let Some(listener) = bind_in(directory, name).await? {

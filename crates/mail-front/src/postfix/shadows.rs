@@ -3,9 +3,8 @@
 //! Postfix looks up the domain of every recipient before it sends. Failing those lookups therefore keeps a server that
 //! returns from sending what another one has taken over.
 
-use std::fs::{self, FileTimes};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use daemon::queue_files::QueueFiles;
@@ -16,7 +15,6 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::Protocol;
 use super::store::NotStored;
 use crate::gateway::reason;
 
@@ -26,8 +24,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 /// No silent queue is taken over within this time of a heartbeat.
 const LEASE: Duration = Duration::from_millis(TAKEOVER_MS_MIN - 5_000);
-/// Lookups have recovered when none has failed for this long.
-const RECOVERY_TIME: Duration = Duration::from_secs(2);
 
 /// What the last heartbeat has shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,16 +55,13 @@ pub struct Shadows {
     files: Option<QueueFiles>,
     client: Client,
     state: watch::Sender<State>,
-    /// When the lookup of a domain last failed, until Postfix is asked to forget that.
-    failed_lookup: Mutex<Option<Instant>>,
 }
 
 impl Shadows {
     /// Starts the heartbeats, if the gateway has a directory in Postfix's queue.
     pub fn start(files: Option<QueueFiles>, client: Client) -> std::io::Result<Arc<Self>> {
         let state = watch::Sender::new(if files.is_some() { State::Starting } else { State::Off });
-        let shadows =
-            Arc::new(Self { files: files.clone(), client, state, failed_lookup: Mutex::default() });
+        let shadows = Arc::new(Self { files: files.clone(), client, state });
         if let Some(files) = files {
             files.open()?;
             tokio::spawn(shadows.clone().send_heartbeats(files));
@@ -82,27 +75,6 @@ impl Shadows {
             State::Confirmed { is_fenced: true, .. } => Permission::Nothing,
             State::Confirmed { until, .. } if Instant::now() < until => Permission::All,
             _ => Permission::HostedOnly,
-        }
-    }
-
-    pub fn note_failed_lookup(&self) {
-        *self.failed_lookup() = Some(Instant::now());
-    }
-
-    fn failed_lookup(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.failed_lookup.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// An smtpd process remembers a failed lookup of a domain until it ends. The upkeep service reloads Postfix when
-    /// the time of the socket changes.
-    fn request_reload_if_recovered(&self, files: &QueueFiles) {
-        if self.failed_lookup().take_if(|it| it.elapsed() >= RECOVERY_TIME).is_none() {
-            return;
-        }
-        let socket = files.0.join(Protocol::Socketmap.name());
-        if let Err(error) = fs::set_times(socket, FileTimes::new().set_modified(SystemTime::now()))
-        {
-            tracing::warn!(%error, "Postfix may keep deferring some senders; run `postfix reload`");
         }
     }
 
@@ -163,9 +135,6 @@ impl Shadows {
                 ),
             }
             was_permitted = permitted;
-            if permitted == Permission::All {
-                self.request_reload_if_recovered(&files);
-            }
             sleep(pause).await;
         }
     }

@@ -12,6 +12,7 @@ use dag_client::v1::{
 };
 use dag_types::MailboxId;
 use mail_mime::fields;
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use super::domains::{Domains, canonical};
@@ -94,6 +95,8 @@ pub struct Backend {
     pub gateway: Arc<Gateway>,
     pub domains: Domains,
     pub shadows: Arc<Shadows>,
+    /// Notified when the lookup of a domain fails.
+    pub failed_lookups: Notify,
 }
 
 impl Backend {
@@ -123,7 +126,7 @@ impl Backend {
                 is_hosted
             }
             _ => {
-                self.shadows.note_failed_lookup();
+                self.failed_lookups.notify_one();
                 return Err(Unavailable);
             }
         };
