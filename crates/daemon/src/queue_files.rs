@@ -18,6 +18,8 @@ use dag_api::limits::is_queue_entry;
 use files::Access;
 use uuid::Uuid;
 
+/// The milter ends the header with this field, whose value is the queue ID and the shadow's ID.
+pub const SHADOW_FIELD: &str = "X-Holdfast-Shadow";
 const QUEUE_ID: &str = "queue-id";
 const MARKS: &str = "marks";
 const BOOT_ID: &str = "boot-id";
@@ -39,7 +41,12 @@ pub fn id_text(id: &[u8]) -> String {
     Uuid::from_slice(id).unwrap_or_default().simple().to_string()
 }
 
-fn parse_id(text: &str) -> Option<Bytes> {
+/// Whether a `Received` field is that of Postfix's `pickup`, which queues what `sendmail` and `postsuper -r` hand it.
+pub fn is_from_pickup(received: &str) -> bool {
+    received.trim_start().starts_with("by ") && received.contains(", from userid ")
+}
+
+pub fn parse_id(text: &str) -> Option<Bytes> {
     Uuid::try_parse(text).ok().map(|id| Bytes::copy_from_slice(id.as_bytes()))
 }
 

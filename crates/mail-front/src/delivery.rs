@@ -19,6 +19,5 @@ mod recipient;
 pub use copies::append;
 pub use error::{Error, Refusal, Result};
 pub use filing::deliver;
-pub use id::SHADOW_FIELD;
 pub use message::{Envelope, Message};
 pub use recipient::Recipient;

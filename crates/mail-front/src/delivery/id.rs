@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
+use daemon::queue_files::{SHADOW_FIELD, is_from_pickup};
 use mail_mime::fields;
 
 const CHARACTERS_MAX: usize = 200;
-/// The milter ends the header with this field, whose value is the queue ID and a random number.
-pub const SHADOW_FIELD: &str = "X-Holdfast-Shadow";
+/// Postfix rejects a message with more `Received` fields.
+const QUEUE_IDS_MAX: usize = 50;
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct DeliveryId {
@@ -17,26 +18,15 @@ pub struct DeliveryId {
 }
 
 impl DeliveryId {
-    /// The ID of the transfer, or the one that the milter saw if Postfix's aliases have since forwarded the message.
+    /// The ID of the transfer, or the one that the milter saw if Postfix has since queued the message again.
     pub fn new(queue_id: Option<&str>, client: Option<&str>, message: &[u8]) -> Self {
         let id = Self::of_transfer(queue_id, client, message);
-        let original = id.before_aliases(message).map(|text| Self { text, is_of_transfer: true });
-        original.filter(|it| it.shadow_field(message).is_some()).unwrap_or(id)
-    }
-
-    /// Each forward by `local` has a new queue ID, and adds a `Received` and a `Delivered-To` field. XFORWARD keeps
-    /// the first ID only for mail that came by SMTP.
-    fn before_aliases(&self, message: &[u8]) -> Option<String> {
-        let mut header = fields::all(message).skip_while(|it| !it.is("Received")).peekable();
-        let mut ids = Vec::new();
-        while let Some(received) = header.next_if(|it| it.is("Received")) {
-            let text = without_comments(&String::from_utf8_lossy(&received.unfolded()));
-            ids.push(visible(clause(&text, "id")?));
-            if header.next_if(|it| it.is("Delivered-To")).is_none() {
-                break;
-            }
+        let chain = queue_ids(message);
+        if !id.is_of_transfer || chain.first() != Some(&id.text) {
+            return id;
         }
-        ids.pop().filter(|_| self.is_of_transfer && ids.first() == Some(&self.text))
+        let mut earlier = chain.into_iter().skip(1).map(|text| Self { text, is_of_transfer: true });
+        earlier.find(|it| it.shadow_field(message).is_some()).unwrap_or(id)
     }
 
     /// The queue id that `client` announced, or else the id in the first `Received` field. Without such a field,
@@ -76,6 +66,24 @@ impl DeliveryId {
             field.unfolded().split(|byte| *byte == b' ').next() == Some(self.text.as_bytes());
         (self.is_of_transfer && is_own).then(|| end - field.0.len()..end)
     }
+}
+
+/// The IDs that the message may have had in one Postfix, the newest first. A forward by `local` and a requeue each give
+/// it a new ID and a `Received` field. XFORWARD keeps the first ID only for mail that came by SMTP.
+fn queue_ids(message: &[u8]) -> Vec<String> {
+    let mut header = fields::all(message).skip_while(|it| !it.is("Received")).peekable();
+    let mut ids = Vec::new();
+    while ids.len() < QUEUE_IDS_MAX
+        && let Some(received) = header.next_if(|it| it.is("Received"))
+    {
+        let text = String::from_utf8_lossy(&received.unfolded()).into_owned();
+        let Some(id) = clause(&without_comments(&text), "id").map(visible) else { break };
+        ids.push(id);
+        if header.next_if(|it| it.is("Delivered-To")).is_none() && !is_from_pickup(&text) {
+            break;
+        }
+    }
+    ids
 }
 
 fn visible(id: &str) -> String {
@@ -151,6 +159,17 @@ mod tests {
         let forward = "Delivered-To: root@mx\r\n";
         assert_eq!([id(None, forward), id(Some("5Q"), forward)], ["4Q", "4Q"]);
         assert_eq!([id(None, ""), id(Some("6Q"), forward)], ["5Q", "6Q"]);
+    }
+
+    #[test]
+    fn a_requeue_keeps_the_id_that_the_milter_saw() {
+        let pickup =
+            |id| format!("Received: by mx (Postfix, from userid 0)\r\n\tid {id}; date\r\n");
+        let received = ["6Q", "5Q", "4Q"].map(pickup).concat() + "Received: by old; date\r\n";
+        for (seen, expected) in [("6Q", "6Q"), ("5Q", "5Q"), ("4Q", "4Q"), ("3Q", "6Q")] {
+            let header = format!("{received}X-Holdfast-Shadow: {seen} 77\r\n");
+            assert_eq!(DeliveryId::new(None, Some("mx"), header.as_bytes()).text, expected);
+        }
     }
 
     mod fuzz {

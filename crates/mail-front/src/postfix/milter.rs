@@ -6,7 +6,7 @@
 use std::io;
 
 use bytes::Bytes;
-use daemon::queue_files;
+use daemon::queue_files::{self, SHADOW_FIELD};
 use dag_api::limits::{ENVELOPE_BYTES_MAX, MESSAGE_BYTES_MAX, is_queue_entry};
 use dag_client::Spool;
 use dag_client::v1::{Shadow, ShadowEnvelope, ShadowRecipient};
@@ -14,7 +14,6 @@ use dag_client::v1::{Shadow, ShadowEnvelope, ShadowRecipient};
 use super::store::{NotStored, Queued, Store};
 use super::wire::{Frame, REQUEST_BYTES_MAX, Wire, invalid};
 use crate::connection::Stream;
-use crate::delivery::SHADOW_FIELD;
 
 const VERSION: u32 = 6;
 /// It adds a header field, and chooses its macros.
