@@ -18,7 +18,7 @@ use futures::future::join_all;
 use mailbox::spool::{Action, Adoption, Observation, decide};
 use prost::Message as _;
 
-use super::entries::Entry;
+use super::entries::{Entry, former_shadow};
 use super::submit::{is_postfix_stopped, submit};
 use super::survey::{Backlog, Known, Pair, Pairs, Survey};
 use crate::upkeep::programs::{run, run_for_lines};
@@ -42,7 +42,7 @@ pub struct Reconciler {
     pub queue_id: Bytes,
     pub queue_directory: PathBuf,
     pub files: QueueFiles,
-    /// The entries that had a mark but no shadow in the previous round.
+    /// The entries for which the previous round expected a shadow to exist already.
     pub unshadowed: HashSet<String>,
     /// The finished shadows that the previous round has kept, because it may have missed an entry.
     pub kept: HashSet<Bytes>,
@@ -60,13 +60,26 @@ pub struct Findings {
     pub has_more_work: bool,
 }
 
+/// The new entries of requeued messages, by the shadows that they had.
+type Requeued = HashMap<Bytes, String>;
+
+/// What has become of an entry without a shadow.
+enum Adopted {
+    Stored,
+    /// It has left, or is no mail.
+    Skipped,
+    /// It may still have this shadow.
+    Requeued(Bytes),
+}
+
 impl Reconciler {
     pub async fn round(&mut self) -> anyhow::Result<Findings> {
         let mut findings = Findings::default();
         let pairs = self.survey(&mut findings.counts).await?;
         self.failures.retain(|_, (time, _)| time.elapsed() < RETRY_INTERVAL);
-        let adoption = self.adopt(pairs.clone(), &mut findings).await?;
-        let missing = self.correct(pairs, adoption, &mut findings).await?;
+        let mut requeued = Requeued::new();
+        let adoption = self.adopt(pairs.clone(), &mut requeued, &mut findings).await?;
+        let missing = self.correct(pairs, adoption, &requeued, &mut findings).await?;
         self.submit_all(missing, &mut findings).await?;
         Ok(findings)
     }
@@ -98,7 +111,12 @@ impl Reconciler {
     }
 
     /// Stores the shadows of entries that have none.
-    async fn adopt(&mut self, pairs: Pairs, findings: &mut Findings) -> anyhow::Result<Adoption> {
+    async fn adopt(
+        &mut self,
+        pairs: Pairs,
+        requeued: &mut Requeued,
+        findings: &mut Findings,
+    ) -> anyhow::Result<Adoption> {
         let earlier = std::mem::take(&mut self.unshadowed);
         let mut adoption = Adoption::Complete;
         let start = Instant::now();
@@ -130,8 +148,13 @@ impl Reconciler {
                     self.unshadowed.insert(entry.id.clone());
                 }
             } else {
-                match self.store(&entry).await {
-                    Ok(false) if entry.has_left() => adoption = Adoption::Uncertain,
+                match self.store(&entry, earlier.contains(&entry.id)).await {
+                    Ok(Adopted::Requeued(shadow_id)) => {
+                        requeued.insert(shadow_id, entry.id.clone());
+                        self.unshadowed.insert(entry.id.clone());
+                        findings.has_more_work = true;
+                    }
+                    Ok(Adopted::Skipped) if entry.has_left() => adoption = Adoption::Uncertain,
                     Ok(_) => {}
                     Err(error) => {
                         self.note_failure(
@@ -147,9 +170,12 @@ impl Reconciler {
         Ok(if findings.has_more_work { Adoption::Unfinished } else { adoption })
     }
 
-    /// Returns whether the entry has a shadow now.
-    async fn store(&self, entry: &Entry) -> anyhow::Result<bool> {
-        let Some((envelope, content)) = entry.message().await? else { return Ok(false) };
+    /// A requeued message gets a new shadow only if a round has passed without finding its former one.
+    async fn store(&self, entry: &Entry, has_waited: bool) -> anyhow::Result<Adopted> {
+        let Some((envelope, content)) = entry.message().await? else { return Ok(Adopted::Skipped) };
+        if !has_waited && let Some(shadow_id) = former_shadow(&envelope.delivery_id, &content) {
+            return Ok(Adopted::Requeued(shadow_id));
+        }
         let shadow = Shadow {
             shadow_id: new_id(),
             entry: entry.id.clone(),
@@ -158,7 +184,7 @@ impl Reconciler {
         };
         self.files.mark(&shadow.shadow_id, &shadow.entry)?;
         self.client.store_shadow(&self.queue_id, shadow, &content).await?;
-        Ok(true)
+        Ok(Adopted::Stored)
     }
 
     /// The failure of one message does not hold up the others, but an outage of the spool ends the round.
@@ -180,6 +206,7 @@ impl Reconciler {
         &mut self,
         pairs: Pairs,
         adoption: Adoption,
+        requeued: &Requeued,
         findings: &mut Findings,
     ) -> anyhow::Result<Backlog> {
         let mut changed = Batch::new(MESSAGES_PER_CALL_MAX as usize, ENVELOPE_BYTES_MAX);
@@ -198,6 +225,13 @@ impl Reconciler {
                 }
                 Pair::Unshadowed { .. } => continue,
             };
+            if let Some(new_entry) = requeued.get(&known.shadow.shadow_id)
+                && (entry.path.is_none() || entry.has_left())
+            {
+                self.files.mark(&known.shadow.shadow_id, new_entry)?;
+                self.unmark(&known)?;
+                continue;
+            }
             match decide(Observation {
                 is_ceded: known.shadow.envelope.is_none(),
                 is_queued: entry.path.is_some(),
@@ -209,14 +243,15 @@ impl Reconciler {
                 }
                 Action::Remove => {
                     let id = &known.shadow.shadow_id;
-                    let is_ceded = known.shadow.envelope.is_none();
-                    if is_ceded || adoption.permits_removal(kept_before.contains(id)) {
+                    if adoption.permits_removal(kept_before.contains(id)) {
                         self.remove(finished.add(known.encoded_len(), known)).await?;
                     } else if adoption == Adoption::Uncertain && self.kept.len() < REMEMBERED_MAX {
                         self.kept.insert(id.clone());
                     }
                 }
                 Action::Submit if self.failures.contains_key(&known.shadow.shadow_id) => {}
+                // Its entry may be among the requeued ones that are left.
+                Action::Submit if adoption == Adoption::Unfinished && !entry.id.is_empty() => {}
                 Action::Submit => missing.add(&known)?,
                 Action::DeleteEntry => {
                     findings.has_more_work = true;
