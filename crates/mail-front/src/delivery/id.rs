@@ -21,11 +21,8 @@ impl DeliveryId {
     /// The ID of the transfer, or the one that the milter saw if Postfix has since queued the message again.
     pub fn new(queue_id: Option<&str>, client: Option<&str>, message: &[u8]) -> Self {
         let id = Self::of_transfer(queue_id, client, message);
-        let chain = queue_ids(message);
-        if !id.is_of_transfer || chain.first() != Some(&id.text) {
-            return id;
-        }
-        let mut earlier = chain.into_iter().skip(1).map(|text| Self { text, is_of_transfer: true });
+        let earlier = queue_ids(message).into_iter().skip_while(|it| *it != id.text).skip(1);
+        let mut earlier = earlier.map(|text| Self { text, is_of_transfer: id.is_of_transfer });
         earlier.find(|it| it.shadow_field(message).is_some()).unwrap_or(id)
     }
 
@@ -170,6 +167,8 @@ mod tests {
             let header = format!("{received}X-Holdfast-Shadow: {seen} 77\r\n");
             assert_eq!(DeliveryId::new(None, Some("mx"), header.as_bytes()).text, expected);
         }
+        let taken_over = format!("{received}X-Holdfast-Shadow: 4Q 77\r\n");
+        assert_eq!(DeliveryId::new(Some("5Q"), Some("mx"), taken_over.as_bytes()).text, "4Q");
     }
 
     mod fuzz {

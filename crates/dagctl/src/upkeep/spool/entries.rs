@@ -84,11 +84,11 @@ impl Entry {
 
 /// The shadow that a requeued message had under its former queue ID. A content filter's output is a different message,
 /// although it has the same field. The shadow's ID is random, so a sender cannot name another message's.
-pub fn former_shadow(delivery_id: &str, content: &[u8]) -> Option<Bytes> {
+pub fn former_shadow(content: &[u8]) -> Option<Bytes> {
     let received = fields::first(content, "Received")?.text();
     let field = fields::all(content).filter(|it| it.is(SHADOW_FIELD)).last()?.text();
-    let (first_id, shadow_id) = field.trim().split_once(' ')?;
-    parse_id(shadow_id).filter(|_| is_from_pickup(&received) && first_id == delivery_id)
+    let (_, shadow_id) = field.trim().split_once(' ')?;
+    parse_id(shadow_id).filter(|_| is_from_pickup(&received))
 }
 
 /// The listing only adds the causes of deferrals. A recipient keeps its first, so that a retry changes nothing.
@@ -135,14 +135,13 @@ mod tests {
     #[test]
     fn only_a_requeued_message_has_a_former_shadow() {
         let field = |digit: &str| format!("X-Holdfast-Shadow: 4Q {}\r\n", digit.repeat(32));
-        let find = |delivery_id, received| {
+        let find = |received| {
             let content = format!("Received: {received}\r\n{}{}\r\n", field("2"), field("1"));
-            former_shadow(delivery_id, content.as_bytes())
+            former_shadow(content.as_bytes())
         };
         let pickup = "by mx (Postfix, from userid 101)\r\n\tid 5Q; date";
-        assert_eq!(find("4Q", pickup), Some(vec![0x11; 16].into()));
-        assert_eq!(find("5Q", pickup), None);
-        assert_eq!(find("4Q", "from filter (x, from userid 1) by mx id 5Q; date"), None);
+        assert_eq!(find(pickup), Some(vec![0x11; 16].into()));
+        assert_eq!(find("from filter (x, from userid 1) by mx id 5Q; date"), None);
     }
 
     #[test]

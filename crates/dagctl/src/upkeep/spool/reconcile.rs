@@ -173,7 +173,7 @@ impl Reconciler {
     /// A requeued message gets a new shadow only if a round has passed without finding its former one.
     async fn store(&self, entry: &Entry, has_waited: bool) -> anyhow::Result<Adopted> {
         let Some((envelope, content)) = entry.message().await? else { return Ok(Adopted::Skipped) };
-        if !has_waited && let Some(shadow_id) = former_shadow(&envelope.delivery_id, &content) {
+        if !has_waited && let Some(shadow_id) = former_shadow(&content) {
             return Ok(Adopted::Requeued(shadow_id));
         }
         let shadow = Shadow {
