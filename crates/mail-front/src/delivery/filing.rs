@@ -56,6 +56,10 @@ pub async fn deliver(
         if added_bytes + field.end == content.len() {
             content = [&content[..], b"\r\n"].concat().into();
         }
+    } else if let Some(fields) = id.requeue_fields(header) {
+        // Its shadow lacks them, and a second delivery must have the same bytes.
+        let kept = [&content[..added_bytes + fields.start], &content[added_bytes + fields.end..]];
+        content = kept.concat().into();
     }
     let destinations = destinations(gateway, recipients, spam).await;
     let (shares, mut results) = shares(destinations);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use daemon::queue_files::{SHADOW_FIELD, is_from_pickup};
-use mail_mime::fields;
+use mail_mime::fields::{self, RawField};
 
 const CHARACTERS_MAX: usize = 200;
 /// Postfix rejects a message with more `Received` fields.
@@ -23,7 +23,32 @@ impl DeliveryId {
         let id = Self::of_transfer(queue_id, client, message);
         let earlier = queue_ids(message).into_iter().skip_while(|it| *it != id.text).skip(1);
         let mut earlier = earlier.map(|text| Self { text, is_of_transfer: id.is_of_transfer });
-        earlier.find(|it| it.shadow_field(message).is_some()).unwrap_or(id)
+        earlier
+            .find(|it| it.shadow_field(message).is_some())
+            .unwrap_or_else(|| id.before_requeues(message))
+    }
+
+    /// The ID with which Postfix has created a message that the milter has not seen, such as a bounce.
+    fn before_requeues(mut self, message: &[u8]) -> Self {
+        if !self.is_of_transfer || self.shadow_field(message).is_some() {
+            return self;
+        }
+        let hops = Vec::from_iter(hops(message));
+        for [newer, older] in hops.array_windows() {
+            if !newer.is_from_pickup {
+                break;
+            }
+            if newer.id == self.text && older.is_local && older.host == newer.host {
+                self.text.clone_from(&older.id);
+            }
+        }
+        self
+    }
+
+    /// Where the `Received` fields are that requeues have added since the message had this ID.
+    pub fn requeue_fields(&self, message: &[u8]) -> Option<Range<usize>> {
+        let is_later = |it: &Hop| self.is_of_transfer && it.is_from_pickup && it.id != self.text;
+        hops(message).take_while(is_later).map(|it| it.bytes).reduce(|all, it| all.start..it.end)
     }
 
     /// The queue id that `client` announced, or else the id in the first `Received` field. Without such a field,
@@ -53,30 +78,58 @@ impl DeliveryId {
     /// Where the milter's field of this very transfer is. A server that takes the message over repeats the ID and the
     /// bytes from there on, but writes other trace fields.
     pub fn shadow_field(&self, message: &[u8]) -> Option<Range<usize>> {
-        let mut end = 0;
-        let ends = fields::all(message).map(|field| {
-            end += field.0.len();
-            (field, end)
-        });
-        let (field, end) = ends.filter(|(field, _)| field.is(SHADOW_FIELD)).last()?;
+        let (field, bytes) = positioned(message).filter(|it| it.0.is(SHADOW_FIELD)).last()?;
         let is_own =
             field.unfolded().split(|byte| *byte == b' ').next() == Some(self.text.as_bytes());
-        (self.is_of_transfer && is_own).then(|| end - field.0.len()..end)
+        (self.is_of_transfer && is_own).then_some(bytes)
     }
+}
+
+/// A `Received` field.
+struct Hop {
+    bytes: Range<usize>,
+    id: String,
+    host: Option<String>,
+    /// The message did not come from another host.
+    is_local: bool,
+    is_from_pickup: bool,
+    /// `local` has forwarded the message.
+    is_forward: bool,
+}
+
+/// The first `Received` fields of a header, as long as they have an ID and no other field is between them.
+fn hops(message: &[u8]) -> impl Iterator<Item = Hop> {
+    let mut header = positioned(message).skip_while(|it| !it.0.is("Received")).peekable();
+    let hops = std::iter::from_fn(move || {
+        let (field, bytes) = header.next_if(|it| it.0.is("Received"))?;
+        let text = String::from_utf8_lossy(&field.unfolded()).into_owned();
+        let clauses = without_comments(&text);
+        Some(Hop {
+            bytes,
+            id: visible(clause(&clauses, "id")?),
+            host: clause(&clauses, "by").map(str::to_owned),
+            is_local: clauses.starts_with("by "),
+            is_from_pickup: is_from_pickup(&text),
+            is_forward: header.next_if(|it| it.0.is("Delivered-To")).is_some(),
+        })
+    });
+    hops.take(QUEUE_IDS_MAX)
+}
+
+fn positioned(message: &[u8]) -> impl Iterator<Item = (RawField<'_>, Range<usize>)> {
+    fields::all(message).scan(0, |end, field| {
+        let start = std::mem::replace(end, *end + field.0.len());
+        Some((field, start..*end))
+    })
 }
 
 /// The IDs that the message may have had in one Postfix, the newest first. A forward by `local` and a requeue each give
 /// it a new ID and a `Received` field. XFORWARD keeps the first ID only for mail that came by SMTP.
 fn queue_ids(message: &[u8]) -> Vec<String> {
-    let mut header = fields::all(message).skip_while(|it| !it.is("Received")).peekable();
     let mut ids = Vec::new();
-    while ids.len() < QUEUE_IDS_MAX
-        && let Some(received) = header.next_if(|it| it.is("Received"))
-    {
-        let text = String::from_utf8_lossy(&received.unfolded()).into_owned();
-        let Some(id) = clause(&without_comments(&text), "id").map(visible) else { break };
-        ids.push(id);
-        if header.next_if(|it| it.is("Delivered-To")).is_none() && !is_from_pickup(&text) {
+    for hop in hops(message) {
+        ids.push(hop.id);
+        if !hop.is_forward && !hop.is_from_pickup {
             break;
         }
     }
@@ -163,12 +216,32 @@ mod tests {
         let pickup =
             |id| format!("Received: by mx (Postfix, from userid 0)\r\n\tid {id}; date\r\n");
         let received = ["6Q", "5Q", "4Q"].map(pickup).concat() + "Received: by old; date\r\n";
-        for (seen, expected) in [("6Q", "6Q"), ("5Q", "5Q"), ("4Q", "4Q"), ("3Q", "6Q")] {
+        for (seen, expected) in [("6Q", "6Q"), ("5Q", "5Q"), ("4Q", "4Q"), ("3Q", "4Q")] {
             let header = format!("{received}X-Holdfast-Shadow: {seen} 77\r\n");
             assert_eq!(DeliveryId::new(None, Some("mx"), header.as_bytes()).text, expected);
         }
         let taken_over = format!("{received}X-Holdfast-Shadow: 4Q 77\r\n");
         assert_eq!(DeliveryId::new(Some("5Q"), Some("mx"), taken_over.as_bytes()).text, "4Q");
+    }
+
+    #[test]
+    fn a_requeued_bounce_has_the_id_and_the_bytes_that_it_had_before() {
+        let pickup =
+            |id| format!("Received: by mx (Postfix, from userid 101)\r\n\tid {id}; date\r\n");
+        let requeues = pickup("6Q") + &pickup("5Q");
+        let find = |queue_id, first: &str| {
+            let header = format!("To: a\r\n{requeues}Received: {first} id 4Q; date\r\n");
+            let id = DeliveryId::new(queue_id, Some("mx"), header.as_bytes());
+            let removed = id.requeue_fields(header.as_bytes()).map(|it| header[it].to_owned());
+            (id.text, removed)
+        };
+        for queue_id in [None, Some("6Q"), Some("5Q"), Some("4Q")] {
+            assert_eq!(find(queue_id, "by mx (Postfix)"), ("4Q".into(), Some(requeues.clone())));
+        }
+        // The command `sendmail` has queued these as 5Q.
+        for first in ["by other", "from a by mx"] {
+            assert_eq!(find(None, first), ("5Q".into(), Some(pickup("6Q"))));
+        }
     }
 
     mod fuzz {
