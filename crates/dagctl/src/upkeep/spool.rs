@@ -6,10 +6,13 @@
 //! | [`checks`] | the operator's rules that keep mail from the milter |
 //! | [`survey`] | pairs the entries of the queue with their shadows |
 //! | [`reconcile`] | corrects the queue or the shadows where they differ |
+//! | [`adoption`], [`identity`] | finds or stores the shadow of an entry that has none |
 //! | [`entries`], [`submit`] | reads a message from the queue; puts one into it |
 
+mod adoption;
 mod checks;
 mod entries;
+mod identity;
 mod queue_file;
 mod reconcile;
 mod setup;

@@ -6,12 +6,11 @@ use std::io::{self, BufReader, ErrorKind};
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use daemon::queue_files::{SHADOW_FIELD, is_from_pickup, parse_id};
 use dag_api::limits::{ENVELOPE_BYTES_MAX, is_queue_entry};
 use dag_client::v1::{ShadowEnvelope, ShadowRecipient};
-use mail_mime::fields;
 use prost::Message as _;
 
+use super::identity::shadow_id;
 use super::queue_file::QueueFile;
 use crate::upkeep::programs::run_for_bytes;
 use crate::upkeep::queue::Queued;
@@ -29,6 +28,13 @@ pub struct Entry {
     pub is_corrupt: bool,
     /// What `postqueue` has listed.
     pub listed: Option<Queued>,
+}
+
+/// What a shadow needs of an entry.
+pub struct Message {
+    pub shadow_id: Bytes,
+    pub envelope: ShadowEnvelope,
+    pub content: Bytes,
 }
 
 impl Entry {
@@ -58,37 +64,29 @@ impl Entry {
         (!new.recipients.is_empty() && new.encoded_len() <= ENVELOPE_BYTES_MAX).then_some(new)
     }
 
-    /// The envelope and the content of a message that has passed no milter, such as a bounce. None if it needs no
-    /// shadow now.
-    pub async fn message(&self) -> anyhow::Result<Option<(ShadowEnvelope, Bytes)>> {
+    /// None if the entry has left, or is no mail.
+    pub async fn message(&self) -> anyhow::Result<Option<Message>> {
         let Some(queued) = &self.listed else { return Ok(None) };
         let id = self.id.as_str();
         let is_mail = |it: &QueueFile| !it.is_probe && !it.recipients.is_empty();
-        let Some(mut file) = self.envelope()?.filter(is_mail) else { return Ok(None) };
+        let Some(file) = self.envelope()?.filter(is_mail) else { return Ok(None) };
         let content = match run_for_bytes(&["postcat", "-qhb", id]).await {
             Err(failure) if failure.why.iter().any(|it| it.contains("No such file")) => {
                 return Ok(None);
             }
             content => content?,
         };
-        let announced = file.announced_id.take().filter(|it| is_queue_entry(it));
+        let shadow_id = shadow_id(id, &file.origin, &content);
+        let announced = file.origin.announced_id.clone().filter(|it| is_queue_entry(it));
         let template = ShadowEnvelope {
             delivery_id: announced.unwrap_or_else(|| id.into()),
             parameters: Vec::from_iter((!content.is_ascii()).then(|| "BODY=8BITMIME".into())),
             ..ShadowEnvelope::default()
         };
         let envelope = envelope(&template, file, queued);
-        Ok(Some((envelope, mail_mime::to_crlf(&content).to_vec().into())))
+        let content = mail_mime::to_crlf(&content).to_vec().into();
+        Ok(Some(Message { shadow_id, envelope, content }))
     }
-}
-
-/// The shadow that a requeued message had under its former queue ID. A content filter's output is a different message,
-/// although it has the same field. The shadow's ID is random, so a sender cannot name another message's.
-pub fn former_shadow(content: &[u8]) -> Option<Bytes> {
-    let received = fields::first(content, "Received")?.text();
-    let field = fields::all(content).filter(|it| it.is(SHADOW_FIELD)).last()?.text();
-    let (_, shadow_id) = field.trim().split_once(' ')?;
-    parse_id(shadow_id).filter(|_| is_from_pickup(&received))
 }
 
 /// The listing only adds the causes of deferrals. A recipient keeps its first, so that a retry changes nothing.
@@ -130,18 +128,6 @@ mod tests {
             ..Default::default()
         };
         envelope(old, file, &Queued::parse(&line.to_string()).unwrap())
-    }
-
-    #[test]
-    fn only_a_requeued_message_has_a_former_shadow() {
-        let field = |digit: &str| format!("X-Holdfast-Shadow: 4Q {}\r\n", digit.repeat(32));
-        let find = |received| {
-            let content = format!("Received: {received}\r\n{}{}\r\n", field("2"), field("1"));
-            former_shadow(content.as_bytes())
-        };
-        let pickup = "by mx (Postfix, from userid 101)\r\n\tid 5Q; date";
-        assert_eq!(find(pickup), Some(vec![0x11; 16].into()));
-        assert_eq!(find("from filter (x, from userid 1) by mx id 5Q; date"), None);
     }
 
     #[test]

@@ -22,12 +22,25 @@ pub struct QueueFile {
     pub sender: String,
     /// Those that are still waiting, with their parameters.
     pub recipients: Vec<ShadowRecipient>,
-    /// The ID that Postfix announces with XFORWARD, if any.
-    pub announced_id: Option<String>,
+    pub origin: Origin,
     /// The parameter `XVERP`, if each recipient gets a sender address of its own.
     pub verp: Option<String>,
     /// It only tests an address, and is never delivered.
     pub is_probe: bool,
+}
+
+/// How a message entered the queue. A requeue keeps all of it.
+#[derive(Debug, Default, PartialEq)]
+pub struct Origin {
+    pub arrival_time: String,
+    /// These three describe the SMTP client, if there was one.
+    pub client_name: String,
+    pub client_port: String,
+    pub helo_name: String,
+    /// The ID that Postfix announces with XFORWARD, if any.
+    pub announced_id: Option<String>,
+    /// It differs from the client's port if the ID comes from an earlier transfer.
+    pub announced_port: String,
 }
 
 impl QueueFile {
@@ -44,6 +57,7 @@ impl QueueFile {
                 b'p' if number(&data, 0)? != 0 => {
                     file.seek(SeekFrom::Start(number(&data, 0)?))?;
                 }
+                b'T' => found.origin.arrival_time = text(&data),
                 b'S' => found.sender = quoted(&data)?,
                 b'V' => found.verp = Some(format!("XVERP={}", data.escape_ascii())),
                 b'A' => found.note_attribute(&data, &mut parameters)?,
@@ -72,7 +86,11 @@ impl QueueFile {
     fn note_attribute(&mut self, data: &[u8], parameters: &mut Vec<String>) -> io::Result<()> {
         let mut parts = data.splitn(2, |byte| *byte == b'=');
         match parts.next().zip(parts.next()) {
-            Some((b"log_ident", id)) => self.announced_id = String::from_utf8(id.into()).ok(),
+            Some((b"client_name", name)) => self.origin.client_name = text(name),
+            Some((b"client_port", port)) => self.origin.client_port = text(port),
+            Some((b"helo_name", name)) => self.origin.helo_name = text(name),
+            Some((b"log_ident", id)) => self.origin.announced_id = Some(text(id)),
+            Some((b"log_client_port", port)) => self.origin.announced_port = text(port),
             Some((b"trace_flags", flags)) => self.is_probe = number(flags, 0)? & PROBE != 0,
             Some((b"notify_flags", flags)) => {
                 let flags = number(flags, 0)?;
@@ -101,6 +119,10 @@ fn record(file: &mut impl BufRead) -> io::Result<(u8, Vec<u8>)> {
         }
     }
     Err(unreadable())
+}
+
+pub fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// One of the numbers in a record, which are separated by spaces.
@@ -191,8 +213,8 @@ mod tests {
     fn a_probe_is_recognised_and_a_damaged_file_is_rejected() {
         let read = |bytes: &[u8]| QueueFile::read(io::Cursor::new(bytes));
         let whole = file(&["S", "Atrace_flags=256", "Alog_ident=4Q"], &[]);
-        let wanted =
-            QueueFile { announced_id: Some("4Q".into()), is_probe: true, ..Default::default() };
+        let origin = Origin { announced_id: Some("4Q".into()), ..Origin::default() };
+        let wanted = QueueFile { origin, is_probe: true, ..Default::default() };
         assert_eq!(read(&whole).unwrap(), wanted);
         assert!((0..whole.len()).all(|end| read(&whole[..end]).is_err()));
         assert!(read(&file(&["p11"], &[])).is_err());

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use daemon::queue_files::{QueueFiles, new_id};
+use daemon::queue_files::QueueFiles;
 use dag_api::limits::{ENVELOPE_BYTES_MAX, MESSAGES_PER_CALL_MAX};
 use dag_client::Client;
 use dag_client::v1::{ListShadowsRequest, QueueCounts, Shadow, UpdateQueueRequest};
@@ -18,14 +18,14 @@ use futures::future::join_all;
 use mailbox::spool::{Action, Adoption, Observation, decide};
 use prost::Message as _;
 
-use super::entries::{Entry, former_shadow};
+use super::entries::Entry;
 use super::submit::{is_postfix_stopped, submit};
 use super::survey::{Backlog, Known, Pair, Pairs, Survey};
 use crate::upkeep::programs::{run, run_for_lines};
 use crate::upkeep::queue::LIST;
 
 /// Reading or submitting messages pauses after this time, so that the rest of the queue stays current.
-const WORK_TIME: Duration = Duration::from_secs(10);
+pub const WORK_TIME: Duration = Duration::from_secs(10);
 /// So many messages are read or submitted at a time, unless they are larger together than `BATCH_BYTES`.
 const BATCH_MESSAGES: usize = 16;
 const BATCH_BYTES: usize = 16 << 20;
@@ -35,7 +35,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const ORPHAN_AGE: Duration = Duration::from_secs(3_600);
 const DELETIONS_PER_COMMAND: usize = 1_000;
 /// How many entries, and how many shadows, a round remembers for the next one. Further ones wait longer.
-const REMEMBERED_MAX: usize = 4_096;
+pub const REMEMBERED_MAX: usize = 4_096;
 
 pub struct Reconciler {
     pub client: Client,
@@ -60,26 +60,13 @@ pub struct Findings {
     pub has_more_work: bool,
 }
 
-/// The new entries of requeued messages, by the shadows that they had.
-type Requeued = HashMap<Bytes, String>;
-
-/// What has become of an entry without a shadow.
-enum Adopted {
-    Stored,
-    /// It has left, or is no mail.
-    Skipped,
-    /// It may still have this shadow.
-    Requeued(Bytes),
-}
-
 impl Reconciler {
     pub async fn round(&mut self) -> anyhow::Result<Findings> {
         let mut findings = Findings::default();
         let pairs = self.survey(&mut findings.counts).await?;
         self.failures.retain(|_, (time, _)| time.elapsed() < RETRY_INTERVAL);
-        let mut requeued = Requeued::new();
-        let adoption = self.adopt(pairs.clone(), &mut requeued, &mut findings).await?;
-        let missing = self.correct(pairs, adoption, &requeued, &mut findings).await?;
+        let (adoption, relinked) = self.adopt(&pairs, &mut findings).await?;
+        let missing = self.correct(pairs, adoption, &relinked, &mut findings).await?;
         self.submit_all(missing, &mut findings).await?;
         Ok(findings)
     }
@@ -110,85 +97,8 @@ impl Reconciler {
         Ok(survey.pairs()?)
     }
 
-    /// Stores the shadows of entries that have none.
-    async fn adopt(
-        &mut self,
-        pairs: Pairs,
-        requeued: &mut Requeued,
-        findings: &mut Findings,
-    ) -> anyhow::Result<Adoption> {
-        let earlier = std::mem::take(&mut self.unshadowed);
-        let mut adoption = Adoption::Complete;
-        let start = Instant::now();
-        for pair in pairs {
-            let Pair::Unshadowed { entry, is_marked } = pair? else { continue };
-            if !is_marked && entry.has_left() {
-                adoption = Adoption::Uncertain;
-                continue;
-            }
-            if !entry.is_accepted() {
-                continue;
-            }
-            let id = Bytes::from(entry.id.clone());
-            let is_late = start.elapsed() > WORK_TIME;
-            if self.failures.contains_key(&id) {
-                findings.unshadowed += 1;
-            } else if is_marked && !earlier.contains(&entry.id) {
-                // The milter may have stored its shadow since they were listed.
-                if self.unshadowed.len() < REMEMBERED_MAX {
-                    self.unshadowed.insert(entry.id.clone());
-                } else {
-                    findings.unshadowed += 1;
-                    findings.has_more_work = true;
-                }
-            } else if is_late {
-                findings.unshadowed += 1;
-                findings.has_more_work = true;
-                if is_marked {
-                    self.unshadowed.insert(entry.id.clone());
-                }
-            } else {
-                match self.store(&entry, earlier.contains(&entry.id)).await {
-                    Ok(Adopted::Requeued(shadow_id)) => {
-                        requeued.insert(shadow_id, entry.id.clone());
-                        self.unshadowed.insert(entry.id.clone());
-                        findings.has_more_work = true;
-                    }
-                    Ok(Adopted::Skipped) if entry.has_left() => adoption = Adoption::Uncertain,
-                    Ok(_) => {}
-                    Err(error) => {
-                        self.note_failure(
-                            id,
-                            format!("message {} has no shadow", entry.id),
-                            error,
-                        )?;
-                        findings.unshadowed += 1;
-                    }
-                }
-            }
-        }
-        Ok(if findings.has_more_work { Adoption::Unfinished } else { adoption })
-    }
-
-    /// A requeued message gets a new shadow only if a round has passed without finding its former one.
-    async fn store(&self, entry: &Entry, has_waited: bool) -> anyhow::Result<Adopted> {
-        let Some((envelope, content)) = entry.message().await? else { return Ok(Adopted::Skipped) };
-        if !has_waited && let Some(shadow_id) = former_shadow(&content) {
-            return Ok(Adopted::Requeued(shadow_id));
-        }
-        let shadow = Shadow {
-            shadow_id: new_id(),
-            entry: entry.id.clone(),
-            envelope: Some(envelope),
-            ..Shadow::default()
-        };
-        self.files.mark(&shadow.shadow_id, &shadow.entry)?;
-        self.client.store_shadow(&self.queue_id, shadow, &content).await?;
-        Ok(Adopted::Stored)
-    }
-
     /// The failure of one message does not hold up the others, but an outage of the spool ends the round.
-    fn note_failure(
+    pub fn note_failure(
         &mut self,
         id: Bytes,
         what: String,
@@ -206,7 +116,7 @@ impl Reconciler {
         &mut self,
         pairs: Pairs,
         adoption: Adoption,
-        requeued: &Requeued,
+        relinked: &HashSet<Bytes>,
         findings: &mut Findings,
     ) -> anyhow::Result<Backlog> {
         let mut changed = Batch::new(MESSAGES_PER_CALL_MAX as usize, ENVELOPE_BYTES_MAX);
@@ -225,11 +135,7 @@ impl Reconciler {
                 }
                 Pair::Unshadowed { .. } => continue,
             };
-            if let Some(new_entry) = requeued.get(&known.shadow.shadow_id)
-                && (entry.path.is_none() || entry.has_left())
-            {
-                self.files.mark(&known.shadow.shadow_id, new_entry)?;
-                self.unmark(&known)?;
+            if relinked.contains(&known.shadow.shadow_id) {
                 continue;
             }
             match decide(Observation {
@@ -299,7 +205,7 @@ impl Reconciler {
         Ok(finished.iter().try_for_each(|it| self.unmark(it))?)
     }
 
-    fn unmark(&self, known: &Known) -> io::Result<()> {
+    pub fn unmark(&self, known: &Known) -> io::Result<()> {
         known.mark.iter().try_for_each(|entry| self.files.unmark(&known.shadow.shadow_id, entry))
     }
 
@@ -352,7 +258,7 @@ impl Reconciler {
         let envelope = shadow.envelope.clone().unwrap_or_default();
         let content = self.client.read_shadow(&self.queue_id, shadow).await?;
         self.unmark(known)?;
-        let entry = submit(&self.queue_directory, &envelope, &content).await?;
+        let entry = submit(&self.queue_directory, &shadow.shadow_id, &envelope, &content).await?;
         self.files.mark(&shadow.shadow_id, &entry)?;
         Ok(entry)
     }

@@ -9,16 +9,16 @@ pub const EXPANDED: &str = "holdfast-expanded";
 /// The service for a message that this Postfix's checks reject. It skips them, and applies its aliases.
 pub const UNCHECKED: &str = "holdfast-unchecked";
 const CLEANUP: &str = "holdfast-cleanup";
-/// The names for EHLO. The second puts the message on hold.
+/// The names for EHLO, after the shadow's ID and a dot. The second puts the message on hold.
 pub const CLIENT_NAME: &str = "takeover.invalid";
 pub const HOLDING_CLIENT_NAME: &str = "held.invalid";
 /// A file in Postfix's configuration directory, and its content. It keeps a message exactly as the other server had it.
 pub const HEADER_CHECKS: (&str, &str) =
-    ("holdfast-takeover", "/^Received: from (takeover|held)[.]invalid / IGNORE\n");
+    ("holdfast-takeover", "/^Received: from [0-9a-f]+[.](takeover|held)[.]invalid / IGNORE\n");
 
 const MILTER: &str = "$holdfast_milter";
 /// Only root can reach these services, and the mail has passed all checks on the other server.
-const SMTPD_OPTIONS: [&str; 25] = [
+const SMTPD_OPTIONS: [&str; 26] = [
     "syslog_name=postfix/takeover",
     "mynetworks=static:all",
     "local_header_rewrite_clients=",
@@ -33,6 +33,7 @@ const SMTPD_OPTIONS: [&str; 25] = [
     "smtpd_discard_ehlo_keywords=",
     "smtpd_delay_reject=yes",
     "smtpd_client_restrictions=",
+    "parent_domain_matches_subdomains=smtpd_access_maps",
     "smtpd_helo_restrictions=check_helo_access,inline:{held.invalid=HOLD}",
     "smtpd_sender_restrictions=",
     "smtpd_relay_restrictions=permit_mynetworks,reject",

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
+use daemon::queue_files::id_text;
 use dag_api::limits::is_queue_entry;
 use dag_client::v1::ShadowEnvelope;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -23,10 +24,15 @@ enum Mode {
 
 /// Returns the ID of the new queue entry. The sender has had its 250, so a message that this server rejects is put on
 /// hold instead.
-pub async fn submit(queue: &Path, envelope: &ShadowEnvelope, content: &[u8]) -> io::Result<String> {
-    match attempt(queue, envelope, content, Mode::Exact).await {
+pub async fn submit(
+    queue: &Path,
+    shadow_id: &[u8],
+    envelope: &ShadowEnvelope,
+    content: &[u8],
+) -> io::Result<String> {
+    match attempt(queue, shadow_id, envelope, content, Mode::Exact).await {
         Err(error) if is_rejection(&error) => {
-            let entry = attempt(queue, envelope, content, Mode::Rescue).await?;
+            let entry = attempt(queue, shadow_id, envelope, content, Mode::Rescue).await?;
             tracing::warn!(id = envelope.delivery_id, %error, "put a rejected message on hold");
             Ok(entry)
         }
@@ -44,6 +50,7 @@ pub fn is_postfix_stopped(error: &io::Error) -> bool {
 
 async fn attempt(
     queue: &Path,
+    shadow_id: &[u8],
     envelope: &ShadowEnvelope,
     content: &[u8],
     mode: Mode,
@@ -61,7 +68,7 @@ async fn attempt(
         let (reader, mut writer) = UnixStream::connect(service).await?.into_split();
         let mut reader = BufReader::new(reader);
         replies(&mut reader, 1).await?;
-        writer.write_all(format!("EHLO {name}\r\n").as_bytes()).await?;
+        writer.write_all(format!("EHLO {}.{name}\r\n", id_text(shadow_id)).as_bytes()).await?;
         replies(&mut reader, 1).await?;
         if mode == Mode::Exact {
             let text: String = commands.iter().map(|alternatives| &*alternatives[0]).collect();

@@ -15,6 +15,7 @@ use external_sort::{Sorted, Sorter};
 use prost::{Enumeration, Message};
 
 use super::entries::Entry;
+use super::queue_file::text;
 use crate::upkeep::queue::Queued;
 
 const QUEUES: [&str; 5] = ["maildrop", "incoming", "active", "deferred", "hold"];
@@ -151,10 +152,6 @@ impl Survey {
 
 fn continues(facts: &mut Peekable<Sorted<Fact>>, key: &[u8]) -> bool {
     facts.peek().is_some_and(|next| next.as_ref().is_ok_and(|it| it.key == key))
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// The result of a survey, in the order of the entries' IDs. A clone reads it again.
