@@ -12,7 +12,7 @@ use mail_mime::fields;
 
 use super::copies::{Copies, Receipt};
 use super::error::{Error, Refusal, Result};
-use super::id::DeliveryId;
+use super::id::{Anchor, DeliveryId};
 use super::message::{Envelope, Message};
 use super::recipient::Recipient;
 use crate::gateway::Gateway;
@@ -48,18 +48,17 @@ pub async fn deliver(
         Err(error) => return vec![Err(error); recipients.len()],
     };
     let header = &content[added_bytes..content.len().min(mail_mime::limits::HEADER_BYTES)];
-    let id = DeliveryId::new(envelope.queue_id.as_deref(), Some(&envelope.client), header);
+    let mut id = DeliveryId::new(envelope.queue_id.as_deref(), Some(&envelope.client), header);
     let spam = is_spam(gateway, header);
-    if let Some(field) = id.shadow_field(&content[added_bytes..]) {
-        varying_bytes = added_bytes + field.start;
+    if gateway.settings.postfix.directory.is_some()
+        && let Some(anchor) = Anchor::find(&content[added_bytes..], sender.is_empty())
+    {
+        id = id.anchored(&anchor, header);
+        varying_bytes = added_bytes + anchor.bytes.start;
         // The milter cannot tell whether an empty line follows the header, so a shadow always has one.
-        if added_bytes + field.end == content.len() {
+        if added_bytes + anchor.bytes.end == content.len() {
             content = [&content[..], b"\r\n"].concat().into();
         }
-    } else if let Some(fields) = id.requeue_fields(header) {
-        // Its shadow lacks them, and a second delivery must have the same bytes.
-        let kept = [&content[..added_bytes + fields.start], &content[added_bytes + fields.end..]];
-        content = kept.concat().into();
     }
     let destinations = destinations(gateway, recipients, spam).await;
     let (shares, mut results) = shares(destinations);

@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use daemon::queue_files::{SHADOW_FIELD, is_from_pickup};
-use mail_mime::fields::{self, RawField};
+use dag_api::limits::is_queue_entry;
+use mail_mime::fields;
 
 const CHARACTERS_MAX: usize = 200;
 /// Postfix rejects a message with more `Received` fields.
@@ -18,42 +19,16 @@ pub struct DeliveryId {
 }
 
 impl DeliveryId {
-    /// The ID of the transfer, or the one that the milter saw if Postfix has since queued the message again.
-    pub fn new(queue_id: Option<&str>, client: Option<&str>, message: &[u8]) -> Self {
-        let id = Self::of_transfer(queue_id, client, message);
-        let earlier = queue_ids(message).into_iter().skip_while(|it| *it != id.text).skip(1);
-        let mut earlier = earlier.map(|text| Self { text, is_of_transfer: id.is_of_transfer });
-        earlier
-            .find(|it| it.shadow_field(message).is_some())
-            .unwrap_or_else(|| id.before_requeues(message))
-    }
-
-    /// The ID with which Postfix has created a message that the milter has not seen, such as a bounce.
-    fn before_requeues(mut self, message: &[u8]) -> Self {
-        if !self.is_of_transfer || self.shadow_field(message).is_some() {
-            return self;
-        }
-        let hops = Vec::from_iter(hops(message));
-        for [newer, older] in hops.array_windows() {
-            if !newer.is_from_pickup {
-                break;
-            }
-            if newer.id == self.text && older.is_local && older.host == newer.host {
-                self.text.clone_from(&older.id);
-            }
-        }
-        self
-    }
-
-    /// Where the `Received` fields are that requeues have added since the message had this ID.
-    pub fn requeue_fields(&self, message: &[u8]) -> Option<Range<usize>> {
-        let is_later = |it: &Hop| self.is_of_transfer && it.is_from_pickup && it.id != self.text;
-        hops(message).take_while(is_later).map(|it| it.bytes).reduce(|all, it| all.start..it.end)
+    /// The ID that the message first had in Postfix. A message that is queued again repeats it, whatever the transfer's.
+    pub fn anchored(self, anchor: &Anchor, message: &[u8]) -> Self {
+        let mut earlier = queue_ids(message).into_iter().skip_while(|it| *it != self.text);
+        let is_proven = anchor.id == self.text || earlier.any(|it| it == anchor.id);
+        Self { text: anchor.id.clone(), is_of_transfer: self.is_of_transfer && is_proven }
     }
 
     /// The queue id that `client` announced, or else the id in the first `Received` field. Without such a field,
     /// equal bytes may well be two messages.
-    fn of_transfer(queue_id: Option<&str>, client: Option<&str>, message: &[u8]) -> Self {
+    pub fn new(queue_id: Option<&str>, client: Option<&str>, message: &[u8]) -> Self {
         if let Some(id) = queue_id {
             return Self { text: visible(id), is_of_transfer: true };
         }
@@ -74,62 +49,47 @@ impl DeliveryId {
         let was_delivered = above.any(|field| field.is("Return-Path"));
         Self { text: visible(id), is_of_transfer: is_by_client && !was_delivered }
     }
-
-    /// Where the milter's field of this very transfer is. A server that takes the message over repeats the ID and the
-    /// bytes from there on, but writes other trace fields.
-    pub fn shadow_field(&self, message: &[u8]) -> Option<Range<usize>> {
-        let (field, bytes) = positioned(message).filter(|it| it.0.is(SHADOW_FIELD)).last()?;
-        let is_own =
-            field.unfolded().split(|byte| *byte == b' ').next() == Some(self.text.as_bytes());
-        (self.is_of_transfer && is_own).then_some(bytes)
-    }
 }
 
-/// A `Received` field.
-struct Hop {
-    bytes: Range<usize>,
+/// The field of a message in Postfix's queue that names its first queue ID. A requeue, a forward, a content filter and a
+/// takeover put other fields before it, and keep the bytes from there on.
+pub struct Anchor {
     id: String,
-    host: Option<String>,
-    /// The message did not come from another host.
-    is_local: bool,
-    is_from_pickup: bool,
-    /// `local` has forwarded the message.
-    is_forward: bool,
+    pub bytes: Range<usize>,
 }
 
-/// The first `Received` fields of a header, as long as they have an ID and no other field is between them.
-fn hops(message: &[u8]) -> impl Iterator<Item = Hop> {
-    let mut header = positioned(message).skip_while(|it| !it.0.is("Received")).peekable();
-    let hops = std::iter::from_fn(move || {
-        let (field, bytes) = header.next_if(|it| it.0.is("Received"))?;
-        let text = String::from_utf8_lossy(&field.unfolded()).into_owned();
-        let clauses = without_comments(&text);
-        Some(Hop {
-            bytes,
-            id: visible(clause(&clauses, "id")?),
-            host: clause(&clauses, "by").map(str::to_owned),
-            is_local: clauses.starts_with("by "),
-            is_from_pickup: is_from_pickup(&text),
-            is_forward: header.next_if(|it| it.0.is("Delivered-To")).is_some(),
-        })
-    });
-    hops.take(QUEUE_IDS_MAX)
-}
-
-fn positioned(message: &[u8]) -> impl Iterator<Item = (RawField<'_>, Range<usize>)> {
-    fields::all(message).scan(0, |end, field| {
-        let start = std::mem::replace(end, *end + field.0.len());
-        Some((field, start..*end))
-    })
+impl Anchor {
+    /// The milter's field. A bounce has none, but Postfix makes its Message-ID of its queue ID.
+    pub fn find(message: &[u8], is_bounce: bool) -> Option<Self> {
+        let last = |name| {
+            let positioned = fields::all(message).scan(0, |end, field| {
+                let start = std::mem::replace(end, *end + field.0.len());
+                Some((field, start..*end))
+            });
+            let (field, bytes) = positioned.filter(|it| it.0.is(name)).last()?;
+            let id = field.text().trim_start_matches('<').split([' ', '@']).next()?.to_owned();
+            Some(Self { id, bytes })
+        };
+        let is_long_queue_id = |it: &Self| it.id.len() >= 12 && it.id.contains('z');
+        let of_bounce = || last("Message-ID").filter(is_long_queue_id);
+        last(SHADOW_FIELD)
+            .or_else(|| is_bounce.then(of_bounce)?)
+            .filter(|it| is_queue_entry(&it.id))
+    }
 }
 
 /// The IDs that the message may have had in one Postfix, the newest first. A forward by `local` and a requeue each give
 /// it a new ID and a `Received` field. XFORWARD keeps the first ID only for mail that came by SMTP.
 fn queue_ids(message: &[u8]) -> Vec<String> {
+    let mut header = fields::all(message).skip_while(|it| !it.is("Received")).peekable();
     let mut ids = Vec::new();
-    for hop in hops(message) {
-        ids.push(hop.id);
-        if !hop.is_forward && !hop.is_from_pickup {
+    while ids.len() < QUEUE_IDS_MAX
+        && let Some(received) = header.next_if(|it| it.is("Received"))
+    {
+        let text = String::from_utf8_lossy(&received.unfolded()).into_owned();
+        let Some(id) = clause(&without_comments(&text), "id").map(visible) else { break };
+        ids.push(id);
+        if header.next_if(|it| it.is("Delivered-To")).is_none() && !is_from_pickup(&text) {
             break;
         }
     }
@@ -163,7 +123,7 @@ fn without_comments(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::DeliveryId;
+    use super::{Anchor, DeliveryId};
 
     #[test]
     fn only_an_id_of_the_delivering_server_belongs_to_the_transfer() {
@@ -185,30 +145,40 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_shadow_field_counts_and_only_with_the_queue_id() {
-        let own = "X-Holdfast-Shadow: 4Q 77\r\n";
-        let other = "X-Holdfast-Shadow: 4QQ 77\r\n";
-        let find = |message: String| {
-            DeliveryId::new(Some("4Q"), None, b"")
-                .shadow_field(message.as_bytes())
-                .map(|it| it.start)
+    fn the_anchor_is_the_last_shadow_field_or_the_message_id_of_a_bounce() {
+        let find = |message: &str, is_bounce| {
+            let anchor = Anchor::find(message.as_bytes(), is_bounce)?;
+            Some((anchor.id, anchor.bytes.start))
         };
-        assert_eq!(find(format!("{other}{own}To: a\r\n\r\n{other}")), Some(other.len()));
-        assert_eq!(find(format!("{own}{other}\r\n")), None);
-        assert_eq!(find(format!("To: a\r\n\r\n{own}")), None);
+        let own = "X-Holdfast-Shadow: 4Q 77\r\n";
+        let other = "X-Holdfast-Shadow: 3Q 77\r\n";
+        let bounce = "To: a\r\nMessage-Id: <4k5b5D5ppkzsdcG@mx>\r\n";
+        let both = format!("{other}{own}{bounce}\r\n{other}");
+        assert_eq!(find(&both, true), Some(("4Q".into(), other.len())));
+        assert_eq!(find(&format!("{bounce}\r\n{own}"), true), Some(("4k5b5D5ppkzsdcG".into(), 7)));
+        assert_eq!(find(bounce, false), None);
+        assert_eq!(find("Message-Id: <1@mx>\r\n", true), None);
+    }
+
+    /// Whether the ID in the milter's field belongs to the transfer.
+    fn is_proven(queue_id: Option<&str>, received: &str, seen: &str) -> bool {
+        let header = format!("{received}X-Holdfast-Shadow: {seen} 77\r\n").into_bytes();
+        let anchor = Anchor::find(&header, false).unwrap();
+        let id = DeliveryId::new(queue_id, Some("mx"), &header).anchored(&anchor, &header);
+        assert_eq!(id.text, seen);
+        id.is_of_transfer
     }
 
     #[test]
     fn a_forward_by_an_alias_keeps_the_id_that_the_milter_saw() {
-        let id = |queue_id, between: &str| {
-            let header = format!(
-                "Received: by mx id 5Q; date\r\n{between}Received: by mx (uid 0) id 4Q; date\r\nX-Holdfast-Shadow: 4Q 77\r\n"
-            );
-            DeliveryId::new(queue_id, Some("mx"), header.as_bytes()).text
+        let received = |between| {
+            format!(
+                "Received: by mx id 5Q; date\r\n{between}Received: by mx (uid 0) id 4Q; date\r\n"
+            )
         };
-        let forward = "Delivered-To: root@mx\r\n";
-        assert_eq!([id(None, forward), id(Some("5Q"), forward)], ["4Q", "4Q"]);
-        assert_eq!([id(None, ""), id(Some("6Q"), forward)], ["5Q", "6Q"]);
+        let forward = received("Delivered-To: root@mx\r\n");
+        assert!(is_proven(None, &forward, "4Q") && is_proven(Some("5Q"), &forward, "4Q"));
+        assert!(!is_proven(None, &received(""), "4Q") && !is_proven(Some("6Q"), &forward, "4Q"));
     }
 
     #[test]
@@ -216,41 +186,17 @@ mod tests {
         let pickup =
             |id| format!("Received: by mx (Postfix, from userid 0)\r\n\tid {id}; date\r\n");
         let received = ["6Q", "5Q", "4Q"].map(pickup).concat() + "Received: by old; date\r\n";
-        for (seen, expected) in [("6Q", "6Q"), ("5Q", "5Q"), ("4Q", "4Q"), ("3Q", "4Q")] {
-            let header = format!("{received}X-Holdfast-Shadow: {seen} 77\r\n");
-            assert_eq!(DeliveryId::new(None, Some("mx"), header.as_bytes()).text, expected);
-        }
-        let taken_over = format!("{received}X-Holdfast-Shadow: 4Q 77\r\n");
-        assert_eq!(DeliveryId::new(Some("5Q"), Some("mx"), taken_over.as_bytes()).text, "4Q");
-    }
-
-    #[test]
-    fn a_requeued_bounce_has_the_id_and_the_bytes_that_it_had_before() {
-        let pickup =
-            |id| format!("Received: by mx (Postfix, from userid 101)\r\n\tid {id}; date\r\n");
-        let requeues = pickup("6Q") + &pickup("5Q");
-        let find = |queue_id, first: &str| {
-            let header = format!("To: a\r\n{requeues}Received: {first} id 4Q; date\r\n");
-            let id = DeliveryId::new(queue_id, Some("mx"), header.as_bytes());
-            let removed = id.requeue_fields(header.as_bytes()).map(|it| header[it].to_owned());
-            (id.text, removed)
-        };
-        for queue_id in [None, Some("6Q"), Some("5Q"), Some("4Q")] {
-            assert_eq!(find(queue_id, "by mx (Postfix)"), ("4Q".into(), Some(requeues.clone())));
-        }
-        // The command `sendmail` has queued these as 5Q.
-        for first in ["by other", "from a by mx"] {
-            assert_eq!(find(None, first), ("5Q".into(), Some(pickup("6Q"))));
-        }
+        let proven = ["6Q", "5Q", "4Q", "3Q"].map(|seen| is_proven(None, &received, seen));
+        assert_eq!(proven, [true, true, true, false]);
+        assert!(is_proven(Some("5Q"), &received, "4Q"));
     }
 
     mod fuzz {
-        use super::DeliveryId;
+        use super::{Anchor, DeliveryId};
 
         #[test]
         fn any_header_gives_an_id_that_the_store_accepts() {
-            let sample =
-                "Return-Path: <a>\r\nReceived: from a (b (c))\r\n\tby mx id 4Q; date\r\n\r\n";
+            let sample = "Return-Path: <a>\r\nReceived: from a (b (c))\r\n\tby mx id 4Q; date\r\nX-Holdfast-Shadow: 4Q 7\r\n\r\n";
             let target = fuzzing::Target {
                 name: "delivery-id",
                 samples: vec![sample.into()],
@@ -258,7 +204,10 @@ mod tests {
                 longest: 700,
             };
             fuzzing::run(target, |header| {
-                let id = DeliveryId::new(None, Some("mx"), header);
+                let mut id = DeliveryId::new(None, Some("mx"), header);
+                if let Some(anchor) = Anchor::find(header, true) {
+                    id = id.anchored(&anchor, header);
+                }
                 assert!(dag_api::limits::is_delivery_id(&id.text), "{id:?}");
                 fuzzing::answer(&(id.text.len(), id.is_of_transfer))
             });

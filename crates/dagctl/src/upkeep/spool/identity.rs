@@ -29,26 +29,30 @@ fn submitted(origin: &Origin) -> Option<Bytes> {
 fn stored_by_milter(entry: &str, origin: &Origin, content: &[u8]) -> Option<Bytes> {
     let field = fields::all(content).filter(|it| it.is(SHADOW_FIELD)).last()?.text();
     let (queue_id, id) = field.trim().split_once(' ')?;
-    let is_own = match &origin.announced_id {
+    let clause = format!("id {queue_id};");
+    let first_hop = received(content).find(|it| it.contains(&clause) || !is_from_pickup(it));
+    // Header checks can remove every `Received` field.
+    let is_unchanged = match &origin.announced_id {
         Some(announced) => announced == queue_id && origin.announced_port == origin.client_port,
-        None => {
-            let clause = format!("id {queue_id};");
-            received(content).take_while(|it| is_from_pickup(it)).any(|it| it.contains(&clause))
-        }
+        None => received(content).next().is_none() && forwarder(content).is_none(),
     };
-    parse_id(id).filter(|_| is_own || queue_id == entry)
+    let is_own = queue_id == entry || first_hop.is_some_and(|it| it.contains(&clause));
+    parse_id(id).filter(|_| is_own || is_unchanged)
 }
 
-/// The time has microseconds. The rest tells apart the messages that Postfix creates at the same time.
+/// The time has microseconds. The rest tells apart the messages that Postfix creates at the same time. A bounce first
+/// passes header and body checks when it is requeued, so its `Received` field and its body can change.
 fn derived(origin: &Origin, content: &[u8]) -> Bytes {
-    let first_hop = received(content).find(|it| !is_from_pickup(it));
-    let header_bytes: usize = fields::all(content).map(|it| it.0.len()).sum();
-    let mut hasher = blake3::Hasher::new();
-    for text in [&origin.arrival_time, &origin.client_port, &first_hop.unwrap_or_default()] {
-        hasher.update(text.as_bytes()).update(b"\0");
-    }
-    hasher.update(&content[header_bytes..]);
-    Bytes::copy_from_slice(&hasher.finalize().as_bytes()[..16])
+    let message_id = fields::first(content, "Message-ID").map(|it| it.text()).unwrap_or_default();
+    let forwarder = forwarder(content).unwrap_or_default();
+    let parts = [&origin.arrival_time, &origin.client_port, &message_id, &forwarder];
+    let digest = blake3::hash(parts.map(String::as_str).join("\0").as_bytes());
+    Bytes::copy_from_slice(&digest.as_bytes()[..16])
+}
+
+/// The address for which `local` has forwarded the message.
+fn forwarder(content: &[u8]) -> Option<String> {
+    fields::first(content, "Delivered-To").map(|it| it.text())
 }
 
 fn received(content: &[u8]) -> impl Iterator<Item = String> {
@@ -89,12 +93,15 @@ mod tests {
         let forged = FIELD.replace('1', "2");
         assert_eq!(stable_id("4Q", &by_smtp("1025"), &(forged + FIELD)), MILTER_ID[..]);
         assert_eq!(stable_id("4Q", &Origin::default(), &(pickup("4Q") + FIELD)), MILTER_ID[..]);
+        assert_eq!(shadow_id("9Q", &Origin::default(), FIELD.as_bytes()), MILTER_ID[..]);
+        let filtered = format!("Received: from filter by mx id 4Q; date\r\n{FIELD}");
+        assert_eq!(stable_id("4Q", &by_smtp("2001"), &filtered), MILTER_ID[..]);
     }
 
     #[test]
     fn a_message_that_postfix_made_from_another_has_an_id_of_its_own() {
         let hop = |id| format!("Received: by mx (Postfix)\r\n\tid {id}; date\r\n");
-        let forward = |id| format!("{}Delivered-To: root\r\n{}{FIELD}", hop(id), pickup("4Q"));
+        let forward = |id| format!("{}Delivered-To: root{id}\r\n{}{FIELD}", hop(id), pickup("4Q"));
         let later = Origin { arrival_time: "1 2".into(), ..Origin::default() };
         let mut ids = vec![
             Bytes::from_static(&MILTER_ID),
