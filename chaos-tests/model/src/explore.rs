@@ -10,6 +10,7 @@ use stateright::{Checker, DiscoveryClassification, HasDiscoveries, Model};
 use crate::lease::{Change, Lease};
 use crate::marks::Marks;
 use crate::mounting::Mounting;
+use crate::pairing::Pairing;
 use crate::sites::Sites;
 use crate::steps::Steps;
 
@@ -129,6 +130,7 @@ pub fn check(time: Duration) -> Vec<Explored> {
         explore("steps", Steps, Bound::time(time / 20)),
         explore("mounting", Mounting, Bound::time(time / 20)),
         explore("marks", Marks::default(), Bound::time(time / 10)),
+        explore("pairing", Pairing::default(), Bound::time(time / 10)),
         explore("lease", Lease::default(), Bound::time(time / 8)),
         explore("longer lease", Lease::changing(Change::Longer), Bound::time(time / 16)),
         explore("shorter lease", Lease::changing(Change::Shorter), Bound::time(time / 16)),
@@ -139,6 +141,13 @@ pub fn check(time: Duration) -> Vec<Explored> {
     let mut all = small.to_vec();
     all.push(explore("sites", Sites::default(), Bound::time(time.saturating_sub(used))));
     all
+}
+
+/// The injected bugs that an exploration has to find.
+pub fn hunted() -> impl Iterator<Item = Mutant> {
+    [&Mutant::PROTOCOL[..], &Mutant::MARKS, &Mutant::TAKEOVER, &Mutant::PAIRING]
+        .concat()
+        .into_iter()
 }
 
 /// Plants a mutant and explores the model that must find it.
@@ -155,6 +164,7 @@ pub fn hunt(mutant: Mutant, time: Duration) -> Explored {
             explore("shorter lease", Lease::changing(Change::Shorter), bound)
         }
         Mutant::MarkUnconfirmed | Mutant::MarkByIndex => explore("marks", Marks::default(), bound),
+        _ if Mutant::PAIRING.contains(&mutant) => explore("pairing", Pairing::default(), bound),
         Mutant::OlderLineageApplied => explore("mounting", Mounting, bound),
         Mutant::StaleStepAccepted => explore("steps", Steps, bound),
         _ if mutant == Mutant::LineageByNumber || Mutant::TAKEOVER.contains(&mutant) => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Parser, Subcommand};
 use dag_types::Mutant;
-use model::explore::{check, hunt};
+use model::explore::{check, hunt, hunted};
 
 /// Explores the protocol over the code that runs.
 #[derive(Parser)]
@@ -67,11 +67,6 @@ fn main() -> anyhow::Result<()> {
             hunted().try_for_each(|mutant| one(mutant, minutes(time)))
         }
     }
-}
-
-/// All that an exploration has to find.
-fn hunted() -> impl Iterator<Item = Mutant> {
-    Mutant::PROTOCOL.into_iter().chain(Mutant::MARKS).chain(Mutant::TAKEOVER)
 }
 
 fn one(mutant: Mutant, time: Duration) -> anyhow::Result<()> {

@@ -120,6 +120,16 @@ pub enum Mutant {
     ChoiceForgotten,
     /// A retried request for a path move is planned again.
     PathMovePlannedAgain,
+    /// A response stops waiting for the other site before the control log says that the database runs alone.
+    EarlyResponse,
+    /// A database is recorded as paired before the other site has what was acknowledged without it.
+    EarlyPaired,
+    /// A delayed `Paired` ends a later period of running alone.
+    LatePaired,
+    /// A response that writes no entry does not wait for the other site.
+    RetryDoesNotWait,
+    /// A database still counts as paired after a copy that has confirmed changes was removed.
+    RemovalKeepsPaired,
 }
 
 impl Mutant {
@@ -186,6 +196,15 @@ impl Mutant {
 
     /// Those of what a copy says of itself when its site is all that is left: also for the exploration.
     pub const MARKS: [Self; 2] = [Self::MarkUnconfirmed, Self::MarkByIndex];
+
+    /// Those of the wait for the other site. The model checker finds them.
+    pub const PAIRING: [Self; 5] = [
+        Self::EarlyResponse,
+        Self::EarlyPaired,
+        Self::LatePaired,
+        Self::RetryDoesNotWait,
+        Self::RemovalKeepsPaired,
+    ];
 
     /// Those of a control group that is formed anew: also for the exploration.
     pub const TAKEOVER: [Self; 4] = [

@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use dag_types::Mutant;
-use model::explore::{Bound, explore, hunt};
+use model::explore::{Bound, explore, hunt, hunted};
 use model::lease::{Change, Lease};
 use model::marks::Marks;
 use model::mounting::Mounting;
+use model::pairing::Pairing;
 use model::sites::Sites;
 use model::steps::Steps;
 
@@ -23,6 +23,7 @@ fn nothing_breaks_up_to_a_small_bound_and_every_mutant_is_found() {
         explore("steps", Steps, Bound::steps(SHORT, 8)),
         explore("mounting", Mounting, Bound::steps(SHORT, 8)),
         explore("marks", Marks::default(), Bound::steps(SHORT, 8)),
+        explore("pairing", Pairing::default(), Bound::steps(SHORT, 12)),
         explore("lease", Lease { ticks: 6, ..Lease::default() }, Bound::steps(SHORT, 8)),
         explore("longer lease", Lease::changing(Change::Longer), Bound::steps(SHORT, 8)),
         explore("shorter lease", Lease::changing(Change::Shorter), Bound::steps(SHORT, 8)),
@@ -35,7 +36,7 @@ fn nothing_breaks_up_to_a_small_bound_and_every_mutant_is_found() {
         assert!(explored.broken.is_none(), "{}", explored.words());
         assert!(explored.states > 100, "{} explored too little", explored.model);
     }
-    for mutant in Mutant::PROTOCOL.into_iter().chain(Mutant::MARKS).chain(Mutant::TAKEOVER) {
+    for mutant in hunted() {
         let explored = hunt(mutant, LONG_ENOUGH);
         println!("{mutant:?}: {}", explored.words());
         assert!(explored.broken.is_some(), "{mutant:?} was not found");
