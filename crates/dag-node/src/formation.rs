@@ -134,6 +134,13 @@ pub enum LoadError {
         /// What is wrong with it.
         detail: String,
     },
+    /// The file is damaged.
+    #[error(
+        "{path}: {detail}, so this node cannot start; do not delete its data directory. If other \
+         nodes serve all databases, move the directory aside and replace the node. Otherwise, \
+         export its mail first. See docs/runbooks/files-lost.md"
+    )]
+    Damaged { path: PathBuf, detail: String },
 }
 
 /// Who this node is, for the checks.
@@ -349,9 +356,10 @@ impl Stage {
             return Ok(Self::Unprovisioned);
         }
         let framed = read_whole(disk, &path).map_err(|e| broken(e.to_string()))?;
+        let damaged = |detail: String| LoadError::Damaged { path: path.clone(), detail };
         let bytes = dag_format::value::payload(FRAME_KEY, &framed.into())
-            .map_err(|e| broken(e.to_string()))?;
-        let formation = Formation::decode(bytes).map_err(|e| broken(e.to_string()))?;
+            .map_err(|e| damaged(e.to_string()))?;
+        let formation = Formation::decode(bytes).map_err(|e| damaged(e.to_string()))?;
         Ok(if formation.formed { Self::Member(formation) } else { Self::Prepared(formation) })
     }
 

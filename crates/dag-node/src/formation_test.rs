@@ -150,7 +150,8 @@ fn what_was_agreed_survives_a_restart_and_damage_is_noticed() {
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[10] ^= 1;
     std::fs::write(&path, bytes).unwrap();
-    assert!(Stage::load(&disk, folder.path()).is_err());
+    let error = Stage::load(&disk, folder.path()).unwrap_err().to_string();
+    assert!(error.contains("do not delete") && error.contains("files-lost.md"), "{error}");
 }
 
 fn join_request() -> api::JoinDagRequest {
