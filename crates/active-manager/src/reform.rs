@@ -206,9 +206,8 @@ pub fn plan_reform(
     }
     let failed: Vec<NodeId> =
         salvage::failed_copies(state, reports, database).map(|it| it.node).collect();
-    let merges_failed = !failed.is_empty();
-    let merges = verdict == Verdict::Unknown && (merges_failed || state.awaits_merge());
-    if merges && merges_failed && best.is_some() {
+    let merges = verdict == Verdict::Unknown;
+    if merges && !failed.is_empty() && best.is_some() {
         let failed = names(state, &failed);
         reason.push_str(&format!(
             "; what is readable of the failed copy on {failed} is merged afterwards"

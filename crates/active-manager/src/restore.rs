@@ -57,8 +57,8 @@ pub fn plan_restore(
     if !away.is_empty() {
         let silent = reform::names(state, &away);
         reason.push_str(&format!(
-            "; the copy on {silent} may have them and will be abandoned: start that node first \
-             if you can"
+            "; the copy on {silent} may have them and is merged only if it returns: start that \
+             node first if you can"
         ));
     }
     let verdict = Verdict::Unknown;
@@ -73,7 +73,7 @@ pub fn plan_restore(
         estimated_loss,
         missing_after,
         missing,
-        merges: false,
+        merges: !away.is_empty(),
         no_loss_found: false,
         token,
     }

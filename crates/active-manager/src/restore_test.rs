@@ -34,7 +34,7 @@ fn a_database_goes_on_from_a_snapshot_only_where_every_copy_that_answers_has_fai
     let all = scene(&[2, 3]);
     assert_eq!(fails(&all, FROM), [] as [&str; 0]);
     let reason = planned(&all, FROM).reason;
-    assert!(reason.contains("start that node first"), "{reason}");
+    assert!(reason.contains("start that node first") && planned(&all, FROM).merges, "{reason}");
     assert!(fails(&scene(&[2]), FROM).contains(&"no-copy-left"));
 }
 

@@ -179,9 +179,9 @@ pub fn plan_salvage(
         }
     }
     if !away.is_empty() {
-        let fate = if merges { "is merged only if it returns" } else { "will be abandoned" };
         reason.push_str(&format!(
-            "; the copy on {} may be complete and {fate}: start that node first if you can",
+            "; the copy on {} may be complete and is merged only if it returns: start that node \
+             first if you can",
             reform::names(state, &away)
         ));
     }

@@ -177,5 +177,5 @@ fn a_recovery_that_passes_over_a_failed_copy_names_it_and_merges_it() {
     scene.copy("DB1", 2).status = CopyStatus::Failed;
     assert_eq!(plans(&scene), (true, alloc::vec![NodeId(2)]));
     scene.lose(2);
-    assert_eq!(plans(&scene), (false, Vec::new()));
+    assert_eq!(plans(&scene), (true, Vec::new()));
 }

@@ -43,7 +43,8 @@ impl Leader {
         let snapshot = snapshot_id(&planned.snapshot).map_err(StepError::Failed)?;
         let from = SnapshotPlace { node: NodeId(planned.node), snapshot: snapshot.0 };
         let reports = self.node.ask_all(STALE).await;
-        check_all(&self.plan_restore(lead, &reports, database, from))?;
+        let found = self.plan_restore(lead, &reports, database, from);
+        check_all(&found)?;
         // A blank copy still runs, and must not join a returning node in the old generation.
         if !self.hold_all(at, database, &reports).await.is_empty() {
             let text = "a copy has returned since the plan was created, and has more mail than the snapshot";
@@ -57,7 +58,8 @@ impl Leader {
             )));
         };
         self.verify_source(at, planned, from.node, Default::default()).await?;
-        let reform = planned.order(at, &lead.state, database, (from.node, replica));
+        let mut reform = planned.order(at, &lead.state, database, (from.node, replica));
+        reform.missing_after_ms = found.merges.then_some(0);
         let snapshot = Bytes::copy_from_slice(&from.snapshot.to_be_bytes());
         let next = planned.next_generation();
         let outcome =
