@@ -172,6 +172,46 @@ fn a_loss_is_named_until_every_node_has_merged() {
 }
 
 #[test]
+fn a_merge_withdraws_access_but_not_from_the_last_operator_or_a_member() {
+    use dag_types::Role::{Delegate, Mail, Operator, Support, Viewer};
+    use dag_types::Roles;
+
+    use crate::control::access::{self, AccessChange, AccessEntry, ChangeAccess, GrantRecord};
+    let mut scene = without(&[1, 2]);
+    form(&mut scene, ("B", 3), "A");
+    let gateway = alloc::format!("clients/gateway-{}", scene.control.name_of(NodeId(3)));
+    let record = |name: &str, roles: &[_], blocked| GrantRecord {
+        name: name.into(),
+        roles: Roles::of(roles).0,
+        blocked,
+    };
+    let granted = [
+        record("ann", &[Operator], false),
+        record("bob", &[Support, Viewer], false),
+        record(&gateway, &[Mail], false),
+        record("web", &[Delegate, Operator], false),
+    ];
+    let entries = granted.clone().map(|it| AccessEntry { name: it.name, roles: it.roles }).into();
+    let change = AccessChange::Grant.into();
+    scene.done(Order::ChangeAccess(ChangeAccess { change, entries, by_settings: false }));
+
+    let [ann, _, gateway, _] = granted;
+    let eve = record("eve", &[], true);
+    let withdrawn = alloc::vec![
+        ann.clone(),
+        record("bob", &[Support], false),
+        gateway.clone(),
+        eve.clone(),
+        record("web", &[Delegate], false),
+    ];
+    let round = scene.control.pending_merge(NodeId(1)).unwrap();
+    scene.done(Order::EndMerge(EndMerge { node: 1, round, withdrawn, ..EndMerge::default() }));
+    let expected = [ann, record("bob", &[Viewer], false), gateway, eve];
+    assert_eq!(access::grants(&scene.state).unwrap(), expected);
+    assert_eq!((scene.control.access.operators, scene.control.access.names), (1, 4));
+}
+
+#[test]
 fn an_old_copy_with_missing_mail_is_kept_until_it_is_released() {
     use crate::control::merge::{KeptCopy, MergeResult, ReleaseOldCopies};
     let kept = KeptCopy { database: 16, generation: 1, missing: 2 };
@@ -186,7 +226,7 @@ fn an_old_copy_with_missing_mail_is_kept_until_it_is_released() {
         form(&mut scene, ("B", 3), "A");
         reform(&mut scene, 3);
         let round = scene.control.pending_merge(NodeId(1)).unwrap();
-        scene.done(Order::EndMerge(EndMerge { node: 1, round, result }));
+        scene.done(Order::EndMerge(EndMerge { node: 1, round, result, ..EndMerge::default() }));
         assert!(scene.control.keeps_copy(NodeId(1), DatabaseId(16), dag_types::Generation(1)));
         assert_eq!(scene.control.kept_copies(NodeId(1)), [kept]);
         assert!(scene.control.kept_copies(NodeId(2)).is_empty());

@@ -21,6 +21,8 @@ impl DagVersion {
     pub const RETENTION_FOR_ALL: Self = Self(5);
     /// The spool keeps the shadows of queued mail, and the outbox renews its leases.
     pub const SPOOL: Self = Self(5);
+    /// A merge applies the revocations and blocks that only a lost site had.
+    pub const MERGED_REVOCATIONS: Self = Self(5);
 
     /// The version that a stored number stands for; 0 is the first.
     pub fn of(stored: u32) -> Self {

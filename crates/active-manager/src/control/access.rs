@@ -13,6 +13,7 @@ use super::audit;
 use super::command::Command;
 use super::record::{AuditRow, DAG, DagRecord, text_key};
 use super::response::FailedCheck;
+use super::state::ControlState;
 use crate::access::{Grant, Name};
 use crate::health::consoles::GATEWAY_PREFIX;
 
@@ -306,17 +307,65 @@ pub(super) fn apply<V: StateView>(
     }
     change.put(ACCESS, &AccessRecord { revision: at.index, ..after });
     for (old, new) in changed {
-        match new.is_empty() {
-            true => change.delete(text_key(GRANTS, &new.name)),
-            false => change.put(text_key(GRANTS, &new.name), &new),
-        }
-        let row = audit::row(at, command, order.change().verb(), new.name.clone(), true);
-        audit::append(
-            change,
-            &AuditRow { change: format!("{} -> {}", old.shown(), new.shown()), ..row },
-        )?;
+        write(change, (at, command), order.change(), &old, &new)?;
     }
     Ok(Verdict::Audited)
+}
+
+fn write<V: StateView>(
+    change: &mut Change<'_, V>,
+    (at, command): (LogId, &Command),
+    kind: AccessChange,
+    old: &GrantRecord,
+    new: &GrantRecord,
+) -> Result<(), Fault<V::Error>> {
+    match new.is_empty() {
+        true => change.delete(text_key(GRANTS, &new.name)),
+        false => change.put(text_key(GRANTS, &new.name), new),
+    }
+    let row = audit::row(at, command, kind.verb(), new.name.clone(), true);
+    audit::append(
+        change,
+        &AuditRow { change: format!("{} -> {}", old.shown(), new.shown()), ..row },
+    )
+}
+
+/// Applies the revocations and blocks of a lost site, with one record for each name. The last operator stays. So do the
+/// roles of a server that is still a member: the lost site has revoked them by removing it, which is not merged.
+pub(super) fn withdraw<V: StateView>(
+    change: &mut Change<'_, V>,
+    at: LogId,
+    command: &Command,
+    state: &ControlState,
+    withdrawn: &[GrantRecord],
+) -> Result<(), Fault<V::Error>> {
+    let members = Vec::from_iter(state.nodes.iter().flat_map(|it| server_names(&it.name)));
+    let mut all = state.access;
+    for lost in withdrawn {
+        let key = text_key(GRANTS, &lost.name);
+        let old = read::<V, GrantRecord>(change.before(), &key, "a grant")?
+            .unwrap_or_else(|| GrantRecord { name: lost.name.clone(), ..GrantRecord::default() });
+        let roles = match Roles(lost.roles) {
+            _ if members.contains(&lost.name) => old.roles,
+            revoked if frees_delegate(Roles(old.roles), revoked) => 0,
+            revoked => old.roles & !revoked.0,
+        };
+        let new = GrantRecord { roles, blocked: old.blocked || lost.blocked, ..old.clone() };
+        if new != old
+            && let Ok(after) = count(all, &[(old.clone(), new.clone())])
+        {
+            all = AccessRecord { revision: at.index, ..after };
+            change.put(ACCESS, &all);
+            let kind = if lost.blocked { AccessChange::Block } else { AccessChange::Revoke };
+            write(change, (at, command), kind, &old, &new)?;
+        }
+    }
+    Ok(())
+}
+
+/// The two names that enrolment gives a server.
+fn server_names(server: &str) -> [String; 2] {
+    [format!("root-{server}"), format!("clients/{GATEWAY_PREFIX}{server}")]
 }
 
 /// Takes the roles from the two names that enrolment gives a server. In a cluster that was set up by hand, the name
@@ -327,7 +376,7 @@ pub(super) fn revoke_server<V: StateView>(
     command: &Command,
     server: &str,
 ) -> Result<(), Fault<V::Error>> {
-    let (root, gateway) = (format!("root-{server}"), format!("clients/{GATEWAY_PREFIX}{server}"));
+    let [root, gateway] = server_names(server);
     let Some(grant) = read::<V, GrantRecord>(change.before(), &text_key(GRANTS, &root), "a grant")?
     else {
         return Ok(());

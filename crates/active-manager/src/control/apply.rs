@@ -88,7 +88,7 @@ pub fn apply<V: StateView>(
         Order::StartSite(order) => site::start(&mut change, at, order),
         Order::SettleVoters(order) => site::settle_voters(&mut change, at, order),
         Order::ConfirmLink(order) => site::confirm_link(&mut change, at, order),
-        Order::EndMerge(order) => merge::end(&mut change, order),
+        Order::EndMerge(order) => merge::end(&mut change, at, command, order),
         Order::ReleaseOldCopies(_) => merge::release(&mut change),
         Order::SetSurvive(order) => witness::set_survive(&mut change, order),
         Order::PlaceWitness(order) => witness::place(&mut change, command, order),

@@ -308,6 +308,9 @@ pub struct EndMerge {
     /// What came back.
     #[prost(message, required, tag = "3")]
     pub result: MergeResult,
+    /// The roles that the lost site has revoked, and the names that it has blocked. From DAG version 5.
+    #[prost(message, repeated, tag = "4")]
+    pub withdrawn: Vec<super::access::GrantRecord>,
 }
 
 /// See [`Order::StartSite`].

@@ -3,7 +3,7 @@
 //! The two branches keep no common state, so a difference alone does not tell which of them has made it. The audit
 //! does: a setting counts if a row that only the old copy has names it.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -51,6 +51,21 @@ pub fn find<V: StateView>(old: &V, current: &V) -> Result<Vec<LostSetting>, Faul
     let mut found = differences(&lost.settings, &now.settings, &rows);
     found.extend(access_changes(&access::grants(old)?, &access::grants(current)?, &rows));
     Ok(found)
+}
+
+/// The revocations and blocks among them, which a merge applies. It has one record for each name.
+pub fn withdrawn(settings: &[LostSetting]) -> Vec<GrantRecord> {
+    let mut names = BTreeMap::<&String, (u32, bool)>::new();
+    for setting in settings {
+        match setting {
+            LostSetting::Revocation(name, roles) => names.entry(name).or_default().0 = roles.0,
+            LostSetting::Block(name, true) => names.entry(name).or_default().1 = true,
+            _ => {}
+        }
+    }
+    let record =
+        |(name, (roles, blocked)): (&String, _)| GrantRecord { name: name.clone(), roles, blocked };
+    names.into_iter().take(access::ENTRIES_MAX).map(record).collect()
 }
 
 /// The value that an option of `dagctl dag set` has.
@@ -198,5 +213,6 @@ mod tests {
             LostSetting::Block("cat".into(), false),
         ];
         assert_eq!(access_changes(&lost, &now, &rows), expected);
+        assert_eq!(withdrawn(&expected), [grant("bob", &[Viewer], false), grant("eve", &[], true)]);
     }
 }

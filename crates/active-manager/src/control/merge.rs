@@ -12,14 +12,14 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::change::{Change, read, read_table};
-use dag_types::{DagVersion, DatabaseId, Generation, NodeId, StateView};
+use dag_types::{DagVersion, DatabaseId, Generation, LogId, NodeId, StateView};
 
-use super::LinkKind;
-use super::apply::{Ruling, Verdict};
-use super::command::EndMerge;
+use super::apply::{Ruling, Verdict, read_state};
+use super::command::{Command, EndMerge};
 use super::record::number_key;
 use super::response::FailedCheck;
 use super::state::ControlState;
+use super::{LinkKind, access};
 
 pub(crate) const LOSSES: u8 = 0x21;
 pub(crate) const MERGES: u8 = 0x22;
@@ -277,7 +277,12 @@ pub(super) fn note_loss<V: StateView>(
     change.put(number_key(LOSSES, loss.round), &loss);
 }
 
-pub(super) fn end<V: StateView>(change: &mut Change<'_, V>, order: &EndMerge) -> Ruling<V> {
+pub(super) fn end<V: StateView>(
+    change: &mut Change<'_, V>,
+    at: LogId,
+    command: &Command,
+    order: &EndMerge,
+) -> Ruling<V> {
     let key = number_key(MERGES, order.node);
     let merge = read::<V, MergeRecord>(change.before(), &key, "a merge")?;
     let Some(merge) = merge.filter(|merge| merge.round == order.round) else {
@@ -289,6 +294,8 @@ pub(super) fn end<V: StateView>(change: &mut Change<'_, V>, order: &EndMerge) ->
         return Ok(Verdict::was_so());
     }
     change.put(key, &MergeRecord { result: Some(order.result.clone()), ..merge });
+    let state = read_state(change)?;
+    access::withdraw(change, at, command, &state, &order.withdrawn)?;
     Ok(Verdict::changed())
 }
 

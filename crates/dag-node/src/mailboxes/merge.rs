@@ -89,8 +89,10 @@ async fn run_rounds(node: &Arc<MailboxNode>) {
         progress.enter(node, round);
         match node.stopping.run_until_cancelled(merge_all(node, &state, &mut progress)).await {
             Some(true) => {
-                let (own, result) = (node.id().0, progress.end(node));
-                *node.merges.lock() = Some(EndMerge { node: own, round, result });
+                let result = progress.end(node);
+                let withdrawn = progress.withdrawn.clone();
+                *node.merges.lock() =
+                    Some(EndMerge { node: node.id().0, round, result, withdrawn });
             }
             _ => {
                 progress.save(node);
@@ -194,7 +196,8 @@ async fn report_rest(
     progress: &mut Progress,
 ) -> Result<(), Problem> {
     if progress.has_dag_changes.is_none() {
-        let mut changes = settings::lost(anywhere.node(), state, FOLDER).await?;
+        let mut changes;
+        (changes, progress.withdrawn) = settings::lost(anywhere.node(), state, FOLDER).await?;
         let entry = |copy| damaged_entry(anywhere.node(), state, copy);
         changes.extend(progress.damaged.iter().map(entry));
         report(anywhere, &changes).await?;

@@ -6,6 +6,7 @@ mod forgotten_moves;
 mod identity;
 mod old_copies;
 mod remembered_moves;
+mod revocations;
 
 use std::fs::File;
 use std::time::Duration;

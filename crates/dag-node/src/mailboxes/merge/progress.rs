@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use active_manager::control::access::GrantRecord;
 use active_manager::control::{Conflicts, ControlState, KeptCopy, MergeResult};
 use dag_api::Problem;
 use dag_types::MailboxId;
@@ -85,6 +86,8 @@ pub(super) struct Progress {
     pub has_forward_conflicts: bool,
     /// Whether the report has an entry for the whole DAG or of an earlier round. None until the settings have been compared.
     pub has_dag_changes: Option<bool>,
+    /// The revocations and blocks among those changes.
+    pub withdrawn: Vec<GrantRecord>,
     /// The messages of each copy that are known to be missing. These copies are kept.
     missing: BTreeMap<CopyFolder, BTreeMap<MailboxId, u64>>,
     /// The copies that could not be read in full. They are kept too, because any of their mail may be missing.

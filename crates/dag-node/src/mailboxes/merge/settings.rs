@@ -1,9 +1,10 @@
-//! Finds the changes of the DAG's settings and roles that only an old copy of the control group has. They are not merged.
+//! Finds the changes of the DAG's settings and roles that only an old copy of the control group has.
 
+use active_manager::control::access::GrantRecord;
 use active_manager::control::lost_settings::{self, LostSetting};
 use active_manager::control::{ControlState, LinkKind};
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::report::{ChangeKind, UnmergedChange};
 use seeding::SeedFault;
 
@@ -12,16 +13,17 @@ use crate::mailboxes::MailboxNode;
 use crate::store::closed::passes;
 use crate::store::machine::View;
 
-/// Their entries for the report, or one that tells that they are unknown. The copy is read in `folder`, beside it.
+/// Returns their entries for the report, or one that tells that they are unknown, and the access that the merge
+/// withdraws. The copy is read in `folder`, beside it.
 pub(super) async fn lost(
     node: &MailboxNode,
     state: &ControlState,
     folder: &str,
-) -> Result<Vec<UnmergedChange>, Problem> {
+) -> Result<(Vec<UnmergedChange>, Vec<GrantRecord>), Problem> {
     // A site that the control group has outlasted could not change anything.
     let is_fenced = state.lineage.last().is_none_or(|link| link.kind() == LinkKind::ActivateFenced);
     if is_fenced {
-        return Ok(Vec::new());
+        return Ok(Default::default());
     }
     let passing = |why: String| Problem::new(Reason::Overloaded, why);
     let within = node.store.place(DatabaseId::CONTROL, "").folder;
@@ -30,7 +32,7 @@ pub(super) async fn lost(
     let (current, folder) = (node.group(DatabaseId::CONTROL)?.view(), within.join(folder));
     let (old, rows) = loop {
         let Some(copy) = copies.rfind(|copy| copy.generation != state.control_generation()) else {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         };
         match node.store.read_closed(&copy, &folder).await {
             Err(SeedFault::Blank) => drop(node.store.disk.remove_dir_all(&folder)),
@@ -46,10 +48,14 @@ pub(super) async fn lost(
     };
     drop(node.store.disk.remove_dir_all(&folder));
     Ok(match found {
-        Ok(settings) => settings.into_iter().map(entry).collect(),
+        Ok(settings) => {
+            let may_withdraw = state.dag.version() >= DagVersion::MERGED_REVOCATIONS;
+            let withdrawn = lost_settings::withdrawn(if may_withdraw { &settings } else { &[] });
+            (settings.into_iter().map(entry).collect(), withdrawn)
+        }
         Err(why) => {
             tracing::warn!(why, "cannot compare the DAG's settings with those of the lost site");
-            vec![damaged_entry(node, state, &old)]
+            (vec![damaged_entry(node, state, &old)], Vec::new())
         }
     })
 }
