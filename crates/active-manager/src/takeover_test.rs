@@ -190,12 +190,13 @@ fn a_merge_withdraws_access_but_not_from_the_last_operator_or_a_member() {
         record("bob", &[Support, Viewer], false),
         record(&gateway, &[Mail], false),
         record("web", &[Delegate, Operator], false),
+        record("zed", &[Operator], false),
     ];
     let entries = granted.clone().map(|it| AccessEntry { name: it.name, roles: it.roles }).into();
     let change = AccessChange::Grant.into();
     scene.done(Order::ChangeAccess(ChangeAccess { change, entries, by_settings: false }));
 
-    let [ann, _, gateway, _] = granted;
+    let [ann, _, gateway, ..] = granted;
     let eve = record("eve", &[], true);
     let withdrawn = alloc::vec![
         ann.clone(),
@@ -203,12 +204,14 @@ fn a_merge_withdraws_access_but_not_from_the_last_operator_or_a_member() {
         gateway.clone(),
         eve.clone(),
         record("web", &[Delegate], false),
+        record("zed", &[], true),
     ];
     let round = scene.control.pending_merge(NodeId(1)).unwrap();
     scene.done(Order::EndMerge(EndMerge { node: 1, round, withdrawn, ..EndMerge::default() }));
-    let expected = [ann, record("bob", &[Viewer], false), gateway, eve];
+    let expected =
+        [ann, record("bob", &[Viewer], false), gateway, eve, record("zed", &[Operator], true)];
     assert_eq!(access::grants(&scene.state).unwrap(), expected);
-    assert_eq!((scene.control.access.operators, scene.control.access.names), (1, 4));
+    assert_eq!((scene.control.access.operators, scene.control.access.names), (1, 5));
 }
 
 #[test]

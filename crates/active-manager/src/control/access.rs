@@ -330,8 +330,11 @@ fn write<V: StateView>(
     )
 }
 
-/// Applies the revocations and blocks of a lost site, with one record for each name. The last operator stays. So do the
-/// roles of a server that is still a member: the lost site has revoked them by removing it, which is not merged.
+/// Applies the revocations and blocks of a lost site, with one record for each name. The last operator stays, so
+/// blocks come first: a blocked key may be stolen. Its row in the audit keeps a later merge from trying again.
+///
+/// The roles of a server that is still a member stay too. The lost site has revoked them by removing it, which is not
+/// merged.
 pub(super) fn withdraw<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
@@ -341,7 +344,9 @@ pub(super) fn withdraw<V: StateView>(
 ) -> Result<(), Fault<V::Error>> {
     let members = Vec::from_iter(state.nodes.iter().flat_map(|it| server_names(&it.name)));
     let mut all = state.access;
-    for lost in withdrawn {
+    let command = &Command { reason: "a lost site had withdrawn it".into(), ..command.clone() };
+    let (blocks, revocations): (Vec<_>, Vec<_>) = withdrawn.iter().partition(|it| it.blocked);
+    for lost in blocks.into_iter().chain(revocations) {
         let key = text_key(GRANTS, &lost.name);
         let old = read::<V, GrantRecord>(change.before(), &key, "a grant")?
             .unwrap_or_else(|| GrantRecord { name: lost.name.clone(), ..GrantRecord::default() });
@@ -351,13 +356,17 @@ pub(super) fn withdraw<V: StateView>(
             revoked => old.roles & !revoked.0,
         };
         let new = GrantRecord { roles, blocked: old.blocked || lost.blocked, ..old.clone() };
-        if new != old
-            && let Ok(after) = count(all, &[(old.clone(), new.clone())])
-        {
+        if new == old {
+            continue;
+        }
+        let kind = if lost.blocked { AccessChange::Block } else { AccessChange::Revoke };
+        if let Ok(after) = count(all, &[(old.clone(), new.clone())]) {
             all = AccessRecord { revision: at.index, ..after };
             change.put(ACCESS, &all);
-            let kind = if lost.blocked { AccessChange::Block } else { AccessChange::Revoke };
             write(change, (at, command), kind, &old, &new)?;
+        } else {
+            let row = audit::row(at, command, kind.verb(), old.name.clone(), false);
+            audit::append(change, &AuditRow { change: format!("{0} -> {0}", old.shown()), ..row })?;
         }
     }
     Ok(())

@@ -40,21 +40,37 @@ pub enum LostSetting {
     Block(String, bool),
 }
 
+/// What only the lost branch has changed.
+#[derive(Debug, Default)]
+pub struct LostChanges {
+    pub settings: Vec<LostSetting>,
+    /// The revocations and blocks among them that a merge applies, with one record for each name.
+    pub withdrawn: Vec<GrantRecord>,
+}
+
 /// Compares an old copy of the control group with the current one.
-pub fn find<V: StateView>(old: &V, current: &V) -> Result<Vec<LostSetting>, Fault<V::Error>> {
+pub fn find<V: StateView>(old: &V, current: &V) -> Result<LostChanges, Fault<V::Error>> {
     let (Some(lost), Some(now)) = (ControlState::read(old)?, ControlState::read(current)?) else {
-        return Ok(Vec::new());
+        return Ok(LostChanges::default());
     };
     let (mut rows, known) = (audit(old, 0, ROWS_MAX)?, audit(current, 0, ROWS_MAX)?);
+    let decided = names_decided_since(&rows, &known);
     let is_wanted = |row: &AuditRow| row.action == SET_SETTINGS || access::before(row).is_some();
     rows.retain(|row| row.accepted && is_wanted(row) && !known.contains(row));
     let mut found = differences(&lost.settings, &now.settings, &rows);
     found.extend(access_changes(&access::grants(old)?, &access::grants(current)?, &rows));
-    Ok(found)
+    let withdrawn = decided.map(|decided| withdrawn(&found, &decided)).unwrap_or_default();
+    Ok(LostChanges { settings: found, withdrawn })
 }
 
-/// The revocations and blocks among them, which a merge applies. It has one record for each name.
-pub fn withdrawn(settings: &[LostSetting]) -> Vec<GrantRecord> {
+/// The names whose access the serving branch has changed, or tried to, since the branches parted. That includes an
+/// earlier merge. None if the audit no longer reaches back so far.
+fn names_decided_since(old: &[AuditRow], current: &[AuditRow]) -> Option<BTreeSet<String>> {
+    let common = old.iter().rev().find_map(|row| current.iter().rposition(|it| it == row))?;
+    Some(current[common + 1..].iter().filter_map(access::before).map(|it| it.name).collect())
+}
+
+fn withdrawn(settings: &[LostSetting], decided: &BTreeSet<String>) -> Vec<GrantRecord> {
     let mut names = BTreeMap::<&String, (u32, bool)>::new();
     for setting in settings {
         match setting {
@@ -63,6 +79,7 @@ pub fn withdrawn(settings: &[LostSetting]) -> Vec<GrantRecord> {
             _ => {}
         }
     }
+    names.retain(|name, _| !decided.contains(*name));
     let record =
         |(name, (roles, blocked)): (&String, _)| GrantRecord { name: name.clone(), roles, blocked };
     names.into_iter().take(access::ENTRIES_MAX).map(record).collect()
@@ -213,6 +230,11 @@ mod tests {
             LostSetting::Block("cat".into(), false),
         ];
         assert_eq!(access_changes(&lost, &now, &rows), expected);
-        assert_eq!(withdrawn(&expected), [grant("bob", &[Viewer], false), grant("eve", &[], true)]);
+        let [bob, eve] = [grant("bob", &[Viewer], false), grant("eve", &[], true)];
+        assert_eq!(withdrawn(&expected, &BTreeSet::new()), [bob.clone(), eve]);
+
+        let current = [rows[0].clone(), row("unblock", "eve", "no role (blocked) -> no role")];
+        assert_eq!(withdrawn(&expected, &names_decided_since(&rows, &current).unwrap()), [bob]);
+        assert_eq!(names_decided_since(&rows, &current[1..]), None);
     }
 }

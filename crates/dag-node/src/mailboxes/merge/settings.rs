@@ -1,7 +1,7 @@
 //! Finds the changes of the DAG's settings and roles that only an old copy of the control group has.
 
 use active_manager::control::access::GrantRecord;
-use active_manager::control::lost_settings::{self, LostSetting};
+use active_manager::control::lost_settings::{self, LostChanges, LostSetting};
 use active_manager::control::{ControlState, LinkKind};
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId};
@@ -48,9 +48,9 @@ pub(super) async fn lost(
     };
     drop(node.store.disk.remove_dir_all(&folder));
     Ok(match found {
-        Ok(settings) => {
+        Ok(LostChanges { settings, withdrawn }) => {
             let may_withdraw = state.dag.version() >= DagVersion::MERGED_REVOCATIONS;
-            let withdrawn = lost_settings::withdrawn(if may_withdraw { &settings } else { &[] });
+            let withdrawn = if may_withdraw { withdrawn } else { Vec::new() };
             (settings.into_iter().map(entry).collect(), withdrawn)
         }
         Err(why) => {

@@ -1,9 +1,8 @@
 //! The merge withdraws the access that only the lost site has withdrawn, and grants nothing.
 
-use anyhow::ensure;
-use cluster::ask;
-use cluster::secured::Secured;
+use cluster::secured::{CALM, Secured};
 use cluster::sites::{ALPHA, BETA, expect_whole};
+use cluster::{ask, wait};
 use dag_api::Reason;
 use testkit::scratch::Scratch;
 
@@ -25,13 +24,21 @@ async fn a_merge_applies_revocations_and_blocks() -> anyhow::Result<()> {
         cluster.json_as(name, "db list")?;
     }
 
-    cluster.restart(&ALPHA.names()).await?;
+    let [first, second] = ALPHA.names();
+    cluster.restart(&[first]).await?;
+    wait::until(CALM, || {
+        cluster
+            .refused_as("bob", "db list", Reason::RoleMissing)
+            .or_else(|it| wait::not_yet(it.to_string()))
+    })?;
+    cluster.refused_as("eve", "db list", Reason::NameBlocked)?;
+
+    // The second node's merge undoes no later decision.
+    cluster.grant("bob=viewer")?;
+    cluster.restart(&[second]).await?;
     BETA.wait_for_return(&cluster, ALPHA)?;
     expect_whole(&cluster)?;
-    cluster.refused_as("bob", "db list", Reason::RoleMissing)?;
-    cluster.refused_as("eve", "db list", Reason::NameBlocked)?;
-    let list = ask::json(&cluster, "site unmerged")?;
-    let kinds = Vec::from_iter(ask::items(&list).map(|it| &it["kind"]));
-    ensure!(kinds == ["dag-grant"], "{list:#}");
+    cluster.json_as("bob", "db list")?;
+    cluster.refused_as("newcomer", "db list", Reason::RoleMissing)?;
     Ok(())
 }
