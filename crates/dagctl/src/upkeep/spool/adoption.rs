@@ -13,7 +13,8 @@ use super::entries::Entry;
 use super::reconcile::{Findings, REMEMBERED_MAX, Reconciler, WORK_TIME};
 use super::survey::{Pair, Pairs};
 
-/// Entries without a shadow, by the ID that their shadow has or should get.
+/// Entries without a shadow, by the ID that their shadow has or should get. A shadow covers one entry, so any other
+/// that names it gets a random ID. It may then be sent twice, but is never deleted in place of the first.
 type Claims = HashMap<Bytes, Arc<Entry>>;
 
 impl Reconciler {
@@ -71,7 +72,7 @@ impl Reconciler {
                 match entry.message().await {
                     Ok(Some(message)) => {
                         if let Some(double) = claims.insert(message.shadow_id, entry) {
-                            self.postpone(&double, findings);
+                            claims.insert(new_id(), double);
                         }
                     }
                     Ok(None) if entry.has_left() => *adoption = Adoption::Uncertain,
@@ -102,11 +103,10 @@ impl Reconciler {
                 self.unmark(&known)?;
                 relinked.insert(known.shadow.shadow_id);
                 findings.has_more_work = true;
-            } else if known.shadow.envelope.is_none() || !old.is_accepted() {
-                // The old entry is about to be deleted, or Postfix is still picking it up.
+            } else if !old.is_accepted() {
+                // Postfix is still picking it up.
                 self.postpone(&new, findings);
             } else {
-                // Postfix has the message twice.
                 claims.insert(new_id(), new);
             }
         }

@@ -108,7 +108,7 @@ fn envelope(old: &ShadowEnvelope, file: QueueFile, queued: &Queued) -> ShadowEnv
         sender: file.sender,
         parameters: kept.cloned().chain(file.verp).collect(),
         recipients,
-        expanded: true,
+        expanded: !file.awaits_filter,
         held: queued.is_held(),
     }
 }

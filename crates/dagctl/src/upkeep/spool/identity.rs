@@ -29,34 +29,30 @@ fn submitted(origin: &Origin) -> Option<Bytes> {
 fn stored_by_milter(entry: &str, origin: &Origin, content: &[u8]) -> Option<Bytes> {
     let field = fields::all(content).filter(|it| it.is(SHADOW_FIELD)).last()?.text();
     let (queue_id, id) = field.trim().split_once(' ')?;
-    let clause = format!("id {queue_id};");
-    let first_hop = received(content).find(|it| it.contains(&clause) || !is_from_pickup(it));
-    // Header checks can remove every `Received` field.
-    let is_unchanged = match &origin.announced_id {
+    let is_own = match &origin.announced_id {
         Some(announced) => announced == queue_id && origin.announced_port == origin.client_port,
-        None => received(content).next().is_none() && forwarder(content).is_none(),
+        None => was_picked_up_as(queue_id, content),
     };
-    let is_own = queue_id == entry || first_hop.is_some_and(|it| it.contains(&clause));
-    parse_id(id).filter(|_| is_own || is_unchanged)
+    parse_id(id).filter(|_| is_own || queue_id == entry)
+}
+
+/// Whether a message that did not arrive by SMTP has only been requeued since it had this ID. Header checks may have
+/// removed every `Received` field.
+fn was_picked_up_as(queue_id: &str, content: &[u8]) -> bool {
+    let clause = format!("id {queue_id};");
+    let trace = || fields::all(content).filter(|it| it.is("Received") || it.is("Delivered-To"));
+    let mut pickups = trace().map(|it| it.text()).take_while(|it| is_from_pickup(it));
+    trace().next().is_none() || pickups.any(|it| it.contains(&clause))
 }
 
 /// The time has microseconds. The rest tells apart the messages that Postfix creates at the same time. A bounce first
 /// passes header and body checks when it is requeued, so its `Received` field and its body can change.
 fn derived(origin: &Origin, content: &[u8]) -> Bytes {
-    let message_id = fields::first(content, "Message-ID").map(|it| it.text()).unwrap_or_default();
-    let forwarder = forwarder(content).unwrap_or_default();
-    let parts = [&origin.arrival_time, &origin.client_port, &message_id, &forwarder];
+    let field = |name| fields::first(content, name).map(|it| it.text()).unwrap_or_default();
+    let parts =
+        [&origin.arrival_time, &origin.client_port, &field("Message-ID"), &field("Delivered-To")];
     let digest = blake3::hash(parts.map(String::as_str).join("\0").as_bytes());
     Bytes::copy_from_slice(&digest.as_bytes()[..16])
-}
-
-/// The address for which `local` has forwarded the message.
-fn forwarder(content: &[u8]) -> Option<String> {
-    fields::first(content, "Delivered-To").map(|it| it.text())
-}
-
-fn received(content: &[u8]) -> impl Iterator<Item = String> {
-    fields::all(content).filter(|it| it.is("Received")).map(|it| it.text())
 }
 
 #[cfg(test)]
@@ -94,8 +90,6 @@ mod tests {
         assert_eq!(stable_id("4Q", &by_smtp("1025"), &(forged + FIELD)), MILTER_ID[..]);
         assert_eq!(stable_id("4Q", &Origin::default(), &(pickup("4Q") + FIELD)), MILTER_ID[..]);
         assert_eq!(shadow_id("9Q", &Origin::default(), FIELD.as_bytes()), MILTER_ID[..]);
-        let filtered = format!("Received: from filter by mx id 4Q; date\r\n{FIELD}");
-        assert_eq!(stable_id("4Q", &by_smtp("2001"), &filtered), MILTER_ID[..]);
     }
 
     #[test]
@@ -111,10 +105,13 @@ mod tests {
             stable_id("7Q", &by_smtp(""), &forward("7Q")),
             stable_id("5Q", &by_smtp("2001"), FIELD),
             stable_id("6Q", &by_smtp("2002"), FIELD),
+            // Header checks have removed only the newest `Received` field.
+            stable_id("7Q", &by_smtp("2003"), &(hop("4Q") + FIELD)),
+            stable_id("7Q", &later, &format!("Delivered-To: a\r\n{}{FIELD}", pickup("4Q"))),
         ];
         ids.sort();
         ids.dedup();
-        assert_eq!(ids.len(), 7);
+        assert_eq!(ids.len(), 9);
     }
 
     #[test]

@@ -25,6 +25,8 @@ pub struct QueueFile {
     pub origin: Origin,
     /// The parameter `XVERP`, if each recipient gets a sender address of its own.
     pub verp: Option<String>,
+    /// It has yet to pass a content filter.
+    pub awaits_filter: bool,
     /// It only tests an address, and is never delivered.
     pub is_probe: bool,
 }
@@ -59,6 +61,7 @@ impl QueueFile {
                 }
                 b'T' => found.origin.arrival_time = text(&data),
                 b'S' => found.sender = quoted(&data)?,
+                b'L' => found.awaits_filter = true,
                 b'V' => found.verp = Some(format!("XVERP={}", data.escape_ascii())),
                 b'A' => found.note_attribute(&data, &mut parameters)?,
                 b'R' => found.recipients.push(ShadowRecipient {

@@ -144,7 +144,7 @@ impl Reconciler {
                 was_queued: known.mark.is_some() && !entry.is_corrupt,
             }) {
                 Action::Follow => {
-                    let Some(change) = self.follow(&known, &entry)? else { continue };
+                    let Some(change) = self.follow(&known, &entry, adoption)? else { continue };
                     self.change(changed.add(change.encoded_len(), change)).await?;
                 }
                 Action::Remove => {
@@ -173,11 +173,17 @@ impl Reconciler {
     }
 
     /// Returns the change that the shadow of a queued message needs.
-    fn follow(&self, known: &Known, entry: &Entry) -> anyhow::Result<Option<Shadow>> {
+    fn follow(
+        &self,
+        known: &Known,
+        entry: &Entry,
+        adoption: Adoption,
+    ) -> anyhow::Result<Option<Shadow>> {
         if known.mark.is_none() {
             self.files.mark(&known.shadow.shadow_id, &entry.id)?;
         }
-        let old = known.shadow.envelope.as_ref();
+        // A finished recipient may have become an entry that has no shadow yet.
+        let old = known.shadow.envelope.as_ref().filter(|_| adoption != Adoption::Unfinished);
         let envelope = old.and_then(|it| entry.narrowed(it)).filter(|new| Some(new) != old);
         let shadow_id = known.shadow.shadow_id.clone();
         let is_changed = envelope.is_some() || entry.id != known.shadow.entry;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// The service for a message as its sender has sent it.
 pub const RECEIVED: &str = "holdfast-received";
-/// The service for a message to which a Postfix has already applied its aliases and checks.
+/// The service for a message to which a Postfix has already applied its aliases, checks and content filter.
 pub const EXPANDED: &str = "holdfast-expanded";
 /// The service for a message that this Postfix's checks reject. It skips them, and applies its aliases.
 pub const UNCHECKED: &str = "holdfast-unchecked";
@@ -49,6 +49,8 @@ const SMTPD_OPTIONS: [&str; 26] = [
 ];
 const UNCHECKED_OPTIONS: [&str; 2] =
     ["cleanup_service_name=holdfast-cleanup", "message_size_limit=0"];
+const EXPANDED_OPTIONS: [&str; 2] =
+    ["receive_override_options=no_address_mappings", "content_filter="];
 const CLEANUP_OPTIONS: [&str; 8] = [
     "syslog_name=postfix/takeover",
     "header_checks=regexp:$config_directory/holdfast-takeover",
@@ -106,7 +108,7 @@ pub fn plan(sockets: &str, main: &str, master: &str) -> Plan {
         settings.push("enable_long_queue_ids=yes".into());
     }
     let unchecked = [&SMTPD_OPTIONS[..], &UNCHECKED_OPTIONS].concat();
-    let expanded = [&unchecked[..], &["receive_override_options=no_address_mappings"]].concat();
+    let expanded = [&unchecked[..], &EXPANDED_OPTIONS].concat();
     for (service, fields, wanted) in [
         (CLEANUP, "n - y - 0 cleanup", &CLEANUP_OPTIONS[..]),
         (RECEIVED, "- - y - - smtpd", &SMTPD_OPTIONS[..]),
