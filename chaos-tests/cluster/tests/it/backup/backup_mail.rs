@@ -301,12 +301,16 @@ async fn what_a_reform_loses_is_in_the_history_and_comes_back() -> anyhow::Resul
     deliver(5..8).await?;
     backup.once()?;
     let lost = ["a1".to_owned(), "a2".to_owned()];
+    let copies = lost.each_ref().map(|node| cluster::node::copies_of(&cluster, node, "DB1"));
     cluster.kill_all(&lost)?;
+    for copy in copies {
+        std::fs::remove_dir_all(copy?)?;
+    }
     cluster.dagctl(["copy", "resume", "DB1@b1"])?;
     let plan = crate::store::reforming::possible(&cluster, "DB1")?;
     let token = text(&plan["token"])?;
     ask::json(&cluster, &format!("db reform DB1 --apply {token} --reason fire --timeout 60"))?;
-    // The directory needs them. Their copies of DB1 are discarded.
+    // The directory needs them.
     cluster.restart(&lost).await?;
     ask::wait_healthy(&cluster, CALM)?;
     deliver(8..10).await?;
