@@ -289,6 +289,7 @@ impl Worker {
             files,
             unshadowed: Default::default(),
             kept: Default::default(),
+            previous_start: None,
             failures: Default::default(),
         };
         let holdings = Holdings::find(&self.place);

@@ -1,9 +1,11 @@
 //! Reads the entries of Postfix's queue for the spool.
 
 use std::collections::HashMap;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, BufReader, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use dag_api::limits::{ENVELOPE_BYTES_MAX, is_queue_entry};
@@ -17,6 +19,8 @@ use crate::upkeep::queue::Queued;
 
 /// The cause of a deferral is cut to this length, and further if there are many recipients.
 const DEFERRAL_BYTES_MAX: usize = 400;
+/// The kernel dates files by a clock that advances in ticks.
+const FILE_CLOCK_LAG: Duration = Duration::from_millis(20);
 
 /// What Postfix has under one queue ID.
 #[derive(Default)]
@@ -57,10 +61,31 @@ impl Entry {
         is_queue_entry(&self.id) && self.listed.as_ref().is_some_and(is_mail)
     }
 
+    /// Whether its file has stayed as it is since this time.
+    fn is_unchanged_since(&self, time: SystemTime) -> bool {
+        // The modification time is that of the next attempt.
+        let changed = |it: Metadata| Duration::new(it.ctime() as u64, it.ctime_nsec() as u32);
+        let metadata = self.path.as_ref().and_then(|it| it.metadata().ok());
+        metadata.is_some_and(|it| SystemTime::UNIX_EPOCH + changed(it) + FILE_CLOCK_LAG < time)
+    }
+
     /// A shadow's envelope as the queue has it now. None if the old one has to do.
-    pub fn narrowed(&self, old: &ShadowEnvelope) -> Option<ShadowEnvelope> {
+    ///
+    /// A finished recipient may have become another entry. All entries from before `adopted` have their shadows, so the
+    /// recipients are taken only from a file that is older. Mail that has yet to pass a filter keeps those of its sender.
+    pub fn narrowed(
+        &self,
+        old: &ShadowEnvelope,
+        adopted: Option<SystemTime>,
+    ) -> Option<ShadowEnvelope> {
         let queued = self.listed.as_ref()?;
-        let new = envelope(old, self.envelope().ok()??, queued);
+        let file = self.envelope().ok()??;
+        let new = if !file.awaits_filter && adopted.is_some_and(|it| self.is_unchanged_since(it)) {
+            envelope(old, file, queued)
+        } else {
+            let recipients = with_deferrals(old.recipients.clone(), old, queued);
+            ShadowEnvelope { recipients, held: queued.is_held(), ..old.clone() }
+        };
         (!new.recipients.is_empty() && new.encoded_len() <= ENVELOPE_BYTES_MAX).then_some(new)
     }
 
@@ -90,16 +115,24 @@ impl Entry {
 }
 
 /// The listing only adds the causes of deferrals. A recipient keeps its first, so that a retry changes nothing.
-fn envelope(old: &ShadowEnvelope, file: QueueFile, queued: &Queued) -> ShadowEnvelope {
+fn with_deferrals(
+    mut recipients: Vec<ShadowRecipient>,
+    old: &ShadowEnvelope,
+    queued: &Queued,
+) -> Vec<ShadowRecipient> {
     let listed = queued.recipients.iter().map(|it| (&*it.address, &*it.delay_reason));
     let earlier = old.recipients.iter().map(|it| (&*it.address, &*it.deferral));
     let causes: HashMap<&str, &str> = listed.chain(earlier).filter(|it| !it.1.is_empty()).collect();
-    let mut recipients = file.recipients;
     let deferral_bytes = DEFERRAL_BYTES_MAX.min(ENVELOPE_BYTES_MAX / 2 / recipients.len().max(1));
     for ShadowRecipient { address, deferral, .. } in &mut recipients {
         let cause = causes.get(&**address).copied().unwrap_or_default();
         *deferral = cause[..cause.floor_char_boundary(deferral_bytes)].into();
     }
+    recipients
+}
+
+fn envelope(old: &ShadowEnvelope, file: QueueFile, queued: &Queued) -> ShadowEnvelope {
+    let mut recipients = with_deferrals(file.recipients, old, queued);
     recipients.sort_by(|one, other| one.address.cmp(&other.address));
     recipients.dedup_by(|one, other| one.address == other.address);
     let kept = old.parameters.iter().filter(|it| !it.to_ascii_uppercase().starts_with("XVERP"));
@@ -128,6 +161,30 @@ mod tests {
             ..Default::default()
         };
         envelope(old, file, &Queued::parse(&line.to_string()).unwrap())
+    }
+
+    #[test]
+    fn a_shadow_keeps_a_recipient_whose_new_entry_may_have_no_shadow_yet() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("Q");
+        let line =
+            r#"{"queue_name": "hold", "queue_id": "Q", "arrival_time": 1, "recipients": []}"#;
+        let entry =
+            Entry { path: Some(path.clone()), listed: Queued::parse(line), ..Entry::default() };
+        let old = narrowed(&ShadowEnvelope::default(), "");
+        let old = ShadowEnvelope { held: false, ..old };
+        let before = SystemTime::now();
+        let later = before + Duration::from_secs(3_600);
+        for (filter, adopted, count) in [
+            ("", Some(later), 1),
+            ("", Some(before), 2),
+            ("", None, 2),
+            ("L\x02f:", Some(later), 2),
+        ] {
+            std::fs::write(&path, format!("{filter}D\x05ann@xR\x05bob@zE\0")).unwrap();
+            let new = entry.narrowed(&old, adopted).unwrap();
+            assert_eq!((new.recipients.len(), new.held), (count, true), "{filter:?} {adopted:?}");
+        }
     }
 
     #[test]

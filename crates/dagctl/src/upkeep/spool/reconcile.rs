@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use daemon::queue_files::QueueFiles;
@@ -46,6 +46,8 @@ pub struct Reconciler {
     pub unshadowed: HashSet<String>,
     /// The finished shadows that the previous round has kept, because it may have missed an entry.
     pub kept: HashSet<Bytes>,
+    /// The start of the previous round, if it has examined every entry.
+    pub previous_start: Option<SystemTime>,
     /// When and why the work on a shadow or an entry has failed, by its ID.
     pub failures: HashMap<Bytes, (Instant, String)>,
 }
@@ -63,10 +65,17 @@ pub struct Findings {
 impl Reconciler {
     pub async fn round(&mut self) -> anyhow::Result<Findings> {
         let mut findings = Findings::default();
+        let start = SystemTime::now();
         let pairs = self.survey(&mut findings.counts).await?;
         self.failures.retain(|_, (time, _)| time.elapsed() < RETRY_INTERVAL);
         let (adoption, relinked) = self.adopt(&pairs, &mut findings).await?;
-        let missing = self.correct(pairs, adoption, &relinked, &mut findings).await?;
+        let adopted = match adoption {
+            Adoption::Complete => Some(start),
+            Adoption::Uncertain => self.previous_start,
+            Adoption::Unfinished => None,
+        };
+        self.previous_start = (adoption != Adoption::Unfinished).then_some(start);
+        let missing = self.correct(pairs, adoption, adopted, &relinked, &mut findings).await?;
         self.submit_all(missing, &mut findings).await?;
         Ok(findings)
     }
@@ -116,6 +125,7 @@ impl Reconciler {
         &mut self,
         pairs: Pairs,
         adoption: Adoption,
+        adopted: Option<SystemTime>,
         relinked: &HashSet<Bytes>,
         findings: &mut Findings,
     ) -> anyhow::Result<Backlog> {
@@ -144,7 +154,7 @@ impl Reconciler {
                 was_queued: known.mark.is_some() && !entry.is_corrupt,
             }) {
                 Action::Follow => {
-                    let Some(change) = self.follow(&known, &entry, adoption)? else { continue };
+                    let Some(change) = self.follow(&known, &entry, adopted)? else { continue };
                     self.change(changed.add(change.encoded_len(), change)).await?;
                 }
                 Action::Remove => {
@@ -177,14 +187,14 @@ impl Reconciler {
         &self,
         known: &Known,
         entry: &Entry,
-        adoption: Adoption,
+        adopted: Option<SystemTime>,
     ) -> anyhow::Result<Option<Shadow>> {
         if known.mark.is_none() {
             self.files.mark(&known.shadow.shadow_id, &entry.id)?;
         }
-        // A finished recipient may have become an entry that has no shadow yet.
-        let old = known.shadow.envelope.as_ref().filter(|_| adoption != Adoption::Unfinished);
-        let envelope = old.and_then(|it| entry.narrowed(it)).filter(|new| Some(new) != old);
+        let old = known.shadow.envelope.as_ref();
+        let envelope =
+            old.and_then(|it| entry.narrowed(it, adopted)).filter(|new| Some(new) != old);
         let shadow_id = known.shadow.shadow_id.clone();
         let is_changed = envelope.is_some() || entry.id != known.shadow.entry;
         Ok(is_changed.then(|| Shadow {

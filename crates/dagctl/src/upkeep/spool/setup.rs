@@ -107,11 +107,17 @@ pub fn plan(sockets: &str, main: &str, master: &str) -> Plan {
     if present("enable_long_queue_ids") != "yes" {
         settings.push("enable_long_queue_ids=yes".into());
     }
-    let unchecked = [&SMTPD_OPTIONS[..], &UNCHECKED_OPTIONS].concat();
-    let expanded = [&unchecked[..], &EXPANDED_OPTIONS].concat();
+    // Mail that has yet to be filtered passes the filter for incoming mail.
+    let own_filter =
+        ["smtp/inet", "smtpd/pass"].map(|it| master.get(&*format!("{it}/content_filter")));
+    let filter = own_filter.into_iter().flatten().next().map(|it| format!("content_filter={it}"));
+    let filter = filter.unwrap_or_else(|| format!("content_filter={}", present("content_filter")));
+    let received = [&SMTPD_OPTIONS[..], &[&*filter]].concat();
+    let unchecked = [&received[..], &UNCHECKED_OPTIONS].concat();
+    let expanded = [&SMTPD_OPTIONS[..], &UNCHECKED_OPTIONS, &EXPANDED_OPTIONS].concat();
     for (service, fields, wanted) in [
         (CLEANUP, "n - y - 0 cleanup", &CLEANUP_OPTIONS[..]),
-        (RECEIVED, "- - y - - smtpd", &SMTPD_OPTIONS[..]),
+        (RECEIVED, "- - y - - smtpd", &received[..]),
         (UNCHECKED, "- - y - - smtpd", &unchecked[..]),
         (EXPANDED, "- - y - - smtpd", &expanded[..]),
     ] {
@@ -203,6 +209,15 @@ mod tests {
             assert_eq!(parse(&master)["127.0.0.1:10025/inet/smtpd_milters"], "");
             let again = plan("holdfast", &main, &master);
             assert!(again.commands.is_empty() && again.obstacle.is_none(), "{again:?}");
+        }
+    }
+
+    #[test]
+    fn only_mail_that_has_yet_to_be_filtered_passes_the_filter_for_incoming_mail() {
+        for (master, wanted) in [("", "all:"), ("smtp/inet/content_filter = own:", "own:")] {
+            let (_, master) = applied("content_filter = all:", master);
+            let filter = |service| parse(&master)[&*format!("{service}/unix/content_filter")];
+            assert_eq!([RECEIVED, UNCHECKED, EXPANDED].map(filter), [wanted, wanted, ""]);
         }
     }
 
