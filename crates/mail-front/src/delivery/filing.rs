@@ -50,10 +50,12 @@ pub async fn deliver(
     let header = &content[added_bytes..content.len().min(mail_mime::limits::HEADER_BYTES)];
     let mut id = DeliveryId::new(envelope.queue_id.as_deref(), Some(&envelope.client), header);
     let spam = is_spam(gateway, header);
-    if gateway.settings.postfix.directory.is_some()
-        && let Some(anchor) = Anchor::find(&content[added_bytes..], sender.is_empty())
+    // Behind any other mail server, a field that is not proven comes from another installation.
+    if let Some(anchor) = Anchor::find(&content[added_bytes..], sender.is_empty())
+        && let anchored = id.anchored(&anchor, header)
+        && (anchored.is_of_transfer || gateway.settings.postfix.directory.is_some())
     {
-        id = id.anchored(&anchor, header);
+        id = anchored;
         varying_bytes = added_bytes + anchor.bytes.start;
         // The milter cannot tell whether an empty line follows the header, so a shadow always has one.
         if added_bytes + anchor.bytes.end == content.len() {

@@ -20,7 +20,7 @@ pub struct DeliveryId {
 
 impl DeliveryId {
     /// The ID that the message first had in Postfix. A message that is queued again repeats it, whatever the transfer's.
-    pub fn anchored(self, anchor: &Anchor, message: &[u8]) -> Self {
+    pub fn anchored(&self, anchor: &Anchor, message: &[u8]) -> Self {
         let mut earlier = queue_ids(message).into_iter().skip_while(|it| *it != self.text);
         let is_proven = anchor.id == self.text || earlier.any(|it| it == anchor.id);
         Self { text: anchor.id.clone(), is_of_transfer: self.is_of_transfer && is_proven }
