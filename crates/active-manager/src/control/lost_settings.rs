@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use dag_types::change::Fault;
 use dag_types::{Roles, StateView};
 
-use super::access::{self, GrantRecord};
+use super::access::{self, AccessChange, GrantRecord};
 use super::activation::{Hook, Settings};
 use super::audit::SET_SETTINGS;
 use super::record::AuditRow;
@@ -63,11 +63,20 @@ pub fn find<V: StateView>(old: &V, current: &V) -> Result<LostChanges, Fault<V::
     Ok(LostChanges { settings: found, withdrawn })
 }
 
-/// The names whose access the serving branch has changed, or tried to, since the branches parted. That includes an
-/// earlier merge. None if the audit no longer reaches back so far.
+/// The names that the serving branch has granted a role or unblocked since the branches parted, or that an earlier merge
+/// has spared. None if the audit no longer reaches back so far.
 fn names_decided_since(old: &[AuditRow], current: &[AuditRow]) -> Option<BTreeSet<String>> {
     let common = old.iter().rev().find_map(|row| current.iter().rposition(|it| it == row))?;
-    Some(current[common + 1..].iter().filter_map(access::before).map(|it| it.name).collect())
+    let widening = [AccessChange::Grant.verb(), AccessChange::Unblock.verb()];
+    let is_decision = |row: &&AuditRow| !row.accepted || widening.contains(&&*row.action);
+    Some(
+        current[common + 1..]
+            .iter()
+            .filter(is_decision)
+            .filter_map(access::before)
+            .map(|it| it.name)
+            .collect(),
+    )
 }
 
 fn withdrawn(settings: &[LostSetting], decided: &BTreeSet<String>) -> Vec<GrantRecord> {
@@ -203,6 +212,7 @@ mod tests {
             action: action.into(),
             object: name.into(),
             change: change.into(),
+            accepted: true,
             ..AuditRow::default()
         };
         let rows = [
@@ -233,7 +243,11 @@ mod tests {
         let [bob, eve] = [grant("bob", &[Viewer], false), grant("eve", &[], true)];
         assert_eq!(withdrawn(&expected, &BTreeSet::new()), [bob.clone(), eve]);
 
-        let current = [rows[0].clone(), row("unblock", "eve", "no role (blocked) -> no role")];
+        let current = [
+            rows[0].clone(),
+            row("revoke", "bob", "support, viewer -> viewer"),
+            row("unblock", "eve", "no role (blocked) -> no role"),
+        ];
         assert_eq!(withdrawn(&expected, &names_decided_since(&rows, &current).unwrap()), [bob]);
         assert_eq!(names_decided_since(&rows, &current[1..]), None);
     }
