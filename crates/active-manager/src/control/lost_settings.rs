@@ -250,5 +250,9 @@ mod tests {
         ];
         assert_eq!(withdrawn(&expected, &names_decided_since(&rows, &current).unwrap()), [bob]);
         assert_eq!(names_decided_since(&rows, &current[1..]), None);
+
+        let spared = AuditRow { accepted: false, ..row("revoke", "ann", "operator -> operator") };
+        let decided = names_decided_since(&rows, &[rows[0].clone(), spared]);
+        assert_eq!(decided, Some(["ann".into()].into()));
     }
 }
