@@ -56,6 +56,11 @@ impl Adoption {
     pub fn permits_removal(self, was_kept_in_previous_round: bool) -> bool {
         self == Self::Complete || (self == Self::Uncertain && was_kept_in_previous_round)
     }
+
+    /// Whether a missing message may be queued. One that had an entry here may be among the requeued ones that are left.
+    pub fn permits_submission(self, had_entry: bool) -> bool {
+        self != Self::Unfinished || !had_entry
+    }
 }
 
 /// Whether a queue's heartbeats have stopped. A heartbeat in the future is as old as one in the past.

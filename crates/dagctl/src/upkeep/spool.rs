@@ -6,6 +6,7 @@
 //! | [`checks`] | the operator's rules that keep mail from the milter |
 //! | [`survey`] | pairs the entries of the queue with their shadows |
 //! | [`reconcile`] | corrects the queue or the shadows where they differ |
+//! | [`narrowing`] | decides when a shadow loses its finished recipients |
 //! | [`adoption`], [`identity`] | finds or stores the shadow of an entry that has none |
 //! | [`entries`], [`submit`] | reads a message from the queue; puts one into it |
 
@@ -13,6 +14,7 @@ mod adoption;
 mod checks;
 mod entries;
 mod identity;
+mod narrowing;
 mod queue_file;
 mod reconcile;
 mod setup;
@@ -290,6 +292,7 @@ impl Worker {
             unshadowed: Default::default(),
             kept: Default::default(),
             previous_start: None,
+            narrowing: Default::default(),
             failures: Default::default(),
         };
         let holdings = Holdings::find(&self.place);

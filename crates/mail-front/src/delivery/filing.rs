@@ -56,11 +56,7 @@ pub async fn deliver(
         && (anchored.is_of_transfer || gateway.settings.postfix.directory.is_some())
     {
         id = anchored;
-        varying_bytes = added_bytes + anchor.bytes.start;
-        // The milter cannot tell whether an empty line follows the header, so a shadow always has one.
-        if added_bytes + anchor.bytes.end == content.len() {
-            content = [&content[..], b"\r\n"].concat().into();
-        }
+        (content, varying_bytes) = anchor.move_to_body(content, added_bytes);
     }
     let destinations = destinations(gateway, recipients, spam).await;
     let (shares, mut results) = shares(destinations);

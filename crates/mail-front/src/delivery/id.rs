@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use daemon::queue_files::{SHADOW_FIELD, is_from_pickup};
 use dag_api::limits::is_queue_entry;
 use mail_mime::fields;
@@ -52,10 +53,10 @@ impl DeliveryId {
 }
 
 /// The field of a message in Postfix's queue that names its first queue ID. A requeue, a forward, a content filter and a
-/// takeover put other fields before it, and keep the bytes from there on.
+/// takeover add other fields, so the message is known by this field and its body.
 pub struct Anchor {
     id: String,
-    pub bytes: Range<usize>,
+    bytes: Range<usize>,
 }
 
 impl Anchor {
@@ -75,6 +76,20 @@ impl Anchor {
         last(SHADOW_FIELD)
             .or_else(|| is_bounce.then(of_bounce)?)
             .filter(|it| is_queue_entry(&it.id))
+    }
+
+    /// Makes it the last field of the message that begins at `start`. Returns the content and the field's new offset.
+    pub fn move_to_body(&self, content: Bytes, start: usize) -> (Bytes, usize) {
+        let (before, field) = content[..start + self.bytes.end].split_at(start + self.bytes.start);
+        let after = &content[start + self.bytes.end..];
+        let (later_fields, body) = after.split_at(fields::all(after).map(|it| it.0.len()).sum());
+        let offset = before.len() + later_fields.len();
+        if later_fields.is_empty() && !body.is_empty() {
+            return (content, offset);
+        }
+        // The milter cannot tell whether an empty line follows the header, so a shadow always has one.
+        let body = if body.is_empty() { b"\r\n" } else { body };
+        ([before, later_fields, field, body].concat().into(), offset)
     }
 }
 
@@ -160,6 +175,21 @@ mod tests {
         assert_eq!(find("Message-Id: <1@mx>\r\n", true), None);
     }
 
+    #[test]
+    fn a_message_is_known_by_its_anchor_and_its_body() {
+        let field = "X-Holdfast-Shadow: 4Q 77\r\n";
+        for added in ["", "Date: 1\r\n", "Date: 2\r\nX-Scanned: by\r\n\tn2\r\n"] {
+            for (body, stored) in [("", "\r\n"), ("\r\n", "\r\n"), ("\r\nA: b\r\n", "\r\nA: b\r\n")]
+            {
+                let message = format!("To: a\r\n{field}{added}{body}");
+                let anchor = Anchor::find(message.as_bytes(), false).unwrap();
+                let (content, offset) = anchor.move_to_body(format!("A:\n{message}").into(), 3);
+                assert_eq!(content[..offset], *format!("A:\nTo: a\r\n{added}").as_bytes());
+                assert_eq!(content[offset..], *format!("{field}{stored}").as_bytes());
+            }
+        }
+    }
+
     /// Whether the ID in the milter's field belongs to the transfer.
     fn is_proven(queue_id: Option<&str>, received: &str, seen: &str) -> bool {
         let header = format!("{received}X-Holdfast-Shadow: {seen} 77\r\n").into_bytes();
@@ -207,6 +237,8 @@ mod tests {
                 let mut id = DeliveryId::new(None, Some("mx"), header);
                 if let Some(anchor) = Anchor::find(header, true) {
                     id = id.anchored(&anchor, header);
+                    let (content, offset) = anchor.move_to_body(header.to_vec().into(), 0);
+                    assert!(offset < content.len() && content.len() >= header.len());
                 }
                 assert!(dag_api::limits::is_delivery_id(&id.text), "{id:?}");
                 fuzzing::answer(&(id.text.len(), id.is_of_transfer))

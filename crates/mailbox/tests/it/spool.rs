@@ -376,3 +376,11 @@ fn a_finished_shadow_outlasts_an_uncertain_round_and_every_unfinished_one() {
     assert_eq!(permitted(Adoption::Uncertain), [false, true]);
     assert_eq!(permitted(Adoption::Unfinished), [false, false]);
 }
+
+#[test]
+fn a_message_that_may_have_been_requeued_is_not_submitted_before_all_entries_are_examined() {
+    let permitted = |adoption: Adoption| [false, true].map(|it| adoption.permits_submission(it));
+    assert_eq!(permitted(Adoption::Complete), [true, true]);
+    assert_eq!(permitted(Adoption::Uncertain), [true, true]);
+    assert_eq!(permitted(Adoption::Unfinished), [true, false]);
+}

@@ -17,6 +17,11 @@ use super::survey::{Pair, Pairs};
 /// that names it gets a random ID. It may then be sent twice, but is never deleted in place of the first.
 type Claims = HashMap<Bytes, Arc<Entry>>;
 
+fn add_claim(claims: &mut Claims, shadow_id: Bytes, entry: Arc<Entry>) {
+    let shadow_id = if claims.contains_key(&shadow_id) { new_id() } else { shadow_id };
+    claims.insert(shadow_id, entry);
+}
+
 impl Reconciler {
     /// Also returns the shadows that now belong to another entry than the survey says.
     pub async fn adopt(
@@ -70,11 +75,7 @@ impl Reconciler {
                 self.postpone(&entry, findings);
             } else {
                 match entry.message().await {
-                    Ok(Some(message)) => {
-                        if let Some(double) = claims.insert(message.shadow_id, entry) {
-                            claims.insert(new_id(), double);
-                        }
-                    }
+                    Ok(Some(message)) => add_claim(&mut claims, message.shadow_id, entry),
                     Ok(None) if entry.has_left() => *adoption = Adoption::Uncertain,
                     Ok(None) => {}
                     Err(error) => self.note_unshadowed(&entry, error, findings)?,
@@ -141,5 +142,21 @@ impl Reconciler {
         findings.unshadowed += 1;
         let what = format!("message {} has no shadow", entry.id);
         self.note_failure(entry.id.clone().into(), what, error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_that_name_the_same_shadow_each_get_one() {
+        let shadow_id = new_id();
+        let mut claims = Claims::new();
+        for id in ["4Q", "5Q", "6Q"] {
+            let entry = Entry { id: id.into(), ..Entry::default() };
+            add_claim(&mut claims, shadow_id.clone(), entry.into());
+        }
+        assert_eq!((claims.len(), &*claims[&shadow_id].id), (3, "4Q"));
     }
 }

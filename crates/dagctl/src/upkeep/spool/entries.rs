@@ -1,7 +1,7 @@
 //! Reads the entries of Postfix's queue for the spool.
 
 use std::collections::HashMap;
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io::{self, BufReader, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
@@ -13,6 +13,7 @@ use dag_client::v1::{ShadowEnvelope, ShadowRecipient};
 use prost::Message as _;
 
 use super::identity::shadow_id;
+use super::narrowing::Reading;
 use super::queue_file::QueueFile;
 use crate::upkeep::programs::run_for_bytes;
 use crate::upkeep::queue::Queued;
@@ -61,31 +62,26 @@ impl Entry {
         is_queue_entry(&self.id) && self.listed.as_ref().is_some_and(is_mail)
     }
 
-    /// Whether its file has stayed as it is since this time.
-    fn is_unchanged_since(&self, time: SystemTime) -> bool {
+    /// A time from which its file has stayed as it is.
+    fn unchanged_since(&self) -> Option<SystemTime> {
         // The modification time is that of the next attempt.
-        let changed = |it: Metadata| Duration::new(it.ctime() as u64, it.ctime_nsec() as u32);
-        let metadata = self.path.as_ref().and_then(|it| it.metadata().ok());
-        metadata.is_some_and(|it| SystemTime::UNIX_EPOCH + changed(it) + FILE_CLOCK_LAG < time)
+        let metadata = self.path.as_ref()?.metadata().ok()?;
+        let changed = Duration::new(metadata.ctime() as u64, metadata.ctime_nsec() as u32);
+        Some(SystemTime::UNIX_EPOCH + changed + FILE_CLOCK_LAG)
     }
 
-    /// A shadow's envelope as the queue has it now. None if the old one has to do.
-    ///
-    /// A finished recipient may have become another entry. All entries from before `adopted` have their shadows, so the
-    /// recipients are taken only from a file that is older. Mail that has yet to pass a filter keeps those of its sender.
-    pub fn narrowed(
-        &self,
-        old: &ShadowEnvelope,
-        adopted: Option<SystemTime>,
-    ) -> Option<ShadowEnvelope> {
+    /// Its envelope as the queue has it now. Mail that has yet to pass a filter keeps the recipients of its sender.
+    pub fn reading(&self, old: &ShadowEnvelope) -> Option<Reading> {
+        let file = self.envelope().ok()?.filter(|it| !it.awaits_filter)?;
+        let envelope = envelope(old, file, self.listed.as_ref()?);
+        Some(Reading { time: self.unchanged_since()?, envelope })
+    }
+
+    /// An envelope with this entry's hold and deferrals. None if a shadow cannot have it.
+    pub fn updated(&self, old: &ShadowEnvelope) -> Option<ShadowEnvelope> {
         let queued = self.listed.as_ref()?;
-        let file = self.envelope().ok()??;
-        let new = if !file.awaits_filter && adopted.is_some_and(|it| self.is_unchanged_since(it)) {
-            envelope(old, file, queued)
-        } else {
-            let recipients = with_deferrals(old.recipients.clone(), old, queued);
-            ShadowEnvelope { recipients, held: queued.is_held(), ..old.clone() }
-        };
+        let recipients = with_deferrals(old.recipients.clone(), old, queued);
+        let new = ShadowEnvelope { recipients, held: queued.is_held(), ..old.clone() };
         (!new.recipients.is_empty() && new.encoded_len() <= ENVELOPE_BYTES_MAX).then_some(new)
     }
 
@@ -164,27 +160,22 @@ mod tests {
     }
 
     #[test]
-    fn a_shadow_keeps_a_recipient_whose_new_entry_may_have_no_shadow_yet() {
+    fn a_reading_is_dated_after_the_last_change_and_omits_unfiltered_mail() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("Q");
         let line =
             r#"{"queue_name": "hold", "queue_id": "Q", "arrival_time": 1, "recipients": []}"#;
         let entry =
             Entry { path: Some(path.clone()), listed: Queued::parse(line), ..Entry::default() };
-        let old = narrowed(&ShadowEnvelope::default(), "");
-        let old = ShadowEnvelope { held: false, ..old };
+        let old = ShadowEnvelope { held: false, ..narrowed(&ShadowEnvelope::default(), "") };
         let before = SystemTime::now();
-        let later = before + Duration::from_secs(3_600);
-        for (filter, adopted, count) in [
-            ("", Some(later), 1),
-            ("", Some(before), 2),
-            ("", None, 2),
-            ("L\x02f:", Some(later), 2),
-        ] {
-            std::fs::write(&path, format!("{filter}D\x05ann@xR\x05bob@zE\0")).unwrap();
-            let new = entry.narrowed(&old, adopted).unwrap();
-            assert_eq!((new.recipients.len(), new.held), (count, true), "{filter:?} {adopted:?}");
-        }
+        std::fs::write(&path, "D\x05ann@xR\x05bob@zE\0").unwrap();
+        let reading = entry.reading(&old).unwrap();
+        assert!(reading.time > before && reading.envelope.recipients.len() == 1);
+
+        std::fs::write(&path, "L\x02f:D\x05ann@xR\x05bob@zE\0").unwrap();
+        assert!(entry.reading(&old).is_none());
+        assert_eq!(entry.updated(&old), Some(ShadowEnvelope { held: true, ..old }));
     }
 
     #[test]

@@ -19,6 +19,7 @@ use mailbox::spool::{Action, Adoption, Observation, decide};
 use prost::Message as _;
 
 use super::entries::Entry;
+use super::narrowing::Narrowing;
 use super::submit::{is_postfix_stopped, submit};
 use super::survey::{Backlog, Known, Pair, Pairs, Survey};
 use crate::upkeep::programs::{run, run_for_lines};
@@ -48,6 +49,7 @@ pub struct Reconciler {
     pub kept: HashSet<Bytes>,
     /// The start of the previous round, if it has examined every entry.
     pub previous_start: Option<SystemTime>,
+    pub narrowing: Narrowing,
     /// When and why the work on a shadow or an entry has failed, by its ID.
     pub failures: HashMap<Bytes, (Instant, String)>,
 }
@@ -69,13 +71,13 @@ impl Reconciler {
         let pairs = self.survey(&mut findings.counts).await?;
         self.failures.retain(|_, (time, _)| time.elapsed() < RETRY_INTERVAL);
         let (adoption, relinked) = self.adopt(&pairs, &mut findings).await?;
-        let adopted = match adoption {
+        self.narrowing.start_round(match adoption {
             Adoption::Complete => Some(start),
             Adoption::Uncertain => self.previous_start,
             Adoption::Unfinished => None,
-        };
+        });
         self.previous_start = (adoption != Adoption::Unfinished).then_some(start);
-        let missing = self.correct(pairs, adoption, adopted, &relinked, &mut findings).await?;
+        let missing = self.correct(pairs, adoption, &relinked, &mut findings).await?;
         self.submit_all(missing, &mut findings).await?;
         Ok(findings)
     }
@@ -125,7 +127,6 @@ impl Reconciler {
         &mut self,
         pairs: Pairs,
         adoption: Adoption,
-        adopted: Option<SystemTime>,
         relinked: &HashSet<Bytes>,
         findings: &mut Findings,
     ) -> anyhow::Result<Backlog> {
@@ -154,7 +155,7 @@ impl Reconciler {
                 was_queued: known.mark.is_some() && !entry.is_corrupt,
             }) {
                 Action::Follow => {
-                    let Some(change) = self.follow(&known, &entry, adopted)? else { continue };
+                    let Some(change) = self.follow(&known, &entry)? else { continue };
                     self.change(changed.add(change.encoded_len(), change)).await?;
                 }
                 Action::Remove => {
@@ -166,8 +167,7 @@ impl Reconciler {
                     }
                 }
                 Action::Submit if self.failures.contains_key(&known.shadow.shadow_id) => {}
-                // Its entry may be among the requeued ones that are left.
-                Action::Submit if adoption == Adoption::Unfinished && !entry.id.is_empty() => {}
+                Action::Submit if !adoption.permits_submission(!entry.id.is_empty()) => {}
                 Action::Submit => missing.add(&known)?,
                 Action::DeleteEntry => {
                     findings.has_more_work = true;
@@ -183,19 +183,15 @@ impl Reconciler {
     }
 
     /// Returns the change that the shadow of a queued message needs.
-    fn follow(
-        &self,
-        known: &Known,
-        entry: &Entry,
-        adopted: Option<SystemTime>,
-    ) -> anyhow::Result<Option<Shadow>> {
+    fn follow(&mut self, known: &Known, entry: &Entry) -> anyhow::Result<Option<Shadow>> {
         if known.mark.is_none() {
             self.files.mark(&known.shadow.shadow_id, &entry.id)?;
         }
         let old = known.shadow.envelope.as_ref();
-        let envelope =
-            old.and_then(|it| entry.narrowed(it, adopted)).filter(|new| Some(new) != old);
         let shadow_id = known.shadow.shadow_id.clone();
+        let narrowed = self.narrowing.next(&shadow_id, old.and_then(|it| entry.reading(it)));
+        let new = narrowed.as_ref().or(old).and_then(|it| entry.updated(it));
+        let envelope = new.filter(|new| Some(new) != old);
         let is_changed = envelope.is_some() || entry.id != known.shadow.entry;
         Ok(is_changed.then(|| Shadow {
             shadow_id,
