@@ -16,6 +16,7 @@ mod merge;
 pub mod proxy;
 mod results;
 mod rows;
+mod two_sites;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -46,7 +47,7 @@ struct Step {
     measure: Measure,
 }
 
-const STEPS: [Step; 16] = [
+const STEPS: [Step; 17] = [
     step("rows", "growth", 6.0, |run| Box::pin(rows::growth(run))),
     step("rows", "provider", 5.0, |run| Box::pin(rows::provider(run))),
     step("bytes", "written", 2.0, |run| Box::pin(bytes::written(run))),
@@ -57,6 +58,7 @@ const STEPS: [Step; 16] = [
     step("distance", "import-folder", 1.5, |run| Box::pin(distance::import_folder(run))),
     step("distance", "catch-up", 5.0, |run| Box::pin(distance::catch_up(run))),
     step("distance", "changes", 0.5, |run| Box::pin(distance::changes(run))),
+    step("distance", "two-sites", 2.0, |run| Box::pin(two_sites::cost(run))),
     step("day", "day", 3.0, |run| Box::pin(day::measure(run))),
     step("idle", "idle", 1.0, |run| Box::pin(idle::measure(run))),
     step("merge", "merge", 3.0, |run| Box::pin(merge::measure(run))),

@@ -20,8 +20,8 @@ const EVERY: Duration = Duration::from_millis(5);
 const FILL: (Duration, usize) = (Duration::from_secs(10), 51_200);
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// The lost site stays `away` for so long, without new mail. Times count from the first command, which is typed at the
-/// moment of the loss.
+/// The lost site stays `away` for so long, without new mail. Times count from the loss. Without a witness, the first
+/// command is typed at that moment.
 pub async fn run(
     folder: &Path,
     shape: &str,
@@ -38,10 +38,15 @@ pub async fn run(
     arena.cluster.kill_all(&alpha)?;
     drop(traffic);
 
-    let (begin, activate) = (Instant::now(), "site activate beta --lost alpha --timeout 120");
-    let plan = json(&arena, &format!("{activate} --plan")).await?;
-    let apply = format!("{activate} --apply {}", plan["token"].as_str().context("a token")?);
-    json(&arena, &apply).await?;
+    let begin = Instant::now();
+    let mut possible_loss = Duration::ZERO;
+    if arena.cluster.node("w").is_err() {
+        let activate = "site activate beta --lost alpha --timeout 120";
+        let plan = json(&arena, &format!("{activate} --plan")).await?;
+        let apply = format!("{activate} --apply {}", plan["token"].as_str().context("a token")?);
+        json(&arena, &apply).await?;
+        possible_loss = killed.duration_since(earliest_after(&plan)?)?;
+    }
     hundred::write_all(&arena, 0).await?;
     let serving_seconds = begin.elapsed().as_secs_f64();
     wait_until(&arena, is_on_two_disks).await?;
@@ -59,11 +64,10 @@ pub async fn run(
         (sent_bytes, spared_bytes) = (sent_bytes + sent, spared_bytes + spared);
     }
     arena.verify()?;
-    let after = killed.duration_since(earliest_after(&plan)?)?;
     let figures = [
         ("until every database has acknowledged a message, s", serving_seconds),
         ("until two disks hold every database, s", two_disks_seconds),
-        ("from the plan's earliest AFTER until the kill, s", after.as_secs_f64()),
+        ("from the plan's earliest AFTER until the kill, s", possible_loss.as_secs_f64()),
         ("from the start of the lost nodes until their site counts again, s", return_seconds),
         ("bytes sent to their copies, including new mail", sent_bytes as f64),
         ("bytes taken from their old copies", spared_bytes as f64),

@@ -94,6 +94,22 @@ tests:
         expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
         exp_samples: []
 
+  - name: a database that runs alone is critical until it has paired again
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x20'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="RUNS_ALONE"}'
+        values: '1x5 0x14'
+    promql_expr_test:
+      - eval_time: 3m
+        expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastRunsAlone", severity="critical"}', value: 1}
+      - eval_time: 10m
+        expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        exp_samples: []
+
   - name: an expiring certificate that has no metric of its own is reported
     interval: 1m
     input_series:

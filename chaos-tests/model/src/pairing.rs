@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use active_manager::pairing::{Acknowledger, Order, Record, Response, State, in_two_sites};
+use dag_types::pairing::{Acknowledger, Order, Record, Response, State, in_two_sites};
 use stateright::{Model, Property};
 
 /// The site of each copy.
@@ -63,7 +63,7 @@ pub struct World {
 impl World {
     /// Whether each site has a copy with everything that was acknowledged.
     fn survives_a_site(&self) -> bool {
-        let is_listed = |copy: &usize| *copy != REMOVABLE || self.record.removals() == 0;
+        let is_listed = |copy: &usize| *copy != REMOVABLE || self.record.removals == 0;
         let holders =
             (0..SITES.len()).filter(is_listed).filter(|it| self.disks[*it] >= self.acknowledged);
         let sites = Vec::from_iter(holders.map(|copy| SITES[copy]));
@@ -138,7 +138,7 @@ impl Model for Pairing {
         if world.writes < self.writes {
             actions.push(Event::Written);
         }
-        actions.push(if world.record.removals() == 0 { Event::Removed } else { Event::LeftGroup });
+        actions.push(if world.record.removals == 0 { Event::Removed } else { Event::LeftGroup });
         actions.extend(world.orders.keys().copied().map(Event::Committed));
         for leader in 0..world.leaders.len() {
             actions.extend((0..SITES.len()).map(|copy| Event::Replicated(leader, copy)));
@@ -197,17 +197,17 @@ impl Model for Pairing {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always("a paired database survives either site", |_, world: &World| {
-                world.record.state() != State::Paired || world.survives_a_site()
+                world.record.state != State::Paired || world.survives_a_site()
             }),
             Property::always("one site acknowledges only after a record", |_, world: &World| {
                 let is_recorded = world.orders.values().any(|was_in_force| *was_in_force);
-                !world.was_acknowledged_alone || is_recorded || world.record.removals() > 0
+                !world.was_acknowledged_alone || is_recorded || world.record.removals > 0
             }),
             Property::sometimes("it pairs after running alone", |_, world: &World| {
-                world.was_acknowledged_alone && world.record.state() == State::Paired
+                world.was_acknowledged_alone && world.record.state == State::Paired
             }),
             Property::sometimes("it pairs after a removal", |_, world: &World| {
-                world.record.removals() > 0 && world.record.state() == State::Paired
+                world.record.removals > 0 && world.record.state == State::Paired
             }),
         ]
     }

@@ -64,6 +64,7 @@ pub fn run(seed: u64) -> Played {
     let mut schedule = calm(seed);
     let weather = &mut schedule.weather;
     weather.pair = false;
+    weather.is_asynchronous = true;
     weather.mailboxes = 0;
     let mut played = Played::default();
     played.findings = play(&schedule, |world| {

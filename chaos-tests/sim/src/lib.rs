@@ -22,6 +22,7 @@
 //! | [`interrupted`] | a reform and a path move, each interrupted at its worst moment |
 //! | [`promise`] | what a copy told, and must still know after a loss of power |
 //! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, an older disk, a leader with a new disk, a site that is activated over |
+//! | [`holders`], [`destroyed_site`] | the sites that have an acknowledged change; a site that never returns |
 //! | [`parted_sites`] | accounts, addresses, holds, rights and mail that change at two parted sites, and their merge |
 //! | [`filters`] | redirects and replies under power cuts, moves and the loss of a site |
 //! | [`clock_jumps`] | wall clocks that jump on some or all nodes, with restarts and failovers |
@@ -37,6 +38,7 @@ pub mod body_files;
 pub mod calls;
 pub mod clock_jumps;
 pub mod damage;
+pub mod destroyed_site;
 pub mod dice;
 pub mod faults;
 pub mod filters;
@@ -44,6 +46,7 @@ pub mod flip;
 pub mod gates;
 pub mod growth;
 pub mod heal;
+pub mod holders;
 pub mod host;
 pub mod index_check;
 pub mod indexing;

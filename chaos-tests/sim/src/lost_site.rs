@@ -1,6 +1,7 @@
 //! A site that is lost, activated over, and comes back: without power, frozen, or cut off in one direction or
 //! both. In half of the runs the witness goes with it, and so does the control group's majority: then it may serve on
-//! behind the cut, and be activated too. A node that is left may lose its power at any moment.
+//! behind the cut, and be activated too. A node that is left may lose its power at any moment. Replication is
+//! asynchronous, so that there is much to merge.
 //!
 //! | rule | what is broken |
 //! | --- | --- |
@@ -82,6 +83,7 @@ fn run_with(seed: u64, forks: bool, has_accounts: bool) -> Played {
     let mut schedule = calm(seed);
     // Every database has copies in both sites.
     schedule.weather.pair = false;
+    schedule.weather.is_asynchronous = true;
     let mut played = Played::default();
     played.findings = play(&schedule, |world| {
         let choice = forks.then_some(usize::from(seed.is_multiple_of(2)));
@@ -366,7 +368,7 @@ impl<'a> Scene<'a> {
         self.until_serving(side).map(|()| plan)
     }
 
-    fn until_serving(&mut self, side: &Side) -> Result<(), Missing> {
+    pub fn until_serving(&mut self, side: &Side) -> Result<(), Missing> {
         let serves = self.world.until(SERVES_MS, |world| side.serves_all(world));
         serves.then_some(()).ok_or("the site that was activated does not serve")
     }
@@ -417,7 +419,7 @@ impl<'a> Scene<'a> {
         }
     }
 
-    fn make_mailboxes(&mut self, side: &Side, number: u64) {
+    pub fn make_mailboxes(&mut self, side: &Side, number: u64) {
         for database in mailbox_databases() {
             let mailbox = mailbox_id(database, number);
             self.write(side, database, CreateMailbox::new(mailbox, vec![address(mailbox)]).into());
@@ -432,13 +434,7 @@ impl<'a> Scene<'a> {
                 let again = self.acknowledged.iter().rfind(|it| it.database == database).cloned();
                 let new = Mail { database, mailbox, key: format!("mail-{}", self.sent), at_ms: 0 };
                 let mail = again.filter(|_| self.dice.chance(250)).unwrap_or(new);
-                let body = Bytes::from(format!("Message-ID: {}\n\nx\n", mail.key));
-                let deliver = Deliver {
-                    delivery_id: mail.key.clone(),
-                    recipients: vec![Recipient::new("", mailbox_id(database, mail.mailbox))],
-                    content: Content::new(body.clone(), crc32fast::hash(&body), Parsed::default()),
-                    ..Deliver::default()
-                };
+                let deliver = delivery(database, mail.mailbox, &mail.key);
                 let Some(Outcome::Delivered(done)) = self.write(side, database, deliver.into())
                 else {
                     break;
@@ -451,7 +447,12 @@ impl<'a> Scene<'a> {
     }
 
     /// The INBOX of a mailbox, as the side shows it.
-    fn read(&mut self, side: &Side, database: DatabaseId, number: u64) -> Result<Seen, Missing> {
+    pub fn read(
+        &mut self,
+        side: &Side,
+        database: DatabaseId,
+        number: u64,
+    ) -> Result<Seen, Missing> {
         let request = Request::Read { database, mailbox: mailbox_id(database, number) };
         let seen = (0..120).find_map(|attempt| {
             self.world.advance(attempt.min(1) * 500);
@@ -609,6 +610,16 @@ impl<'a> Scene<'a> {
         };
         let wrong = passwords.iter().filter(|(user, known)| is_right(**user, known) != Some(true));
         wrong.map(|(user, _)| *user).collect()
+    }
+}
+
+pub(crate) fn delivery(database: DatabaseId, mailbox: u64, key: &str) -> Deliver {
+    let body = Bytes::from(format!("Message-ID: {key}\n\nx\n"));
+    Deliver {
+        delivery_id: key.into(),
+        recipients: vec![Recipient::new("", mailbox_id(database, mailbox))],
+        content: Content::new(body.clone(), crc32fast::hash(&body), Parsed::default()),
+        ..Deliver::default()
     }
 }
 

@@ -86,6 +86,9 @@ enum Command {
         /// Lets a script file, redirect and answer mail in both sites.
         #[arg(long, conflicts_with_all = ["accounts", "owners"])]
         filters: bool,
+        /// Destroys the site under load, with default settings.
+        #[arg(long, conflicts_with_all = ["accounts", "owners", "filters"])]
+        destroyed: bool,
         /// The first seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
@@ -213,10 +216,11 @@ fn carry_out(command: Command) -> anyhow::Result<bool> {
             planted(plant.as_deref())?;
             replay(&file, trace, history)
         }
-        Command::Sites { seed, count, accounts, owners, filters } => {
+        Command::Sites { seed, count, accounts, owners, filters, destroyed } => {
             let play = match (accounts, owners) {
                 (true, _) => sim::lost_site::with_accounts,
                 (_, true) => sim::parted_sites::run,
+                _ if destroyed => sim::destroyed_site::run,
                 _ if filters => sim::filters::run,
                 _ => sim::lost_site::run,
             };

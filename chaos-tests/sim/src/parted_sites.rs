@@ -30,6 +30,7 @@ const AGREES_MS: u64 = 130_000;
 pub fn run(seed: u64) -> Played {
     let mut schedule = calm(seed);
     schedule.weather.pair = false;
+    schedule.weather.is_asynchronous = true;
     schedule.weather.mailboxes = 0;
     let (mut played, mut ledger) = (Played::default(), Ledger::default());
     played.findings = play(&schedule, |world| scene(Scene::new(world, &mut played), &mut ledger));

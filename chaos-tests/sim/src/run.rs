@@ -240,6 +240,7 @@ fn make_databases(world: &mut World) -> bool {
         let change = api::ChangeSettingsRequest {
             move_block_ms: Some(MOVE_BLOCK_MS),
             snapshot_every_ms: Some(SNAPSHOT_EVERY_MS),
+            asynchronous: Some(weather.is_asynchronous),
             add_hook: Some(api::Hook {
                 event: "database-moved".to_owned(),
                 program: "tell".to_owned(),

@@ -85,6 +85,9 @@ pub struct Weather {
     /// The DAG has only its data nodes. Only scenes use this.
     #[serde(default)]
     pub has_no_witness: bool,
+    /// Responses do not wait for the other site. Only scenes use this.
+    #[serde(default)]
+    pub is_asynchronous: bool,
     /// Nodes compress the messages that they store.
     #[serde(default)]
     pub compresses: bool,
@@ -166,6 +169,7 @@ impl Weather {
             body_bytes_min: Some(*dice.pick(&[1, 1, 250])),
             gather_ms: dice.chance(400).then_some(200),
             witness_votes: false,
+            is_asynchronous: false,
             has_no_witness: false,
             compresses: dice.fork("compresses").chance(700),
             erases: dice.fork("erases").chance(300),

@@ -61,7 +61,7 @@ pub struct World {
     /// Copies that Failed, and why.
     pub failed: BTreeMap<(u64, DatabaseId), String>,
     /// All copies that were opened on a node, also those that others took the place of.
-    held: BTreeMap<(u64, DatabaseId, ReplicaId), Generation>,
+    pub(crate) held: BTreeMap<(u64, DatabaseId, ReplicaId), Generation>,
     /// Databases whose next vote but so many ends the node that tells of it.
     pub traps: BTreeMap<DatabaseId, u64>,
     /// Nodes that told of such a vote.
@@ -306,9 +306,16 @@ impl World {
             .values()
             .filter_map(|node| Some((node.id, node.life.as_ref()?.host.clone())))
             .collect();
+        let known = self.journal.len();
         for (id, host) in running {
             let off = self.nodes[&id].disk.is_off();
             self.gather_from(&host, off);
+        }
+        for position in known..self.journal.len() {
+            let journal::Entry { node, event, .. } = &self.journal[position];
+            if let journal::Event::Acknowledged { copy, term, index, .. } = event {
+                self.count_holders(*node, DatabaseId(copy.database), *term, *index);
+            }
         }
     }
 

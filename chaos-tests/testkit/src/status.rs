@@ -66,6 +66,7 @@ pub fn healthy(answered_by: u64, databases: u64) -> GetStatusResponse {
         primary: name == "alpha",
         holds_control_majority: false,
         takeover_ms: 10_900,
+        paired_database_ids: Vec::new(),
     };
     let voters = (1..=5).collect();
     GetStatusResponse {

@@ -261,6 +261,7 @@ mod tests {
             backups: vec![],
             rehearsals: vec![],
             fences: vec![],
+            pairings: vec![],
             next_replica: 9,
             next_database: 16,
         };

@@ -148,6 +148,12 @@ fn orders() -> Vec<Order> {
         }),
         Order::ReleaseOldCopies(control::merge::ReleaseOldCopies {}),
         Order::ChangeTimeouts(control::Timeouts::WAN),
+        Order::SetPairing(control::pairing::SetPairing::new(
+            dag_types::DatabaseId(16),
+            1,
+            dag_types::NodeId(1),
+            dag_types::pairing::Order::Alone(dag_types::pairing::Epoch { term: 1, number: 1 }),
+        )),
         Order::SettleTimeouts(control::timing::SettleTimeouts { index: 1, stores: Vec::new() }),
         Order::DeferAddresses(control::deferral::DeferAddresses { until_ms: NOW }),
         Order::ForgetBackup(ForgetBackup { repository: "r".into() }),

@@ -215,6 +215,9 @@ codes! {
         DagVersionTooOld = "DAG_VERSION_TOO_OLD",
             "run `dagctl dag version --raise`; if it reports a node with an older release, \
              upgrade or stop that node";
+        RunsAlone = "RUNS_ALONE",
+            "restore the other site or the link to it; the database pairs again automatically \
+             once a copy there has caught up";
     }
 }
 
@@ -531,6 +534,15 @@ fn of_database(
             Code::DatabaseOneCopy,
             format!("{name} has only one copy and would be lost with its node"),
         );
+    }
+    let alone_since_ms = state.pairing(database.id()).and_then(|it| it.alone_since_ms);
+    if let Some(since_ms) = alone_since_ms
+        && state.spans_sites(database)
+        && !state.settings.asynchronous
+    {
+        let span = clocks::span(dag_types::Millis(reports.at_ms.saturating_sub(since_ms)));
+        let risk = "the loss of this site would lose its newest changes";
+        say(Code::RunsAlone, format!("{name} has run without the other site for {span}; {risk}"));
     }
     if database.replicas.len() > 1 && tolerance.sound_copies.len() < 2 {
         say(Code::DatabaseRedundancy, redundancy(reports, database, tolerance.sound_copies.len()));

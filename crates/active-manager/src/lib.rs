@@ -23,7 +23,6 @@
 //! | [`seed_course`] | what a copy that is built needs next |
 //! | [`dag_clock`] | which time dates messages, and how far expiry may go |
 //! | [`mark`] | up to when a copy surely has all that was acknowledged |
-//! | [`pairing`] | when a response has waited long enough for the other site |
 //! | [`site`] | which site serves, which silent ones are given up for it, when they are whole again |
 //! | [`rehearsal`] | whether a site may be rehearsed, which step comes next, and when it returns early |
 //! | [`takeover`] | the same without the control group's majority, and after a fork |
@@ -72,7 +71,6 @@ pub mod movement;
 pub mod names;
 pub mod old_copy;
 pub mod pace;
-pub mod pairing;
 pub mod placement;
 pub mod quorum;
 pub mod raising;

@@ -39,7 +39,7 @@ fn after_second_loss(mut scene: Scene) -> Scene {
         lost: vec!["A".into()],
         activation: vec![9; 16].into(),
         term: TERM,
-        plan: String::new(),
+        ..ActivateSite::default()
     }));
     scene.done(Order::ReformDatabase(reform_on(&scene, 3)));
     scene.hear_everything();

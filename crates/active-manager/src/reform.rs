@@ -13,6 +13,8 @@
 //! - **The verdict** is zero only where the voters that are left meet every majority of all of them:
 //!   one of two, two of four. Else the missing ones may have agreed to something by themselves, and
 //!   how much that is, nobody knows.
+//! - **A paired database** also loses nothing that was acknowledged if all missing members are in one site that was
+//!   declared lost. Clients may still have read later changes, so its counters jump.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -23,6 +25,7 @@ use dag_types::{CopyStatus, DatabaseId, LogId, Millis, NodeId, ReplicaId};
 use prost::Message as _;
 
 use crate::check::Check;
+use crate::control::pairing::counted;
 use crate::control::{ActivationPolicy, ControlState, DatabaseRecord, ReplicaRecord};
 use crate::report::{CopyReport, GateReport, Reports, WitnessReport};
 use crate::{recovery, salvage, seed};
@@ -195,7 +198,13 @@ pub fn plan_reform(
 ) -> Reform {
     let missing = missing(state, reports, database, left);
     let best = best_preferring(left, |node| may_serve(state, database, node).passed).cloned();
-    let (verdict, mut reason) = verdict(state, database, left, best.as_ref());
+    let (mut verdict, mut reason) = verdict(state, database, left, best.as_ref());
+    if verdict == Verdict::Unknown
+        && let Some(site) = spared_site(state, database, left).filter(|it| !state.is_started(it))
+    {
+        verdict = Verdict::Zero;
+        reason = format!("every response has waited for a copy outside {site}");
+    }
     let estimate = best.as_ref().and_then(|best| estimate(reports, database, best));
     let estimate = estimate.filter(|_| verdict == Verdict::Unknown);
     if let Some(Estimate { end, lacks }) = &estimate {
@@ -513,6 +522,25 @@ pub(crate) fn nothing_runs(state: &ControlState, database: &DatabaseRecord) -> C
 /// What operations about a database are about: one of them at a time.
 pub fn object(database: u64) -> String {
     format!("database {database}")
+}
+
+/// The site that has all missing members of a paired database, and so no acknowledged change of its own.
+pub(crate) fn spared_site<'a>(
+    state: &'a ControlState,
+    database: &DatabaseRecord,
+    left: &[Survivor],
+) -> Option<&'a str> {
+    let gone: Vec<NodeId> =
+        counted(database).filter(|it| !is_left(it, left)).map(ReplicaRecord::node).collect();
+    let site = state.site_of(*gone.first()?);
+    // Under an earlier control group, the database may have run alone without this one's knowledge.
+    let is_spared = |node: &NodeId| state.site_of(*node) == site && !state.is_outside(*node);
+    (state.is_paired(database.id()) && gone.iter().all(is_spared)).then_some(site)
+}
+
+/// Whether the copies that are left have every committed entry, and not only those that were acknowledged.
+pub fn has_every_entry(state: &ControlState, database: &DatabaseRecord, left: &[Survivor]) -> bool {
+    verdict(state, database, left, best(left)).0 == Verdict::Zero
 }
 
 fn verdict(

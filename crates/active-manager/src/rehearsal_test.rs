@@ -171,6 +171,7 @@ fn a_real_activation_ends_a_rehearsal_which_then_moves_and_writes_nothing() {
         activation: vec![9; 16].into(),
         term: scene().term,
         plan: "{}".into(),
+        paired: Vec::new(),
     };
     for real in [Order::BeginOperation(planned_switch), Order::ActivateSite(takeover)] {
         let mut scene = scene();

@@ -25,7 +25,10 @@ use crate::movement::is_settled;
 use crate::old_copy;
 use crate::placement;
 use crate::raising;
-use crate::reform::{Verdict, has_majority, names, plan_reform, seconds, survivors, whole_until};
+use crate::recovery;
+use crate::reform::{
+    Verdict, has_majority, names, plan_reform, seconds, spared_site, survivors, whole_until,
+};
 use crate::rehearsal;
 use crate::report::{GateReport, NodeReport, Reports};
 use crate::salvage::failed_copies;
@@ -40,6 +43,8 @@ const FAILOVER_LAG: Millis = Millis(5_000);
 const BETWEEN_QUESTIONS: Millis = Millis(1_000);
 /// How long a site is silent before it is given up where every database has gone on without it.
 const OUTLASTED: Millis = Millis(20_000);
+/// How long a site is silent before its databases continue elsewhere, if that loses nothing.
+pub(crate) const LOSSLESS_DELAY: Millis = Millis(10_000);
 
 /// What becomes of a database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,6 +79,8 @@ pub struct Planned {
     pub name: String,
     /// What becomes of it.
     pub fate: Fate,
+    /// It goes on without loss, and is paired.
+    pub is_paired: bool,
     /// What earlier losses left missing.
     pub earlier: Vec<LossRecord>,
     /// The reachable nodes whose failed copies may have mail that would be missing. They are merged once it serves.
@@ -148,6 +155,8 @@ pub(crate) fn plan_databases(
             database: database.id(),
             name: database.name.clone(),
             failed_copies: failed.map(|copy| copy.node).collect(),
+            is_paired: matches!(fate, Fate::GoesOn(_, Verdict::Zero, _))
+                && state.is_paired(database.id()),
             fate,
             earlier: state.open_losses(database.id()),
         }
@@ -231,6 +240,8 @@ pub(crate) fn fate(
     }
     let left = survivors(reports, database);
     let found = plan_reform(state, reports, database, &left, Some(Millis(0)));
+    let is_silent = |site| state.data_nodes(site).all(|node| !reports.reaches(node));
+    let is_spared = spared_site(state, database, &left).is_some_and(is_silent);
     match found.best {
         None => match old_copy::last_resort(state, reports, database) {
             Some((node, old)) => Fate::FromOldCopy(node, old_copy::whole_until(state, &old)),
@@ -239,7 +250,7 @@ pub(crate) fn fate(
         Some(best) if !fenced => {
             Fate::GoesOn(best.node, Verdict::Unknown, whole_until(&left, &best))
         }
-        Some(best) if has_majority(reports, database, &left) => {
+        Some(best) if is_spared || has_majority(reports, database, &left) => {
             Fate::GoesOn(best.node, Verdict::Zero, None)
         }
         Some(best) => Fate::GoesOn(best.node, found.verdict, found.missing_after),
@@ -384,7 +395,18 @@ pub(crate) fn token(
     format!("s1-{}", hex.collect::<String>())
 }
 
-/// A failover of sites that is due by the DAG's settings.
+/// What permits a failover without an operator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ground {
+    /// Every database serves without the silent site already, so only its votes and gates go.
+    Outlasted,
+    /// Some databases need it, and nothing that they have acknowledged is missing.
+    Lossless,
+    /// An operator has accepted a small loss in advance.
+    Setting,
+}
+
+/// A failover of sites that is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failover {
     /// The site that shall serve.
@@ -397,8 +419,7 @@ pub struct Failover {
     pub token: String,
     /// For how long they have to be silent.
     pub silence: Millis,
-    /// Every database serves without them already: only their votes and gates go.
-    pub is_outlasted: bool,
+    pub ground: Ground,
     /// No database lacks anything that was acknowledged before this Unix time. None: nothing can be missing.
     pub whole_until: Option<Millis>,
 }
@@ -439,16 +460,18 @@ pub fn third_place(state: &ControlState) -> Check {
 /// gate stayed open. [`Failover::check_loss`] has to hold as well.
 pub fn failover(state: &ControlState, reports: &Reports) -> Option<Failover> {
     let is_chosen = state.databases.iter().any(|it| it.survive() == Survive::Site);
-    let outlasted = is_chosen.then(|| failover_after(state, reports, OUTLASTED, true)).flatten();
-    let after = Some(Millis(state.settings.site_failover_ms)).filter(|after| after.0 > 0);
-    outlasted.or_else(|| failover_after(state, reports, after?, false))
+    let after = |delay, ground| failover_after(state, reports, delay, ground);
+    let setting = Some(Millis(state.settings.site_failover_ms)).filter(|delay| delay.0 > 0);
+    (is_chosen.then(|| after(OUTLASTED, Ground::Outlasted)).flatten())
+        .or_else(|| after(LOSSLESS_DELAY, Ground::Lossless))
+        .or_else(|| after(setting?, Ground::Setting))
 }
 
 pub(crate) fn failover_after(
     state: &ControlState,
     reports: &Reports,
     after: Millis,
-    is_outlasted: bool,
+    ground: Ground,
 ) -> Option<Failover> {
     let witness = third_witness(state).filter(|witness| reports.reaches(*witness))?;
     let mut sites =
@@ -461,8 +484,8 @@ pub(crate) fn failover_after(
     heard.min().filter(|silence| *silence >= after)?;
     let found = plan_activation(state, (reports, after), site, &[]);
     let is_known = |planned: &Planned| match planned.fate {
-        Fate::GoesOn(..) if is_outlasted => false,
-        Fate::GoesOn(_, Verdict::Unknown, whole) => whole.is_some(),
+        Fate::GoesOn(..) if ground == Ground::Outlasted => false,
+        Fate::GoesOn(_, Verdict::Unknown, whole) => ground == Ground::Setting && whole.is_some(),
         Fate::FromOldCopy(..) | Fate::Waits => false,
         _ => true,
     };
@@ -472,13 +495,22 @@ pub(crate) fn failover_after(
     };
     let whole_until = found.databases.iter().filter_map(whole).min();
     let due = found.checks.iter().all(|check| check.passed) && found.databases.iter().all(is_known);
-    due.then(|| Failover {
+    let is_stranded = |planned: &Planned| {
+        let database = state.database(planned.database);
+        matches!(planned.fate, Fate::GoesOn(..))
+            && database.is_some_and(|it| !has_majority(reports, it, &survivors(reports, it)))
+    };
+    // An operator who has blocked or drained the other site does not want it to serve.
+    let is_wanted = ground != Ground::Lossless
+        || (found.databases.iter().any(is_stranded)
+            && recovery::restrictions(state, reports, &found).is_empty());
+    (due && is_wanted).then(|| Failover {
         site: site.clone(),
         witness,
         silent,
         token: found.token,
         silence: after,
-        is_outlasted,
+        ground,
         whole_until,
     })
 }

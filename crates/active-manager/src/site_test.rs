@@ -4,7 +4,9 @@ use alloc::vec::Vec;
 
 use dag_types::{DatabaseId, LogId, Millis, NodeId};
 
-use super::{Activation, Failover, Fate, control_voters, failover, plan_activation, whole_again};
+use super::{
+    Activation, Failover, Fate, Ground, control_voters, failover, plan_activation, whole_again,
+};
 use crate::control::Order;
 use crate::control::command::{ActivateSite, CopySuspension};
 use crate::reform::Verdict;
@@ -112,7 +114,7 @@ fn a_site_is_whole_when_every_copy_on_its_living_nodes_is() {
         lost: vec!["A".into()],
         activation: vec![9; 16].into(),
         term: TERM,
-        plan: String::new(),
+        ..ActivateSite::default()
     }));
     assert_eq!(whole_again(&scene.control, &scene.reports), ["A"]);
     scene.copy("DB1", 1).copy_queue = 1_000_000;
@@ -154,7 +156,7 @@ fn an_automatic_failover_counts_what_is_acknowledged_until_the_lease_ends() {
         silent: vec![NodeId(1)],
         token: String::new(),
         silence: Millis(60_000),
-        is_outlasted: false,
+        ground: Ground::Setting,
         whole_until: Some(Millis(100_000)),
     };
     for (wait, limit) in [(8_410, "at most 13.5 s"), (11_470, "at most 16.5 s")] {

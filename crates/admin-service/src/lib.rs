@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use active_manager::access::Requirement;
 use active_manager::control::audit::NoteEvents;
+use active_manager::control::pairing::SetPairing;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::dag_admin_service_server::{DagAdminService, DagAdminServiceServer};
 use dag_api::{BadMessage, Problem, Reason};
@@ -525,6 +526,17 @@ impl DagAdminService for AdminService {
         request: Request<api::ListEventsRequest>,
     ) -> Result<Response<api::ListEventsResponse>, Status> {
         respond(audit::events(&self.node, &request.into_inner()))
+    }
+
+    async fn set_pairing(
+        &self,
+        request: Request<api::SetPairingRequest>,
+    ) -> Result<Response<api::SetPairingResponse>, Status> {
+        let order = SetPairing::decode(request.get_ref().order.clone());
+        let order =
+            order.map_err(|_| Problem::from(BadMessage { field: "order", wanted: "a pairing" }))?;
+        self.node.check_speaker(&request, NodeId(order.node))?;
+        respond(self.leader.set_pairing(order).await.map(|()| api::SetPairingResponse {}))
     }
 
     async fn note_failover(

@@ -77,6 +77,7 @@ fn changes(saved: &DagSettings) -> Vec<(String, ChangeSettingsRequest)> {
         retention_ms: saved.retention_ms,
         quota_bytes: saved.quota_bytes,
         rehearsal_check_ms: saved.rehearsal_check_ms,
+        asynchronous: Some(saved.asynchronous),
         ..nothing()
     };
     let failover =

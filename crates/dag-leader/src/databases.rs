@@ -47,6 +47,7 @@ impl Leader {
         };
         let order = Order::CreateDatabase(order);
         let answer = self.propose(&request.request_id, order, &caller, deadline).await?;
+        self.await_other_site().await?;
         let token = answer.token;
         let Outcome::DatabaseCreated(created) = outcome(answer)? else { return Err(unreadable()) };
         let record = created.database.ok_or_else(unreadable)?;

@@ -31,6 +31,7 @@ pub(crate) mod notes;
 mod old_copy;
 pub mod operation;
 pub(crate) mod orders;
+mod pairing;
 mod plans;
 pub mod policies;
 mod raise_version;
@@ -132,6 +133,7 @@ impl Leader {
     /// Starts the leader's duties, and the tasks that pass this node's events to whichever node leads.
     pub fn start_tasks(&self) {
         self.node.spawn(duties::run(self.clone()));
+        self.node.spawn(pairing::run(self.clone()));
         self.node.spawn(notes::tell::<SnapshotEvent>(self.clone()));
         self.node.spawn(notes::tell::<Failover>(self.clone()));
         self.node.spawn(notes::tell_events(self.clone()));

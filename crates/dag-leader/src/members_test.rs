@@ -32,6 +32,7 @@ pub(crate) fn leaving(site: &[u64]) -> ControlState {
         backups: Vec::new(),
         rehearsals: Vec::new(),
         fences: Vec::new(),
+        pairings: Vec::new(),
         next_replica: 9,
         next_database: 16,
     }

@@ -121,9 +121,18 @@ impl Leader {
 
     /// The same of an order that changes a setting or a policy. Gives whether it was so before.
     pub(super) async fn change(&self, order: Order, caller: &Caller) -> Result<bool, Problem> {
-        match self.order(order, caller).await? {
-            Outcome::Changed(changed) => Ok(changed.was_so),
-            _ => Err(unreadable()),
+        let Outcome::Changed(changed) = self.order(order, caller).await? else {
+            return Err(unreadable());
+        };
+        self.await_other_site().await?;
+        Ok(changed.was_so)
+    }
+
+    /// Holds the response to a person's order back until it would survive the loss of this site.
+    pub(super) async fn await_other_site(&self) -> Result<(), Problem> {
+        match self.dry_run {
+            Some(_) => Ok(()),
+            None => self.node.pair_applied(CONTROL, Instant::now() + 2 * PATIENCE).await,
         }
     }
 

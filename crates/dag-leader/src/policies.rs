@@ -62,6 +62,9 @@ impl Leader {
         if wish.site_failover_ms > Some(0) {
             refuse(&[site::third_place(&state)], "site-failover")?;
         }
+        if wish.asynchronous == Some(true) {
+            self.node.check_dag_version(dag_types::DagVersion::PAIRING, "this setting")?;
+        }
         let before = state.settings;
         let after = Settings {
             move_block_ms: wish.move_block_ms.unwrap_or(before.move_block_ms),
@@ -77,6 +80,7 @@ impl Leader {
             rehearsal_check_ms: wish.rehearsal_check_ms.or(before.rehearsal_check_ms),
             expunge_junk_ms: wish.expunge_junk_ms.unwrap_or(before.expunge_junk_ms),
             expunge_trash_ms: wish.expunge_trash_ms.unwrap_or(before.expunge_trash_ms),
+            asynchronous: wish.asynchronous.unwrap_or(before.asynchronous),
             hooks: hooks(before.hooks, &wish),
         };
         let settings = Some(shown(&after));
@@ -163,5 +167,6 @@ fn shown(settings: &Settings) -> api::DagSettings {
         rehearsal_check_ms: Some(settings.rehearsal_check()),
         expunge_junk_ms: Some(settings.expunge_junk_ms),
         expunge_trash_ms: Some(settings.expunge_trash_ms),
+        asynchronous: settings.asynchronous,
     }
 }

@@ -443,7 +443,7 @@ impl Leader {
         }
         let best = found.best.ok_or_else(|| StepError::failed("no copy is left"))?;
         self.verify_source(at, planned, best.node, (database.generation(), best.replica)).await?;
-        let lossless = found.verdict == Verdict::Zero;
+        let lossless = reform::has_every_entry(&lead.state, database, &left);
         let chosen = self.choose(at, database, &left, (best.node, lossless)).await;
         // It may answer in a moment.
         chosen.map_err(|problem| StepError::Failed(problem.check("survivor")))?;

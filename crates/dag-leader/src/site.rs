@@ -17,7 +17,7 @@ use active_manager::control::rehearsal::{is_rehearsed_activation, running_operat
 use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState, Order};
 use active_manager::course::{Next, Row};
 use active_manager::movement::is_settled;
-use active_manager::reform::{self, in_started_sites, survivors};
+use active_manager::reform::{self, Verdict, in_started_sites, survivors};
 use active_manager::rehearsal::journey::is_moved;
 use active_manager::report::Reports;
 use active_manager::site::{
@@ -68,6 +68,9 @@ pub struct Activate {
     /// The token of its plan, by which a repetition of the command is recognised.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub token: String,
+    /// The paired databases of which the plan has said that they lose nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paired: Vec<u64>,
 }
 
 /// A step of it.
@@ -105,7 +108,10 @@ impl Activate {
         let (request, site, lost) = (request.to_owned(), site.to_owned(), found.lost.clone());
         let old = found.databases.iter().filter(|it| matches!(it.fate, Fate::FromOldCopy(..)));
         let old_copies = old.map(|it| it.database.0).collect();
-        Self { request, site, lost, steps, databases, old_copies, token: found.token.clone() }
+        let paired =
+            found.databases.iter().filter(|it| it.is_paired).map(|it| it.database.0).collect();
+        let token = found.token.clone();
+        Self { request, site, lost, steps, databases, old_copies, token, paired }
     }
 
     /// For a site that has all databases already.
@@ -118,6 +124,7 @@ impl Activate {
             databases: Vec::new(),
             old_copies: Vec::new(),
             token: String::new(),
+            paired: Vec::new(),
         }
     }
 
@@ -134,6 +141,7 @@ impl Activate {
             activation: id.0.to_vec().into(),
             term,
             plan: Plan::Activate(self.clone()).written(),
+            paired: self.paired.clone(),
         })
     }
 
@@ -258,7 +266,7 @@ impl Steps for Activate {
             ActivateStep::Confirm => leader.confirm_link(at).await,
             ActivateStep::Votes => leader.settle_control_voters(at).await,
             ActivateStep::GoOn => {
-                let outcome = leader.go_on(at, &self.old_copies).await;
+                let outcome = leader.go_on(at, self).await;
                 // A failure ends the operation, but the databases that do serve need the new control voters.
                 let is_takeover = self.steps.contains(&ActivateStep::Confirm);
                 if is_takeover && matches!(outcome, Err(StepError::Failed(_))) {
@@ -417,7 +425,7 @@ impl Leader {
 
     /// Lets every database go on that serves nowhere, each by an operation of its own. One that has no copy here
     /// waits, and the others do not wait for it. Succeeds only if every database serves.
-    async fn go_on(&self, at: &Execution, old_copies: &[u64]) -> StepResult {
+    async fn go_on(&self, at: &Execution, plan: &Activate) -> StepResult {
         let wait = Duration::from_millis(self.node.member()?.lease_times().takeover_wait().0);
         let (begin, mut tries) = (Instant::now(), BTreeMap::new());
         loop {
@@ -432,8 +440,7 @@ impl Leader {
             let idle: Vec<&DatabaseRecord> = lead.state.databases.iter().filter(idle).collect();
             let mut copyless = Vec::new();
             for database in &idle {
-                let database_and_consent = (*database, old_copies.contains(&database.database));
-                if !self.let_go_on(at, &lead, &reports, database_and_consent, &mut tries).await? {
+                if !self.let_go_on(at, &lead, &reports, (database, plan), &mut tries).await? {
                     copyless.push(database.name.as_str());
                 }
             }
@@ -471,9 +478,10 @@ impl Leader {
         at: &Execution,
         lead: &Leadership,
         reports: &Reports,
-        (database, may_use_old_copy): (&DatabaseRecord, bool),
+        (database, activation): (&DatabaseRecord, &Activate),
         tries: &mut BTreeMap<u64, u32>,
     ) -> Result<bool, Problem> {
+        let may_use_old_copy = activation.old_copies.contains(&database.database);
         let object = reform::object(database.database);
         if lead.state.running().any(|known| known.object == object) {
             return Ok(true);
@@ -488,7 +496,10 @@ impl Leader {
         };
         let is_started = |node| lead.state.is_started(lead.state.site_of(node));
         let is_here = found.best.as_ref().is_some_and(|best| is_started(best.node));
-        if found.is_possible() && is_here {
+        // A copy that has failed since the plan may be the only one with the last changes. Nobody has accepted that.
+        let is_accepted =
+            found.verdict == Verdict::Zero || !activation.paired.contains(&database.database);
+        if found.is_possible() && is_here && is_accepted {
             let number = tries.entry(database.database).or_insert(0);
             *number += 1;
             let request =

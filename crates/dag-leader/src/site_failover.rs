@@ -1,9 +1,9 @@
-//! A site that is activated without a command: by `dagctl dag set --site-failover`, or because all databases have
-//! outlasted the other one. `active_manager::site` says when.
+//! A site that is activated without a command: because that loses nothing, by `dagctl dag set --site-failover`, or
+//! because all databases have outlasted the other one. `active_manager::site` says when.
 
 use std::time::Duration;
 
-use active_manager::site::{Failover, failover};
+use active_manager::site::{Failover, Ground, failover};
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
 use dag_node::cluster::reports::{PATIENCE, STALE};
@@ -39,7 +39,7 @@ impl Leader {
             "site-failover: unreachable for {} s, also from the witness",
             silence_ms / 1000
         );
-        if due.is_outlasted {
+        if due.ground == Ground::Outlasted {
             return self.give_up_outlasted(&due, &Caller::node(&self.node, reason)).await;
         }
         let wait = self.node.member()?.lease_times().takeover_wait();
@@ -50,7 +50,8 @@ impl Leader {
             self.node.pause(RECONSIDER).await;
             return Ok(());
         }
-        let reason = format!("{reason}; {}", loss.value);
+        let missing = if due.whole_until.is_some() { &loss.value } else { "no mail is missing" };
+        let reason = format!("{reason}; {missing}");
         let request = api::ActivateSiteRequest {
             site: due.site,
             token: due.token,

@@ -79,6 +79,16 @@ groups:
           description: "One more failure can stop mail service or prevent changes. Run `dagctl copies` to see which copies are missing, and replace any node that will not return."
           runbook: docs/runbooks/node-replaced.md
 
+      - alert: HoldfastRunsAlone
+        expr: max by (code) (holdfast_health{code="RUNS_ALONE"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "New mail is stored in one site only"
+          description: "A database no longer waits for the other site, so the loss of its own site would lose acknowledged mail. Restore the other site or the link to it."
+          runbook: docs/runbooks/passive-site-lost.md
+
       - alert: HoldfastCopyFailed
         expr: max by (code) (holdfast_health{code=~"COPY_FAILED|COPY_STANDS_STILL|CONTENT_DIFFERS"}) > 0
         for: 10m

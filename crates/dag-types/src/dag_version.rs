@@ -23,6 +23,8 @@ impl DagVersion {
     pub const SPOOL: Self = Self(5);
     /// A merge applies the revocations and blocks that only a lost site had.
     pub const MERGED_REVOCATIONS: Self = Self(5);
+    /// Responses wait for the other site, unless the control log records that their database runs alone.
+    pub const PAIRING: Self = Self(5);
 
     /// The version that a stored number stands for; 0 is the first.
     pub fn of(stored: u32) -> Self {

@@ -13,6 +13,7 @@
 //! | [`CopyStatus`], [`Candidacy`] | how a copy stands, and how far it may strive for leadership |
 //! | [`CampaignOrder`] | which copy takes over first |
 //! | [`fitness`] | when a leader that cannot serve gives way |
+//! | [`pairing`] | when a response has waited long enough for the other site |
 //! | [`LogId`], [`Chain`] | a position in a database's log, and the hash of all that stands before it |
 //! | [`Role`], [`Roles`] | what a caller may do |
 //! | [`Stamp`] | which of two changes at parted sites is later |
@@ -40,6 +41,7 @@ pub mod kinds;
 mod lineage;
 mod log_id;
 mod mutant;
+pub mod pairing;
 pub mod parking;
 pub mod probe;
 mod registry;

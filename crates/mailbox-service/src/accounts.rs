@@ -74,11 +74,14 @@ fn parts<T>(request: Request<T>) -> (T, Caller, Instant) {
     (request.into_inner(), caller, end)
 }
 
-/// A change of the directory in the name of the caller.
+/// A change of the directory in the name of the caller. An item that changes nothing writes no entry, but may repeat
+/// one that the other site lacks.
 macro_rules! change_directory {
     ($service:expr, $request:ident, $handler:ident) => {{
         let (request, caller, end) = parts($request);
-        respond($service.$handler(request, &caller, end).await)
+        let response = $service.$handler(request, &caller, end).await;
+        let paired = async |it| $service.node.pair_applied(DIRECTORY, end).await.map(|()| it);
+        respond(async { paired(response?).await }.await)
     }};
 }
 

@@ -18,6 +18,7 @@ mod election;
 mod handle;
 mod heartbeat;
 mod members;
+mod pairing;
 mod reads;
 mod retention;
 mod rounds;
@@ -137,6 +138,7 @@ struct Inner<R: AsyncRuntime> {
     /// See [`GroupCalls::hear_committed`].
     committed_elsewhere: Mutex<Option<LogId>>,
     started: Instant,
+    pairing: tokio::sync::watch::Sender<pairing::Pairing>,
     condition: Mutex<succession::Condition>,
     /// Wakes the task that looks for a successor.
     cannot_serve: Notify,
@@ -432,6 +434,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 owes: Mutex::default(),
                 committed_elsewhere: Mutex::default(),
                 started: Instant::now(),
+                pairing: Default::default(),
                 condition: Mutex::default(),
                 cannot_serve: Notify::new(),
                 instance: RwLock::new(None),

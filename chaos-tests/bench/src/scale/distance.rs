@@ -36,11 +36,21 @@ pub struct Sites {
 }
 
 impl Sites {
-    /// A node may be defined by a host name if the port is the one that it listens on. So each
-    /// listener takes the port of its proxy, and the definition says `localhost`.
     pub async fn up(folder: &Path, settings: &[&str]) -> anyhow::Result<Self> {
         let mut layout = Layout::new("three-node", 1, 16)?.set(settings)?;
         layout.copies = Some(COPIES);
+        Self::of(folder, layout, &[]).await
+    }
+
+    /// The `near` nodes are reached without a proxy.
+    ///
+    /// A node may be defined by a host name if the port is the one that it listens on. So each
+    /// listener takes the port of its proxy, and the definition says `localhost`.
+    pub(super) async fn of(
+        folder: &Path,
+        mut layout: Layout<'_>,
+        near: &[&str],
+    ) -> anyhow::Result<Self> {
         let mut entries = Vec::new();
         for (node, settings) in layout.shape.dag.nodes.iter_mut().zip(&mut layout.shape.settings) {
             let pair = [proxy::listener()?, proxy::listener()?];
@@ -57,6 +67,9 @@ impl Sites {
         let arena = Arena::prepared(folder, layout, |cluster| {
             let mut definition = fs::read_to_string(cluster.dag_file())?;
             for (node, [for_peers, for_clients]) in cluster.nodes().iter().zip(entries) {
+                if near.contains(&node.name.as_str()) {
+                    continue;
+                }
                 peers.forward(for_peers, node.peers)?;
                 clients.forward(for_clients, node.clients)?;
                 for address in [node.peers, node.clients] {
@@ -87,7 +100,7 @@ impl Sites {
         Ok(addresses)
     }
 
-    async fn wait_healthy(&self) -> anyhow::Result<()> {
+    pub(super) async fn wait_healthy(&self) -> anyhow::Result<()> {
         self.arena.dagctl_beside(&["status", "--wait-healthy", "--timeout", "5m"]).await.map(drop)
     }
 }

@@ -331,6 +331,19 @@ fn a_site_that_was_activated_over_comes_back_and_nothing_is_missing() {
 }
 
 #[test]
+fn a_destroyed_site_takes_no_acknowledged_mail_with_it() {
+    panics::keep();
+    let played: Vec<_> = (1..=6).map(sim::destroyed_site::run).collect();
+    assert!(played.iter().all(|run| run.findings.is_empty()), "{played:#?}");
+    for has_witness in [false, true] {
+        let is_cut = |run: &&sim::lost_site::Played| run.seen.contains("the link fails first");
+        assert!(
+            played.iter().filter(is_cut).any(|it| it.seen.contains("a witness") == has_witness)
+        );
+    }
+}
+
+#[test]
 fn the_last_password_outlasts_a_lost_site() {
     panics::keep();
     let played: Vec<_> = (1..=4).map(sim::lost_site::with_accounts).collect();

@@ -259,7 +259,7 @@ pub struct Settings {
     /// How many of them are kept. None: [`Settings::SNAPSHOTS_KEPT`].
     #[prost(uint32, optional, tag = "8")]
     pub snapshots_kept: Option<u32>,
-    /// A site that is silent for so long is given up without a command; 0: by hand only.
+    /// A site that is silent for so long is given up without a command, even at a small loss; 0: only without loss.
     #[prost(uint64, tag = "9")]
     pub site_failover_ms: u64,
     /// How long new mailboxes keep expunged messages; 0: they keep none.
@@ -277,6 +277,9 @@ pub struct Settings {
     /// The same for Trash.
     #[prost(uint64, tag = "22")]
     pub expunge_trash_ms: u64,
+    /// Responses do not wait for the other site. From DAG version 5.
+    #[prost(bool, tag = "50")]
+    pub asynchronous: bool,
 }
 
 /// An executable that is run when something happens, on the control leader's node.
@@ -350,6 +353,7 @@ impl Settings {
         rehearsal_check_ms: None,
         expunge_junk_ms: 0,
         expunge_trash_ms: 0,
+        asynchronous: false,
     };
     /// The retention period that a new DAG begins with.
     pub const RETENTION_MS: u64 = 14 * 24 * 3_600_000;

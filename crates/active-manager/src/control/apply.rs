@@ -40,7 +40,7 @@ use super::response::{
     UnknownNode, UnknownStore,
 };
 use super::state::ControlState;
-use super::{access, audit, backup, merge};
+use super::{access, audit, backup, merge, pairing};
 use crate::check::refusal;
 use crate::placement::{self, PlacedCopy, Placement, Wish};
 use crate::witness::layout;
@@ -107,6 +107,7 @@ pub fn apply<V: StateView>(
         Order::ChangeTimeouts(order) => super::timing::change(&mut change, at, *order),
         Order::SettleTimeouts(order) => super::timing::settle(&mut change, at, order),
         Order::SetRestoring(order) => restoring::set(&mut change, order),
+        Order::SetPairing(order) => pairing::apply(&mut change, command, order),
         other => activation::change(&mut change, at, command, other),
     };
     let response = match ruling {
@@ -122,6 +123,7 @@ pub fn apply<V: StateView>(
         }
         Err(Stop::Fault(fault)) => return Err(fault),
     };
+    pairing::note_removals(&mut change, command)?;
     change.finish(response)
 }
 

@@ -243,6 +243,7 @@ fn audited(order: &Order) -> (&'static str, String) {
         Order::DeferAddresses(order) if order.until_ms == 0 => ("end deferral", "dag".into()),
         Order::DeferAddresses(_) => ("defer addresses", "dag".into()),
         Order::ChangeTimeouts(_) => ("change timeouts", "dag".into()),
+        Order::SetPairing(order) => ("set pairing", format!("database {}", order.database)),
         Order::SettleTimeouts(_) => ("settle timeouts", "dag".into()),
         Order::SetAddresses(order) => ("set addresses", format!("node {}", order.node)),
         Order::AcceptDifference(order) => ("accept difference", format!("difference {}", order.id)),

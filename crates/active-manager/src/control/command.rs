@@ -44,7 +44,7 @@ pub struct Command {
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
                 43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92, 100, 101, 110, \
                 120, 121, \
-                130, 131, 132, 137, 138, 142, 152, 162, 172, 173"
+                130, 131, 132, 137, 138, 142, 152, 162, 172, 173, 180"
     )]
     pub order: Option<Order>,
 }
@@ -232,6 +232,9 @@ pub enum Order {
     /// A canary or a full rehearsal starts. From DAG version 3.
     #[prost(message, tag = "121")]
     BeginRehearsal(BeginRehearsal),
+    /// A database runs without the other site, or has paired with it. From DAG version 5.
+    #[prost(message, tag = "180")]
+    SetPairing(super::pairing::SetPairing),
 }
 
 /// See [`Order::SetRestoring`].
@@ -286,6 +289,9 @@ pub struct ActivateSite {
     /// The plan of the operation that begins with the link.
     #[prost(string, tag = "5")]
     pub plan: String,
+    /// The order is rejected unless these databases are still paired. From DAG version 5.
+    #[prost(uint64, repeated, tag = "6")]
+    pub paired: Vec<u64>,
 }
 
 /// See [`Order::ConfirmLink`].

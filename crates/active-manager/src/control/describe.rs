@@ -158,6 +158,7 @@ pub(super) fn settings(found: &mut Differences, before: &Settings, after: &Setti
     found.add("rehearsal_check_ms", before.rehearsal_check(), after.rehearsal_check());
     found.add("expunge_junk_ms", before.expunge_junk_ms, after.expunge_junk_ms);
     found.add("expunge_trash_ms", before.expunge_trash_ms, after.expunge_trash_ms);
+    found.add("asynchronous", before.asynchronous, after.asynchronous);
     found.add("hooks", hooks(before), hooks(after));
 }
 

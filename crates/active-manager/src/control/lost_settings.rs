@@ -143,7 +143,7 @@ fn differences(lost: &Settings, now: &Settings, rows: &[AuditRow]) -> Vec<LostSe
 }
 
 /// Each setting with its name in the audit, its option and its value.
-fn values(settings: &Settings) -> [(&'static str, &'static str, u64); 13] {
+fn values(settings: &Settings) -> [(&'static str, &'static str, u64); 14] {
     let &Settings {
         move_block_ms,
         nag_after_ms,
@@ -155,6 +155,7 @@ fn values(settings: &Settings) -> [(&'static str, &'static str, u64); 13] {
         quota_bytes,
         expunge_junk_ms,
         expunge_trash_ms,
+        asynchronous,
         hooks: _,
         snapshot_every_ms: _,
         snapshots_kept: _,
@@ -174,6 +175,7 @@ fn values(settings: &Settings) -> [(&'static str, &'static str, u64); 13] {
         ("expunge_junk_ms", "expunge-junk", expunge_junk_ms),
         ("expunge_trash_ms", "expunge-trash", expunge_trash_ms),
         ("quota_bytes", "quota", quota_bytes),
+        ("asynchronous", "asynchronous", asynchronous.into()),
     ]
 }
 

@@ -210,7 +210,9 @@ impl ControlState {
     /// fork, in which it may have served beside that site for any time before.
     pub fn continued_ms(&self, database: DatabaseId) -> Option<u64> {
         let first = self.open_losses(database).iter().map(|loss| loss.until_ms).min();
-        first.filter(|_| !self.ignores_eras())
+        // A paired database continues without a loss, although its old copies may have unacknowledged changes.
+        let link = self.lineage.last().filter(|link| link.kind() == LinkKind::ActivateFenced);
+        first.or(link.map(|link| link.at_ms)).filter(|_| !self.ignores_eras())
     }
 
     /// The epoch of the last activation before which the other site had provably stopped. Every change after it is

@@ -12,6 +12,7 @@
 //! | [`drift`] | accepted differences and forgotten gateways |
 //! | [`fence`] | databases that never serve again |
 //! | [`operation`] | long operations and their steps |
+//! | [`pairing`] | which databases have every acknowledged change in two sites |
 //! | [`rehearsal`] | the reports of rehearsals |
 //! | [`seed`] | copies that are being built |
 //! | [`merge`] | what a site's loss left missing, and who may still hold it |
@@ -37,6 +38,7 @@ pub mod foreign_jumps;
 pub mod lost_settings;
 pub mod merge;
 pub mod operation;
+pub mod pairing;
 pub mod record;
 pub mod rehearsal;
 pub mod response;

@@ -26,6 +26,7 @@
 //! | 0x26 | repository | [`BackupRecord`](super::backup::BackupRecord) |
 //! | 0x27 | number, counting up | [`RehearsalRecord`](super::rehearsal::RehearsalRecord) |
 //! | 0x2a | round | [`PastLoss`](super::merge::PastLoss) |
+//! | 0x34 | database | [`PairingRecord`](super::pairing::PairingRecord) |
 //! | 0xc0, 0xc1 | request id; time and request id | remembered requests |
 //!
 //! Numbers in keys are big endian, so that keys sort as numbers do.

@@ -21,6 +21,7 @@ use super::drift::DriftDecisions;
 use super::fence::{FENCES, Fence};
 use super::merge::{LOSSES, LossRecord, MERGES, MergeRecord, PAST_LOSSES, PastLoss};
 use super::operation::{OPERATIONS, Operation};
+use super::pairing::{PAIRINGS, PairingRecord};
 use super::record::{
     AUDIT, AuditRow, COUNTERS, Counters, DAG, DATABASES, DagRecord, DatabaseRecord, LINEAGE,
     LineageLink, NODES, NodeRecord, ReplicaRecord, SITES, SiteRecord, number_key,
@@ -72,6 +73,8 @@ pub struct ControlState {
     pub rehearsals: Vec<RehearsalRecord>,
     /// The databases that never serve again, including removed ones.
     pub fences: Vec<Fence>,
+    /// In the order of their databases.
+    pub pairings: Vec<PairingRecord>,
     /// Replica ids below this one were given out.
     pub next_replica: u64,
     /// Mailbox databases below this one were made; one that is not there any more was removed.
@@ -106,6 +109,7 @@ impl ControlState {
             backups: read_table(view, BACKUPS, "a backup")?,
             rehearsals: read_table(view, REHEARSALS, "a rehearsal")?,
             fences: read_table(view, FENCES, "a fence")?,
+            pairings: read_table(view, PAIRINGS, "a pairing")?,
             next_replica: counters.next_replica,
             next_database: counters.next_database,
         }))

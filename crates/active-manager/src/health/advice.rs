@@ -324,10 +324,16 @@ fn fork_advice(state: &ControlState, reports: &Reports) -> Option<String> {
     ))
 }
 
-/// The time until `--site-failover` activates another site; none if it is not expected to.
+/// The time until another site is activated without an operator; none if that is not expected.
 pub fn site_failover_in(state: &ControlState, reports: &Reports) -> Option<Millis> {
-    let after = Some(Millis(state.settings.site_failover_ms)).filter(|after| after.0 > 0)?;
-    let expected = site::failover_after(state, reports, UNREACHABLE, false)?;
+    let grounds = [
+        (site::LOSSLESS_DELAY, site::Ground::Lossless),
+        (Millis(state.settings.site_failover_ms), site::Ground::Setting),
+    ];
+    let mut grounds = grounds.into_iter().filter(|(after, _)| after.0 > 0);
+    let (after, expected) = grounds.find_map(|(after, ground)| {
+        Some((after, site::failover_after(state, reports, UNREACHABLE, ground)?))
+    })?;
     let silent = expected.silent.iter().filter_map(|node| reports.node(*node));
     let silence = silent.map(|node| node.last_heard).min()?;
     (silence < after + OVERDUE).then(|| after.saturating_sub(silence))

@@ -15,7 +15,7 @@ use crate::names::Names;
 use crate::view::sites;
 
 /// Findings that follow from the failure of a node or of a copy of their database, if there is one.
-const CONSEQUENCES: [&str; 15] = [
+const CONSEQUENCES: [&str; 16] = [
     "CONTROL_MAJORITY_LOST",
     "DATABASE_MAJORITY_LOST",
     "DATABASE_NOT_MOUNTED",
@@ -31,6 +31,7 @@ const CONSEQUENCES: [&str; 15] = [
     "NOT_ON_PREFERRED_COPY",
     "NOT_IN_PREFERRED_SITE",
     "SITE_GIVEN_UP",
+    "RUNS_ALONE",
 ];
 /// Findings about the users' way to the nodes, the likeliest cause first. Together they are one cause.
 const OF_ACCESS: [&str; 3] = ["GATEWAY_STOPPED", "POSTFIX_STOPPED", "PROBE_FAILING"];

@@ -139,6 +139,9 @@ fn gone(best: &GetStatusResponse, responses: &[GetStatusResponse], site: &str) -
 fn missing(loss: Option<&Loss>, site: &str, other: &str) -> Answer {
     match loss {
         None => answer("nothing", format!("no database depends on {site} alone")),
+        Some(loss) if loss.is_lossless => {
+            answer("nothing", format!("every response waits until {other} has the change"))
+        }
         Some(loss) if !loss.unknown.is_empty() => {
             answer("unknown", format!("{other} has no record for {}", listed(&loss.unknown)))
         }

@@ -16,6 +16,8 @@ pub struct Loss {
     pub to: String,
     /// Databases that it would take over.
     pub databases: usize,
+    /// It has everything that they have acknowledged.
+    pub is_lossless: bool,
     /// The last so many milliseconds of mail, in the worst of them.
     pub missing_ms: u64,
     /// That one has everything that was acknowledged before this time.
@@ -71,6 +73,16 @@ impl Loss {
             dependent.map(|copy| (copy.database_id, &copy.database_name)).collect();
         let (mut missing, mut unknown) = (Vec::new(), Vec::new());
         let mut times = BTreeMap::new();
+        let lost =
+            status.sites.iter().find(|known| known.name == site).cloned().unwrap_or_default();
+        // An unreachable site with the control majority may have recorded unheard that it runs alone.
+        let is_paired = |database: u64| {
+            let is_heard = there(database).all(sites::is_whole) && !lost.holds_control_majority;
+            lost.paired_database_ids.contains(&database)
+                && there(database).any(sites::is_whole)
+                && (!has_happened || is_heard)
+        };
+        let mut paired = 0;
         for (database, name) in dependent {
             let usable = |copy: &&DatabaseCopy| copy.status() != CopyStatus::ServiceDown;
             let known = there(database).filter(usable).filter_map(|copy| {
@@ -78,6 +90,7 @@ impl Loss {
                 Some((whole.ago_ms + copy.age_ms, whole.time_ms))
             });
             match known.min() {
+                _ if is_paired(database) => paired += 1,
                 None => unknown.push(name.clone()),
                 Some((ago, time)) => {
                     times.insert(database, time);
@@ -85,10 +98,9 @@ impl Loss {
                 }
             }
         }
-        let databases = missing.len();
+        let databases = missing.len() + paired;
+        let is_lossless = missing.is_empty() && unknown.is_empty();
         let (missing_ms, worst, whole_until) = missing.into_iter().max().unwrap_or_default();
-        let lost =
-            status.sites.iter().find(|known| known.name == site).cloned().unwrap_or_default();
         let named =
             if lost.holds_control_majority { format!(" --lost {site}") } else { String::new() };
         // During an outage, the node knows which nodes have to be declared lost.
@@ -100,6 +112,7 @@ impl Loss {
         (databases > 0 || !unknown.is_empty()).then_some(Self {
             to: to.to_owned(),
             databases,
+            is_lossless,
             missing_ms,
             missing_after: moment(whole_until),
             worst,
@@ -122,7 +135,9 @@ impl Loss {
         );
         if let Some(after) = self.missing_after.as_ref().filter(|_| self.has_happened) {
             text.push_str(&format!(", missing at most the mail after {after} ({worst})"));
-        } else if *databases > 0 {
+        } else if self.is_lossless {
+            text.push_str(", missing nothing");
+        } else if !worst.is_empty() {
             text.push_str(&format!(", missing at most the last {} ({worst})", span(*missing_ms)));
         }
         if !unknown.is_empty() {
@@ -134,7 +149,7 @@ impl Loss {
 
 #[cfg(test)]
 mod tests {
-    use dag_api::admin::v1::{NodeIdentity, NodeStatus, WholeUntil};
+    use dag_api::admin::v1::{NodeIdentity, NodeStatus, SiteStatus, WholeUntil};
 
     use super::*;
 
@@ -154,7 +169,7 @@ mod tests {
             whole_until: ago.map(|ago_ms| WholeUntil { ago_ms, ..WholeUntil::default() }),
             ..DatabaseCopy::default()
         };
-        let status = GetStatusResponse {
+        let mut status = GetStatusResponse {
             nodes: vec![node(1, "alpha"), node(2, "beta")],
             copies: vec![
                 copy(16, 1, Some(0)),
@@ -171,5 +186,16 @@ mod tests {
         let words = loss.words("alpha");
         assert!(words.contains("(DB17)") && words.contains("unknown for: DB18"), "{words}");
         assert_eq!(Loss::of(&status, "beta", "alpha"), None, "nothing is active there");
+
+        let paired_database_ids = vec![16, 17, 18];
+        status.sites = vec![SiteStatus {
+            name: "alpha".into(),
+            holds_control_majority: true,
+            paired_database_ids,
+            ..SiteStatus::default()
+        }];
+        assert!(Loss::of(&status, "alpha", "beta").unwrap().words("alpha").ends_with("nothing"));
+        status.nodes[0].reachable = false;
+        assert!(!Loss::of(&status, "alpha", "beta").unwrap().is_lossless, "it may have run alone");
     }
 }

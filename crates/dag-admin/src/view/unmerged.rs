@@ -374,7 +374,7 @@ fn export(what: &str, place: &OldCopyPlace) -> String {
 /// A value as that option of `dagctl dag set` takes it.
 fn setting(option: &str, value: u64) -> String {
     match option {
-        "auto-balance" => (value != 0).to_string(),
+        "auto-balance" | "asynchronous" => (value != 0).to_string(),
         "copy-queue-max" | "replay-queue-max" | "snapshots-kept" | "quota" => value.to_string(),
         _ if value == 0 => "0".into(),
         _ if option == "retention" || value.is_multiple_of(DAY_MS) => {

@@ -106,6 +106,16 @@ impl ClusterNode {
         Ok(Answer { reply: committed.reply, token })
     }
 
+    /// Waits until the other site has everything that this active copy has applied.
+    pub async fn pair_applied(
+        &self,
+        database: DatabaseId,
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        let paired = calls::spend(Part::Commit, self.group(database)?.pair_applied(deadline)).await;
+        paired.map_err(|error| status::propose(&error, database, self.hint(database)))
+    }
+
     /// A linearizable view.
     pub async fn read(&self, database: DatabaseId, deadline: Instant) -> Result<Reading, Problem> {
         let (reading, ()) = self.read_with(database, deadline, |_, _| async {}).await?;

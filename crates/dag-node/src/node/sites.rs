@@ -24,7 +24,12 @@ impl Node {
             let votes = voters.iter().filter(|node| state.site_of(**node) == site.name).count();
             let holds_control_majority = 2 * votes >= voters.len();
             let wait = if holds_control_majority { times.promise() } else { times.takeover_wait() };
+            let paired = state.databases.iter().filter(|database| {
+                let mut sites = database.replicas.iter().map(|copy| state.site_of(copy.node()));
+                state.is_paired(database.id()) && sites.any(|it| it == site.name)
+            });
             api::SiteStatus {
+                paired_database_ids: paired.map(|database| database.database).collect(),
                 name: site.name.clone(),
                 started: site.started,
                 primary: site.name == state.dag.primary_site,

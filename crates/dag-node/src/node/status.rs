@@ -152,7 +152,7 @@ impl Node {
             response.databases = databases.map(|record| self.api_database(record)).collect();
             self.add_recoveries(&state, &mut response.databases);
             response.interruptions = self.interruptions(&state, &response.databases);
-            if state.settings.site_failover_ms > 0 && !response.interruptions.is_empty() {
+            if state.sites.len() > 1 && !response.interruptions.is_empty() {
                 let left = site_failover_in(&state, &self.cluster_reports(STALE));
                 response.site_failover_in_ms = left.map(|left| left.0);
             }

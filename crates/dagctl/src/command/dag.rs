@@ -156,8 +156,12 @@ pub struct SetArgs {
     /// Number of scheduled snapshots to keep for each database
     #[arg(long, value_name = "COUNT")]
     snapshots_kept: Option<u32>,
-    /// Fail over to the other site automatically after the active site has been unreachable for
-    /// this time, for example 60s. A number without a unit means seconds. 0 disables this
+    /// Acknowledge changes before the other site has them. The loss of a site can then lose mail
+    #[arg(long, value_name = "BOOL")]
+    asynchronous: Option<bool>,
+    /// Fail over to the other site after the active site has been unreachable for this time, even if
+    /// a little mail may be missing, for example 60s. A number without a unit means seconds. With
+    /// 0, only a failover that loses nothing is automatic
     ///
     /// A witness at a third site must confirm the outage. The failover takes place only if at most
     /// 13.5 seconds of mail can be missing (16.5 with the `wan` timeouts), including what a site
@@ -197,7 +201,8 @@ struct SettingsLine {
     auto_balance: bool,
     snapshot_every_s: u64,
     snapshots_kept: u32,
-    /// 0: by hand only.
+    asynchronous: bool,
+    /// 0: only without loss.
     site_failover_s: u64,
     /// Of new mailboxes.
     retention_s: u64,
@@ -231,6 +236,7 @@ pub async fn set(args: SetArgs, admin: &Admin, form: Form) -> Result {
         auto_balance: args.auto_balance,
         snapshot_every_ms: args.snapshot_every.map(millis),
         snapshots_kept: args.snapshots_kept,
+        asynchronous: args.asynchronous,
         site_failover_ms: args.site_failover.map(millis),
         retention_ms: args.retention.map(|days| days.saturating_mul(86_400_000)),
         quota_bytes: args.quota.map(|it| it.0),
@@ -273,6 +279,7 @@ fn line(settings: &DagSettings) -> SettingsLine {
         auto_balance: settings.auto_balance,
         snapshot_every_s: settings.snapshot_every_ms / 1000,
         snapshots_kept: settings.snapshots_kept,
+        asynchronous: settings.asynchronous,
         site_failover_s: settings.site_failover_ms / 1000,
         retention_s: settings.retention_ms() / 1000,
         quota_bytes: settings.quota_bytes(),
@@ -289,7 +296,7 @@ fn line(settings: &DagSettings) -> SettingsLine {
 
 fn show_settings(line: &SettingsLine) -> String {
     let failover = match line.site_failover_s {
-        0 => "manual".to_owned(),
+        0 => "only without loss".to_owned(),
         seconds => format!("{seconds} s"),
     };
     let age = |seconds: u64| match seconds {
@@ -310,6 +317,7 @@ fn show_settings(line: &SettingsLine) -> String {
             ["auto-balance".to_owned(), line.auto_balance.to_string()],
             ["snapshot-every".to_owned(), format!("{} s", line.snapshot_every_s)],
             ["snapshots-kept".to_owned(), line.snapshots_kept.to_string()],
+            ["asynchronous".to_owned(), line.asynchronous.to_string()],
             ["site-failover".to_owned(), failover],
             ["retention".to_owned(), format!("{} d", line.retention_s / 86_400)],
             [

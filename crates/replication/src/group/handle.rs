@@ -10,6 +10,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use dag_types::fitness::DiskCondition;
+use dag_types::pairing::{Order, Policy};
 use dag_types::{CampaignOrder, Candidacy, LogId, ReplicaId};
 use futures::future::BoxFuture;
 use openraft::AsyncRuntime;
@@ -53,7 +54,7 @@ impl Group {
 
     /// Proposes a command, and waits until it is applied.
     ///
-    /// `Ok` means: committed, applied, and this copy still serves under what it served before.
+    /// `Ok` means: committed, applied, in two sites if [the policy](GroupCalls::set_pairing) demands it, and this copy still serves under what it served before.
     pub async fn propose(
         &self,
         command: impl Into<Command>,
@@ -214,6 +215,16 @@ pub trait GroupCalls: Send + Sync {
         command: Command,
         by: Instant,
     ) -> Future<'_, Committed, ProposeError>;
+
+    /// Says for which sites responses wait. Call it before the copy may mount, and after each change of the control log.
+    fn set_pairing(&self, policy: Option<Policy>);
+
+    /// The order that the control log needs from this copy, if it serves. Call it several times a second.
+    fn pairing_order(&self) -> Option<Order>;
+
+    /// Waits as a proposal does until the other site has what is applied now. A response that reports a change as done
+    /// without having written it needs this, and so does a person's order in the control group.
+    fn pair_applied(&self, by: Instant) -> Future<'_, (), ProposeError>;
 
     /// Lets all copies note the digest of their content at one entry.
     fn mark_digest(&self, mark: u64, by: Instant) -> Future<'_, DigestAt, ProposeError>;
@@ -388,6 +399,18 @@ impl<R: AsyncRuntime> GroupCalls for RaftGroup<R> {
         by: Instant,
     ) -> Future<'_, Committed, ProposeError> {
         Box::pin(Self::propose_renewing(self, command, by))
+    }
+
+    fn set_pairing(&self, policy: Option<Policy>) {
+        Self::set_pairing(self, policy);
+    }
+
+    fn pairing_order(&self) -> Option<Order> {
+        Self::pairing_order(self)
+    }
+
+    fn pair_applied(&self, by: Instant) -> Future<'_, (), ProposeError> {
+        Box::pin(Self::pair_applied(self, by))
     }
 
     fn mark_digest(&self, mark: u64, by: Instant) -> Future<'_, DigestAt, ProposeError> {

@@ -166,7 +166,10 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let mut payload = envelope::begin_commands(serving.lineage, &lengths);
         commands.into_iter().for_each(|command| (command.encode)(&mut payload));
         match self.write(payload.into(), serving.term, deadline).await? {
-            (at, Reply::Commands(replies)) => Ok((at, replies)),
+            (at, Reply::Commands(replies)) => {
+                self.pair_entry(serving.term, at.index, deadline).await?;
+                Ok((at, replies))
+            }
             // The mount changed between the check and the commit; nothing was done anywhere.
             (_, Reply::StaleMount { .. }) => Err(self.not_active().into()),
             (_, Reply::Mounted(_) | Reply::Digest(_) | Reply::Nothing) => {

@@ -117,6 +117,7 @@ fn request(method: &Method) -> Vec<u8> {
         "NoteSnapshot" => {
             api::NoteSnapshotRequest { node_id: 1, ..Default::default() }.encode_to_vec()
         }
+        "SetPairing" => api::SetPairingRequest { order: vec![24, 1].into() }.encode_to_vec(),
         "NoteEvents" => api::NoteEventsRequest { order: vec![8, 1].into() }.encode_to_vec(),
         "ForwardAccessChange" => {
             api::ForwardAccessChangeRequest { caller, request: None }.encode_to_vec()

@@ -203,7 +203,8 @@ async fn each_alert_fires_by_its_fault_and_the_dashboard_is_answered() -> anyhow
 /// Whether `alerts_test.yml` fires this alert, in place of a fault in a running DAG.
 fn has_rule_test(alert: &str) -> bool {
     ["Gateway", "Backup", "Console", "Postfix"].iter().any(|program| alert.contains(program))
-        || ["HoldfastErasureOverdue", "HoldfastMergeUnresolved"].contains(&alert)
+        || ["HoldfastErasureOverdue", "HoldfastMergeUnresolved", "HoldfastRunsAlone"]
+            .contains(&alert)
         || ["HoldfastMessageLost", "HoldfastBodiesUnrepaired", "HoldfastDiskFailing"]
             .contains(&alert)
         || ["Probes", "Budget", "Deletion", "Quiet", "Notice", "Rehearsal", "StatusPage"]

@@ -281,11 +281,38 @@ async fn one_node_of_each_site_goes_on() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_fails_over_by_itself_where_that_is_set() -> anyhow::Result<()> {
     let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
-    cluster.dagctl(["dag", "set", "--site-failover", "10"])?;
+    cluster.dagctl(["dag", "set", "--site-failover", "10", "--asynchronous", "true"])?;
+    wait::until(Duration::from_secs(30), || {
+        let alpha = BETA.wait_until(&cluster, ALPHA, "serves")?;
+        wait::expect(alpha["if_lost"]["is_lossless"] == false, || format!("{alpha:#}"))
+    })?;
     cluster.kill_all(&ALPHA.names())?;
     BETA.deliver(&cluster, &["second"]).await?;
     ensure!(cluster.dagctl(["events", "--last", "200"])?.contains("site-failover: unreachable"));
     bring_alpha_back(&mut cluster).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_that_has_run_alone_is_not_failed_over_without_an_operator() -> anyhow::Result<()> {
+    let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
+    let runs_alone = |status: &Value| status.to_string().contains("RUNS_ALONE");
+    BETA.nodes.iter().try_for_each(|node| cluster.pause(node))?;
+    ALPHA.deliver(&cluster, &["second"]).await?;
+    ask::wait_for(&cluster, "the finding", Duration::from_secs(30), runs_alone)?;
+    BETA.nodes.iter().try_for_each(|node| cluster.resume(node))?;
+    expect_whole(&cluster)?;
+
+    cluster.kill_all(&BETA.names())?;
+    ALPHA.deliver(&cluster, &["only alpha"]).await?;
+    cluster.kill_all(&ALPHA.names())?;
+    cluster.restart(&BETA.names()).await?;
+    let serves = |status: &Value| ask::active_in(status, "DB1").is_some();
+    ask::watch_never(&cluster, "beta serves", Duration::from_secs(25), serves)?;
+    let plan = BETA.activate(&cluster, "--lost alpha")?;
+    let mut databases = plan["databases"].as_array().into_iter().flatten();
+    ensure!(databases.any(|it| it["database"] == "DB1" && it["missing"] != "NOTHING"), "{plan:#}");
+    bring_alpha_back(&mut cluster).await?;
+    BETA.expect_inbox(&cluster, &["first", "second", "only alpha"]).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

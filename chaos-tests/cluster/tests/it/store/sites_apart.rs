@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use cluster::ask;
 use cluster::cuts::{self, Partition, Party};
-use cluster::sites::{ALPHA, BETA, Site, expect_whole, fill};
+use cluster::mail::deliver_one;
+use cluster::sites::{ALPHA, ANNA, BETA, Site, expect_whole, fill};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -77,6 +78,32 @@ async fn a_node_that_answers_on_its_admin_port_is_not_lost() -> anyhow::Result<(
     cuts::heal_between(&cluster, &BETA.nodes, &["a1"])?;
     BETA.wait_until(&cluster, ALPHA, "serves")?;
     ask::refused_by_check(&cluster, &apply, "lost-is-silent")
+}
+
+/// The link fails first, which is when a site that does not wait for the other loses the most.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
+async fn a_destroyed_site_has_acknowledged_nothing_that_the_other_lacks() -> anyhow::Result<()> {
+    let shape = Scratch::shape("two-site-witness");
+    let Some(mut cluster) = cuts::separable_cluster(shape).await? else { return Ok(()) };
+    cluster.dagctl(["dag", "create"])?;
+    fill(&cluster)?;
+    ALPHA.deliver(&cluster, &["first"]).await?;
+    let client = ALPHA.client(&cluster)?;
+    client.inbox(ANNA).await?;
+    cuts::cut_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
+    cuts::cut_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
+    let delivery = deliver_one(&client, "cut-off", ANNA, "Subject: cut off\r\n\r\n");
+    let outcome = tokio::time::timeout(Duration::from_secs(2), delivery).await;
+    cluster.kill_all(&ALPHA.names())?;
+    ensure!(outcome.is_err(), "one site has responded alone: {outcome:?}");
+    BETA.deliver(&cluster, &["second"]).await?;
+    BETA.expect_inbox(&cluster, &["first", "second"]).await?;
+    let events = ask::json(&cluster, &BETA.command(&cluster, "events --last 200")?)?;
+    ensure!(events.to_string().contains("no mail is missing"), "{events:#}");
+    let beta = BETA.wait_until(&cluster, BETA, "serves")?;
+    ensure!(beta["missing"] == serde_json::json!([]), "{beta:#}");
+    Ok(())
 }
 
 /// The leases that were granted before a cut have expired by then.

@@ -155,6 +155,10 @@ fn cannot_activate(state: &ControlState, order: &ActivateSite) -> Option<FailedC
     if !state.is_started(&order.site) {
         return failed("site-started", "it was given up, and is not whole yet".into(), "started");
     }
+    if let Some(database) = order.paired.iter().find(|it| !state.is_paired(DatabaseId(**it))) {
+        let value = format!("database {database} may have run alone since the plan was created");
+        return failed("sites-paired", value, "no change that only one site has");
+    }
     None
 }
 

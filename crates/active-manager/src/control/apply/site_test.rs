@@ -21,7 +21,7 @@ fn activate(site: &str, lost: &[&str], id: u8) -> Order {
         lost: lost.iter().map(ToString::to_string).collect(),
         activation: vec![id; 16].into(),
         term: TERM,
-        plan: String::new(),
+        ..ActivateSite::default()
     })
 }
 

@@ -326,6 +326,9 @@ pub fn settle(node: &ClusterNode, groups: &[Group]) {
     let counted = if is_limited { member.registry.groups() } else { Vec::new() };
     let mail = counted.iter().filter(|it| it.spec().database >= DatabaseId::FIRST_MAILBOX_DATABASE);
     let led = mail.filter(|group| leads(group)).count();
+    for group in groups {
+        group.set_pairing(control.and_then(|state| state.pairing_policy(group.spec().database)));
+    }
     for group in groups.iter().filter(|group| group.spec().database != DatabaseId::CONTROL) {
         let GroupSpec { database, generation, log_only, .. } = group.spec();
         if log_only {

@@ -11,23 +11,28 @@
 //! An order whose outcome is unknown can still commit, at any later time. Orders are therefore numbered by their
 //! proposer, and the record keeps the greatest.
 
+mod keeper;
+mod policy;
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use dag_types::Mutant;
+pub use self::keeper::{Keeper, Observation};
+pub use self::policy::{Member, Policy, Spread};
+use crate::Mutant;
 
-/// Sorts the orders of one generation of a database.
+/// Sorts the orders of one database. A later generation has greater terms.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch {
-    term: u64,
-    number: u64,
+    pub term: u64,
+    pub number: u64,
 }
 
 /// What an active copy proposes to the control group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Order {
     Alone(Epoch),
-    /// `removals` is the count of [`Record::removals`] for which the active copy has checked its copies.
+    /// `removals` is the value of [`Record::removals`] for which the active copy has checked its copies.
     Paired {
         epoch: Epoch,
         removals: u64,
@@ -43,24 +48,16 @@ pub enum State {
     Alone,
 }
 
-/// What the control log knows about one generation of a database.
+/// What the control log knows about one database.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Record {
-    epoch: Epoch,
-    state: State,
-    removals: u64,
+    pub epoch: Epoch,
+    pub state: State,
+    /// How often a copy has been removed or replaced.
+    pub removals: u64,
 }
 
 impl Record {
-    pub fn state(&self) -> State {
-        self.state
-    }
-
-    /// How many copies have been removed or replaced.
-    pub fn removals(&self) -> u64 {
-        self.removals
-    }
-
     /// Returns whether the order is in force. A repeated order changes nothing.
     pub fn apply(&mut self, order: Order) -> bool {
         let (epoch, state) = match order {
@@ -149,7 +146,13 @@ impl Acknowledger {
         Order::Alone(self.epoch)
     }
 
-    /// The control group has responded that this order was in force.
+    /// The control log lists no copy in another site, and the group has none. The removal of the last one has voided
+    /// every `Paired`, so this needs no order.
+    pub fn run_in_one_site(&mut self) {
+        self.mode = Mode::Alone;
+    }
+
+    /// The control log has shown this order to be in force.
     pub fn hear_in_force(&mut self, order: Order) {
         if self.mode == Mode::AloneProposed && order == Order::Alone(self.epoch) {
             self.mode = Mode::Alone;
