@@ -28,7 +28,8 @@ pub async fn with_one_copy_in_beta() -> anyhow::Result<ScratchCluster> {
     let cluster = Scratch::shape("two-site-witness").formed().await?;
     ask::wait_healthy(&cluster, PATIENCE)?;
     cluster.dagctl(["db", "create", "DB1", "--copies", "a1,a2,b1"])?;
-    ask::wait_healthy(&cluster, PATIENCE).map(|_| cluster)
+    ask::wait_healthy(&cluster, PATIENCE)?;
+    crate::sites::make_asynchronous(&cluster).map(|()| cluster)
 }
 
 /// A healthy DAG with DB1 and an empty mailbox.

@@ -32,6 +32,18 @@ pub fn expect_whole(cluster: &ScratchCluster) -> anyhow::Result<()> {
     ask::expect_equal(cluster, "DB1", 4)
 }
 
+/// Makes the loss of a site lose mail, and wait for an operator. Returns once that is recorded.
+pub fn make_asynchronous(cluster: &ScratchCluster) -> anyhow::Result<()> {
+    cluster.dagctl(["dag", "set", "--asynchronous", "true"])?;
+    wait::until(PATIENCE, || {
+        let sites = ask::json(cluster, "site status")?;
+        let is_paired = |site: &Value| site["if_lost"]["is_lossless"] == true;
+        wait::expect(!sites.as_array().into_iter().flatten().any(is_paired), || {
+            format!("{sites:#}")
+        })
+    })
+}
+
 /// A site of the shapes `two-site` and `two-site-witness`.
 #[derive(Debug, Clone, Copy)]
 pub struct Site {

@@ -68,6 +68,8 @@ impl Stage {
         )?;
         cluster.dagctl(["mail", "import", &message.to_string_lossy(), "--to", ANN])?;
         ask::wait_healthy(&cluster, CALM)?;
+        // Otherwise a frozen site would not remain an outage.
+        crate::sites::make_asynchronous(&cluster)?;
         Ok(Self { cluster, message, state: State::Healthy })
     }
 

@@ -147,8 +147,32 @@ pub fn check_removal(
     checks.push(none_joins(state, database));
     checks.push(majority_after(state, reports, database, node));
     checks.push(idle(state, database, node));
+    checks.extend(site_keeps_changes(state, reports, database, node));
     checks.extend(bodies_whole(reports, database, node));
     checks
+}
+
+/// While the other copies of its site are behind, a copy may be the only one there with acknowledged changes.
+fn site_keeps_changes(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    node: NodeId,
+) -> Option<Check> {
+    let is_level = |node: NodeId| {
+        let copy = reports.copy(database.id(), node).filter(|_| reports.reaches(node));
+        copy.is_some_and(|it| it.is_sound() && it.copy_queue <= state.settings.copy_queue_max)
+    };
+    let site = state.site_of(node);
+    let nodes = database.replicas.iter().map(|copy| copy.node());
+    let others = Vec::from_iter(nodes.filter(|it| *it != node && state.site_of(*it) == site));
+    if !state.is_paired(database.id()) || !is_level(node) || others.is_empty() {
+        return None;
+    }
+    let level = others.into_iter().filter(|it| is_level(*it)).count();
+    let value = format!("{level} other copies in {site} are up to date");
+    let check = Check::new("site-keeps-changes", level > 0, value, "at least 1");
+    Some(check.advice("wait until one has caught up, or remove the copies that are behind first"))
 }
 
 /// The one check of a removal that may be skipped.

@@ -93,7 +93,8 @@ impl Activate {
     /// `forms`: the control group is formed anew.
     pub(super) fn of(found: &Activation, site: &str, request: &str, forms: bool) -> Self {
         use ActivateStep::{Confirm, Decide, GoOn, Move, Votes};
-        let is_lost = |it: &Planned| it.fate.may_lack_mail() && it.fate != Fate::Waits;
+        let is_lost =
+            |it: &Planned| it.is_paired || (it.fate.may_lack_mail() && it.fate != Fate::Waits);
         let steps = match (forms, found.lost.is_empty()) {
             // A change of the voters may take the lead from the former; mail does not wait for that.
             (true, _) => vec![Confirm, GoOn, Votes],

@@ -9,6 +9,7 @@ use crate::control::{Order, Settings};
 use crate::health::{Code, findings};
 use crate::reform::{Verdict, has_every_entry, plan_reform, survivors};
 use crate::scene::{Scene, TERM};
+use crate::seed::check_removal;
 use crate::site::{Fate, Ground, failover, plan_activation};
 
 const DB1: DatabaseId = DatabaseId(16);
@@ -110,6 +111,19 @@ fn the_removal_of_a_copy_voids_the_pairing_and_every_earlier_order_for_it() {
     assert!(!scene.control.is_paired(DB1));
     scene.done(order(DB1, 3, Some(1)));
     assert!(scene.control.is_paired(DB1));
+}
+
+#[test]
+fn the_only_current_copy_of_a_site_is_not_removed_before_those_that_are_behind() {
+    let mut scene = paired();
+    let stays = |scene: &Scene, node| {
+        let database = scene.database("DB1");
+        let checks = check_removal(&scene.control, &scene.reports, &database, NodeId(node));
+        checks.iter().any(|it| it.name == "site-keeps-changes" && !it.passed)
+    };
+    assert!(!stays(&scene, 4));
+    scene.lose(3);
+    assert!(stays(&scene, 4) && !stays(&scene, 3));
 }
 
 #[test]

@@ -259,6 +259,9 @@ fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) 
                     "every node responds, but too many copies of the control group have failed; if \
                      the cause that `dagctl copies` shows cannot be repaired, ",
                 ),
+                true if site_failover_in(state, reports).is_some() => format!(
+                    "{wait}; otherwise the other site is activated automatically; to do that now, "
+                ),
                 true => format!(
                     "{wait}; if they will not be back soon, weigh the wait against the recent mail \
                      that would be missing until they return: "

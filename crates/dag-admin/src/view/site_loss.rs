@@ -75,12 +75,11 @@ impl Loss {
         let mut times = BTreeMap::new();
         let lost =
             status.sites.iter().find(|known| known.name == site).cloned().unwrap_or_default();
-        // An unreachable site with the control majority may have recorded unheard that it runs alone.
+        // After the loss, a copy that does not respond may be the only one with the last changes.
         let is_paired = |database: u64| {
-            let is_heard = there(database).all(sites::is_whole) && !lost.holds_control_majority;
             lost.paired_database_ids.contains(&database)
                 && there(database).any(sites::is_whole)
-                && (!has_happened || is_heard)
+                && (!has_happened || there(database).all(sites::is_whole))
         };
         let mut paired = 0;
         for (database, name) in dependent {
@@ -188,14 +187,13 @@ mod tests {
         assert_eq!(Loss::of(&status, "beta", "alpha"), None, "nothing is active there");
 
         let paired_database_ids = vec![16, 17, 18];
-        status.sites = vec![SiteStatus {
-            name: "alpha".into(),
-            holds_control_majority: true,
-            paired_database_ids,
-            ..SiteStatus::default()
-        }];
+        status.sites =
+            vec![SiteStatus { name: "alpha".into(), paired_database_ids, ..SiteStatus::default() }];
         assert!(Loss::of(&status, "alpha", "beta").unwrap().words("alpha").ends_with("nothing"));
         status.nodes[0].reachable = false;
-        assert!(!Loss::of(&status, "alpha", "beta").unwrap().is_lossless, "it may have run alone");
+        assert!(Loss::of(&status, "alpha", "beta").unwrap().is_lossless);
+        let down = DatabaseCopy { status: CopyStatus::ServiceDown.into(), ..copy(16, 2, None) };
+        status.copies.push(down);
+        assert!(!Loss::of(&status, "alpha", "beta").unwrap().is_lossless);
     }
 }

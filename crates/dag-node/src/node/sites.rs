@@ -3,11 +3,13 @@
 use active_manager::control::{
     Conflicts, ControlState, KeptCopy, LossRecord, MergeRecord, SiteRecord, voters,
 };
+use active_manager::tolerance;
 use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, MailboxId, NodeId};
 use directory::query;
 
 use crate::cluster::Member;
+use crate::cluster::reports::STALE;
 use crate::node::Node;
 use crate::store::machine::View;
 
@@ -20,13 +22,14 @@ impl Node {
     ) {
         let voters = state.database(DatabaseId::CONTROL).map(voters).unwrap_or_default();
         let times = member.lease_times();
+        let is_current = !state.pairings.is_empty() && self.hears_control_majority(state);
         let site = |site: &SiteRecord| {
             let votes = voters.iter().filter(|node| state.site_of(**node) == site.name).count();
             let holds_control_majority = 2 * votes >= voters.len();
             let wait = if holds_control_majority { times.promise() } else { times.takeover_wait() };
             let paired = state.databases.iter().filter(|database| {
                 let mut sites = database.replicas.iter().map(|copy| state.site_of(copy.node()));
-                state.is_paired(database.id()) && sites.any(|it| it == site.name)
+                is_current && state.is_paired(database.id()) && sites.any(|it| it == site.name)
             });
             api::SiteStatus {
                 paired_database_ids: paired.map(|database| database.database).collect(),
@@ -57,6 +60,14 @@ impl Node {
             status.past_losses.push(api::OpenLoss { incomplete: past.is_incomplete, ..shown });
         }
         status.merges = state.merges.iter().map(|merge| self.show_merge(state, merge)).collect();
+    }
+
+    /// Without that, another site may have recorded unheard that a database runs alone.
+    fn hears_control_majority(&self, state: &ControlState) -> bool {
+        let tolerance = tolerance::of_control(state, &self.cluster_reports(STALE));
+        let control = self.group(DatabaseId::CONTROL).map(|group| group.status());
+        tolerance.is_some_and(|it| it.can_lose.is_some())
+            && control.is_ok_and(|it| u128::from(it.leader_silent.0) < STALE.as_millis() / 2)
     }
 
     fn show_merge(&self, state: &ControlState, merge: &MergeRecord) -> api::MergeStatus {

@@ -144,6 +144,7 @@ async fn an_operator_signs_in_moves_a_database_and_finds_a_message() -> anyhow::
 /// Two sites and a witness with a console service, and at least two databases with one mailbox each.
 async fn two_sites(databases: u64) -> anyhow::Result<(Secured, Console)> {
     let cluster = Secured::up(Scratch::shape("two-site-witness")).await?;
+    cluster::sites::make_asynchronous(&cluster)?;
     cluster.dagctl(["db", "create", "DB2"])?;
     cluster.dagctl(["mailbox", "create", BOB, "--db", "DB2"])?;
     for number in 3..=databases {

@@ -37,6 +37,7 @@ async fn a_frozen_site_is_an_outage_until_the_other_is_activated() -> anyhow::Re
     let browser = console.sign_in("")?;
     expect(&browser, "/", &["as seen by a1, a2, b1, b2 and w", "Is alpha gone? No", "Served"])?;
 
+    sites::make_asynchronous(&cluster)?;
     ALPHA.nodes.iter().try_for_each(|node| cluster.pause(node))?;
     let outage = [
         "as seen by b1, b2 and w",

@@ -141,6 +141,7 @@ async fn active_site_lost() -> anyhow::Result<()> {
     let begun =
         Trial::under_load("two-site-witness", &databases, "active_site_lost", "active site lost");
     let (mut trial, work) = begun.await?;
+    cluster::sites::make_asynchronous(&trial.cluster)?;
     // The copies that are left have everything: what the plan may not promise, the test sees to.
     work.rest().await;
     for database in databases {
@@ -267,6 +268,7 @@ async fn database_reformed() -> anyhow::Result<()> {
     let (mut trial, work) =
         Trial::under_load("two-site-witness", &["DB1"], "database_reformed", "majority lost")
             .await?;
+    cluster::sites::make_asynchronous(&trial.cluster)?;
     ask::refused_by_check(&trial.cluster, "db reform DB1", "not-mounted")?;
     // The copy that is left has everything: what the verdict may not promise, the test sees to.
     work.rest().await;

@@ -115,6 +115,7 @@ async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves(
     reader.open("/")?;
     reader.inspect("healthy")?;
 
+    cluster::sites::make_asynchronous(&it.cluster)?;
     it.cluster.kill_all(&ALPHA.names())?;
     let lost = Instant::now();
     wait_for_page(&public, "Automatic notice")?;

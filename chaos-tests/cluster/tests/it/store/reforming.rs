@@ -136,6 +136,7 @@ async fn a_lost_majority_is_given_up_by_a_plan_that_states_the_loss() -> anyhow:
         "majority lost",
     )
     .await?;
+    cluster::sites::make_asynchronous(&trial.cluster)?;
     let (code, healthy) = plan(&trial.cluster, "DB1")?;
     ensure!(code == 4 && check(&healthy, "majority-lost")?["passed"] == false, "{healthy:#}");
     // The third copy has everything when the two others go; who knows that, and how, is not told.
@@ -202,6 +203,7 @@ async fn a_database_whose_voters_stand_in_the_lost_site_is_listed_and_goes_on() 
     cluster.dagctl(["node", "undrain", "a2"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     ensure!(ask::voters(&ask::status(&cluster)?, "DB1") == 3, "its voters stay where they were");
+    cluster::sites::make_asynchronous(&cluster)?;
     cluster.kill_all(&names(&["a1", "a2"]))?;
     let found = possible(&cluster, "DB1")?;
     ensure!(found["node"] == "b1", "{found:#}");

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
-use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
+use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill, make_asynchronous};
 use cluster::{BOB, ask, mail, node, wait};
 use dag_client::Client;
 use dag_client::v1::{SystemFlag, UidSet};
@@ -281,11 +281,8 @@ async fn one_node_of_each_site_goes_on() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_fails_over_by_itself_where_that_is_set() -> anyhow::Result<()> {
     let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
-    cluster.dagctl(["dag", "set", "--site-failover", "10", "--asynchronous", "true"])?;
-    wait::until(Duration::from_secs(30), || {
-        let alpha = BETA.wait_until(&cluster, ALPHA, "serves")?;
-        wait::expect(alpha["if_lost"]["is_lossless"] == false, || format!("{alpha:#}"))
-    })?;
+    make_asynchronous(&cluster)?;
+    cluster.dagctl(["dag", "set", "--site-failover", "10"])?;
     cluster.kill_all(&ALPHA.names())?;
     BETA.deliver(&cluster, &["second"]).await?;
     ensure!(cluster.dagctl(["events", "--last", "200"])?.contains("site-failover: unreachable"));
@@ -306,7 +303,8 @@ async fn a_site_that_has_run_alone_is_not_failed_over_without_an_operator() -> a
     ALPHA.deliver(&cluster, &["only alpha"]).await?;
     cluster.kill_all(&ALPHA.names())?;
     cluster.restart(&BETA.names()).await?;
-    let serves = |status: &Value| ask::active_in(status, "DB1").is_some();
+    let serves =
+        |status: &Value| ask::active_in(status, "DB1").is_some_and(|it| it.starts_with('b'));
     ask::watch_never(&cluster, "beta serves", Duration::from_secs(25), serves)?;
     let plan = BETA.activate(&cluster, "--lost alpha")?;
     let mut databases = plan["databases"].as_array().into_iter().flatten();

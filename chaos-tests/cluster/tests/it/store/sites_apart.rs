@@ -106,6 +106,23 @@ async fn a_destroyed_site_has_acknowledged_nothing_that_the_other_lacks() -> any
     Ok(())
 }
 
+/// Beta's copy of the control log still says that the databases are paired.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
+async fn a_site_that_is_cut_off_does_not_claim_to_have_everything() -> anyhow::Result<()> {
+    let shape = Scratch::shape("two-site-witness");
+    let Some(cluster) = cuts::separable_cluster(shape).await? else { return Ok(()) };
+    cluster.dagctl(["dag", "create"])?;
+    fill(&cluster)?;
+    let others = ["a1", "a2", "w"];
+    cuts::cut_between(&cluster, &others, &BETA.nodes)?;
+    cuts::cut_between(&cluster, &BETA.nodes, &others)?;
+    ALPHA.deliver(&cluster, &["only alpha"]).await?;
+    let alpha = BETA.wait_until(&cluster, ALPHA, "silent")?;
+    ensure!(alpha["if_lost"]["is_lossless"] == false, "{alpha:#}");
+    Ok(())
+}
+
 /// The leases that were granted before a cut have expired by then.
 const LEASE_OVER: Duration = Duration::from_secs(12);
 

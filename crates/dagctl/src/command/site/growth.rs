@@ -233,7 +233,9 @@ fn copies_on(servers: &[String], status: &GetStatusResponse) -> Vec<String> {
 }
 
 fn copies_in(status: &GetStatusResponse, site: &str) -> Vec<String> {
-    let servers = servers_of(status, site);
+    let mut servers = servers_of(status, site);
+    // A site's last current copy can be removed only after the others.
+    servers.sort_by_key(|it| dag_admin::names::is_reachable(status, it.node_id));
     let copies = status.databases.iter().flat_map(|database| {
         let here = servers.iter().filter(|it| database.copy_nodes.contains(&it.node_id));
         here.map(|node| format!("{}@{}", database.name, node.name))

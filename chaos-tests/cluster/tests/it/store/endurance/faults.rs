@@ -172,7 +172,7 @@ fn flood(provider: &mut Provider) -> anyhow::Result<()> {
     })
 }
 
-/// The active site acknowledges mail that the other cannot get, loses its power, and returns after the activation.
+/// The active site loses its link and then its power, and returns after the failover. An operator races with that.
 async fn lose_site(provider: &mut Provider, crowd: &Crowd, length: Duration) -> anyhow::Result<()> {
     let [lost, survivor] = provider.sites;
     let (one, other) = (provider.parties(lost)?, provider.parties(survivor)?);
@@ -185,6 +185,10 @@ async fn lose_site(provider: &mut Provider, crowd: &Crowd, length: Duration) -> 
     let until = SystemTime::now();
     partition.heal()?;
     wait::for_success(PATIENCE, || {
+        let sites = ask::json(cluster, &survivor.command(cluster, "site status")?)?;
+        if ask::items(&sites).any(|it| it["site"] == lost.name && it["state"] == "given up") {
+            return Ok(());
+        }
         let (plan, apply) = survivor.plan(cluster, &format!("--lost {}", lost.name))?;
         for line in ask::items(&plan["databases"]).filter(|it| it["missing"] != "NOTHING") {
             let from =
