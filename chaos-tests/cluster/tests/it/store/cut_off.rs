@@ -34,6 +34,7 @@ async fn a_site_that_is_cut_off_acknowledges_nothing_after_its_lease_and_follows
     let (trial, work) =
         Trial::under_load("two-site-witness", &["DB1"], "a_site_that_is_cut_off", "site cut off")
             .await?;
+    cluster::sites::make_asynchronous(&trial.cluster)?;
     let (cut, left) = (["b1", "b2", "w"], ["a1", "a2"]);
     let from = now();
     for node in cut {

@@ -74,7 +74,7 @@ impl Reconciler {
             } else if must_wait || start.elapsed() > WORK_TIME / 2 {
                 self.postpone(&entry, findings);
             } else {
-                match entry.message().await {
+                match entry.message(&self.queue_directory).await {
                     Ok(Some(message)) => add_claim(&mut claims, message.shadow_id, entry),
                     Ok(None) if entry.has_left() => *adoption = Adoption::Uncertain,
                     Ok(None) => {}
@@ -116,7 +116,7 @@ impl Reconciler {
 
     /// False if the entry needs no shadow now.
     async fn store(&self, shadow_id: Bytes, entry: &Entry) -> anyhow::Result<bool> {
-        let Some(message) = entry.message().await? else { return Ok(false) };
+        let Some(message) = entry.message(&self.queue_directory).await? else { return Ok(false) };
         self.files.mark(&shadow_id, &entry.id)?;
         let envelope = Some(message.envelope);
         let shadow = Shadow { shadow_id, entry: entry.id.clone(), envelope, ..Shadow::default() };

@@ -1,10 +1,10 @@
 //! Reads the entries of Postfix's queue for the spool.
 
 use std::collections::HashMap;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -22,6 +22,8 @@ use crate::upkeep::queue::Queued;
 const DEFERRAL_BYTES_MAX: usize = 400;
 /// The kernel dates files by a clock that advances in ticks.
 const FILE_CLOCK_LAG: Duration = Duration::from_millis(20);
+/// Postfix marks a complete queue file as executable.
+const FINISHED_MODE: u32 = 0o100;
 
 /// What Postfix has under one queue ID.
 #[derive(Default)]
@@ -44,11 +46,29 @@ pub struct Message {
 
 impl Entry {
     /// None if the entry has left the queue, or has moved within it.
-    fn envelope(&self) -> io::Result<Option<QueueFile>> {
-        match self.path.as_ref().map(File::open).transpose() {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            file => file?.map(|it| QueueFile::read(BufReader::new(it))).transpose(),
+    fn envelope(&self, queue: &Path) -> io::Result<Option<QueueFile>> {
+        let Some(opened) =
+            self.path.as_ref().map(|it| if_found(File::open(it))).transpose()?.flatten()
+        else {
+            return Ok(None);
+        };
+        let mut file = QueueFile::read(BufReader::new(opened))?;
+        // Postfix writes that log before it finishes a recipient, so it is read afterwards.
+        if !file.finished.is_empty() {
+            file.keep_unreported(&read_log(&queue.join("bounce"), &self.id)?.unwrap_or_default());
         }
+        Ok(Some(file))
+    }
+
+    /// Whether Postfix has not written its file to the end. Such a file is never sent, and `postsuper` leaves it alone.
+    pub fn is_unfinished(&self) -> bool {
+        let metadata = self.path.as_ref().and_then(|it| it.metadata().ok());
+        metadata.is_some_and(|it| it.mode() & FINISHED_MODE == 0)
+    }
+
+    /// Deletes its file.
+    pub fn discard(&self) -> io::Result<()> {
+        self.path.iter().try_for_each(|it| if_found(fs::remove_file(it)).map(drop))
     }
 
     /// Whether its file is no longer where it was found.
@@ -71,10 +91,13 @@ impl Entry {
     }
 
     /// Its envelope as the queue has it now. Mail that has yet to pass a filter keeps the recipients of its sender.
-    pub fn reading(&self, old: &ShadowEnvelope) -> Option<Reading> {
-        let file = self.envelope().ok()?.filter(|it| !it.awaits_filter)?;
-        let envelope = envelope(old, file, self.listed.as_ref()?);
-        Some(Reading { time: self.unchanged_since()?, envelope })
+    pub fn reading(&self, queue: &Path, old: &ShadowEnvelope) -> Option<Reading> {
+        let file = self.envelope(queue).ok()?.filter(|it| !it.awaits_filter)?;
+        // Postfix may just have turned the bounce log of an active message into an entry.
+        let may_have_bounced =
+            !file.finished.is_empty() && self.path.as_ref()?.starts_with(queue.join("active"));
+        let time = if may_have_bounced { SystemTime::now() } else { self.unchanged_since()? };
+        Some(Reading { time, envelope: envelope(old, file, self.listed.as_ref()?) })
     }
 
     /// An envelope with this entry's hold and deferrals. None if a shadow cannot have it.
@@ -86,11 +109,11 @@ impl Entry {
     }
 
     /// None if the entry has left, or is no mail.
-    pub async fn message(&self) -> anyhow::Result<Option<Message>> {
+    pub async fn message(&self, queue: &Path) -> anyhow::Result<Option<Message>> {
         let Some(queued) = &self.listed else { return Ok(None) };
         let id = self.id.as_str();
         let is_mail = |it: &QueueFile| !it.is_probe && !it.recipients.is_empty();
-        let Some(file) = self.envelope()?.filter(is_mail) else { return Ok(None) };
+        let Some(file) = self.envelope(queue)?.filter(is_mail) else { return Ok(None) };
         let content = match run_for_bytes(&["postcat", "-qhb", id]).await {
             Err(failure) if failure.why.iter().any(|it| it.contains("No such file")) => {
                 return Ok(None);
@@ -108,6 +131,22 @@ impl Entry {
         let content = mail_mime::to_crlf(&content).to_vec().into();
         Ok(Some(Message { shadow_id, envelope, content }))
     }
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Reads an entry's log. `hash_queue_names` may have put it below directories that are named by hexadecimal digits.
+fn read_log(directory: &Path, id: &str) -> io::Result<Option<Vec<u8>>> {
+    if let Some(log) = if_found(fs::read(directory.join(id)))? {
+        return Ok(Some(log));
+    }
+    let hashed = (0..16).map(|digit| directory.join(format!("{digit:X}")));
+    hashed.filter(|it| it.is_dir()).find_map(|it| read_log(&it, id).transpose()).transpose()
 }
 
 /// The listing only adds the causes of deferrals. A recipient keeps its first, so that a retry changes nothing.
@@ -170,12 +209,25 @@ mod tests {
         let old = ShadowEnvelope { held: false, ..narrowed(&ShadowEnvelope::default(), "") };
         let before = SystemTime::now();
         std::fs::write(&path, "D\x05ann@xR\x05bob@zE\0").unwrap();
-        let reading = entry.reading(&old).unwrap();
+        let reading = entry.reading(directory.path(), &old).unwrap();
         assert!(reading.time > before && reading.envelope.recipients.len() == 1);
 
         std::fs::write(&path, "L\x02f:D\x05ann@xR\x05bob@zE\0").unwrap();
-        assert!(entry.reading(&old).is_none());
+        assert!(entry.reading(directory.path(), &old).is_none());
         assert_eq!(entry.updated(&old), Some(ShadowEnvelope { held: true, ..old }));
+    }
+
+    #[test]
+    fn a_bounce_log_is_found_in_a_subdirectory() {
+        let queue = tempfile::tempdir().unwrap();
+        fs::create_dir_all(queue.path().join("bounce/A")).unwrap();
+        let path = queue.path().join("Q");
+        fs::write(&path, "D\x05ann@xE\0").unwrap();
+        let entry = Entry { id: "Q".into(), path: Some(path), ..Entry::default() };
+        let waiting = || entry.envelope(queue.path()).unwrap().unwrap().recipients.len();
+        assert_eq!(waiting(), 0);
+        fs::write(queue.path().join("bounce/A/Q"), "offset=0\n").unwrap();
+        assert_eq!(waiting(), 1);
     }
 
     #[test]

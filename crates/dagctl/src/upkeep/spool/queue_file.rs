@@ -5,6 +5,7 @@
 //!
 //! A record is a type, a length as a varint, and so many bytes.
 
+use std::collections::HashSet;
 use std::io::{self, BufRead, Read as _, Seek, SeekFrom};
 
 use dag_api::limits::ENVELOPE_BYTES_MAX;
@@ -22,6 +23,8 @@ pub struct QueueFile {
     pub sender: String,
     /// Those that are still waiting, with their parameters.
     pub recipients: Vec<ShadowRecipient>,
+    /// The others, by the offset of their records.
+    pub finished: Vec<(u64, ShadowRecipient)>,
     pub origin: Origin,
     /// The parameter `XVERP`, if each recipient gets a sender address of its own.
     pub verp: Option<String>,
@@ -52,6 +55,7 @@ impl QueueFile {
         let mut redirect = None;
         let mut content_end = None;
         for _ in 0..RECORDS_MAX {
+            let offset = file.stream_position()?;
             let (kind, data) = record(&mut file)?;
             match kind {
                 b'C' => content_end = number(&data, 0)?.checked_add(number(&data, 1)?),
@@ -64,18 +68,27 @@ impl QueueFile {
                 b'L' => found.awaits_filter = true,
                 b'V' => found.verp = Some(format!("XVERP={}", data.escape_ascii())),
                 b'A' => found.note_attribute(&data, &mut parameters)?,
-                b'R' => found.recipients.push(ShadowRecipient {
-                    address: quoted(&data)?,
-                    parameters: std::mem::take(&mut parameters),
-                    ..ShadowRecipient::default()
-                }),
-                // A finished or deleted recipient.
-                b'D' | b'/' => parameters.clear(),
+                b'R' | b'D' => {
+                    let parameters = std::mem::take(&mut parameters);
+                    let recipient = quoted(&data).map(|address| ShadowRecipient {
+                        address,
+                        parameters,
+                        ..ShadowRecipient::default()
+                    });
+                    match kind {
+                        b'R' => found.recipients.push(recipient?),
+                        _ => found.finished.extend(recipient.ok().map(|it| (offset, it))),
+                    }
+                }
+                // A milter has deleted this recipient.
+                b'/' => parameters.clear(),
                 b'>' => redirect = Some(quoted(&data)?),
                 b'E' => {
                     if let Some(address) = redirect {
                         found.recipients.truncate(1);
-                        found.recipients.iter_mut().for_each(|it| it.address.clone_from(&address));
+                        let finished = found.finished.iter_mut().map(|it| &mut it.1);
+                        let all = found.recipients.iter_mut().chain(finished);
+                        all.for_each(|it| it.address.clone_from(&address));
                     }
                     return Ok(found);
                 }
@@ -83,6 +96,16 @@ impl QueueFile {
             }
         }
         Err(unreadable())
+    }
+
+    /// Counts the recipients in Postfix's bounce log as waiting. Postfix finishes a rejected recipient immediately, but
+    /// creates the bounce only when it has tried all others.
+    pub fn keep_unreported(&mut self, bounce_log: &[u8]) {
+        let lines = bounce_log.split(|byte| *byte == b'\n');
+        let offsets = lines.filter_map(|line| number(line.strip_prefix(b"offset=")?, 0).ok());
+        let offsets: HashSet<u64> = offsets.collect();
+        let unreported = self.finished.extract_if(.., |it| offsets.contains(&it.0));
+        self.recipients.extend(unreported.map(|it| it.1));
     }
 
     /// `parameters` are those of the next recipient.
@@ -204,6 +227,18 @@ mod tests {
             recipients(&records, &["Ra \"b@c@x"]),
             ["ann@x ORCPT=rfc822;a+2Bb+0Arecipient:+20c NOTIFY=FAILURE,DELAY", r#""a \"b@c"@x"#]
         );
+    }
+
+    #[test]
+    fn a_rejected_recipient_waits_until_its_bounce_is_created() {
+        let bytes = file(&["Dann@x", "Anotify_flags=4", "Dgone@x", "Rbob@x"], &[]);
+        let offset = bytes.windows(8).position(|it| it == b"D\x06gone@x").unwrap();
+        let mut found = QueueFile::read(io::Cursor::new(bytes)).unwrap();
+        found.keep_unreported(
+            format!("<gone@x>: no\nrecipient=gone@x\noffset={offset}\n").as_bytes(),
+        );
+        let waiting = found.recipients.iter().map(|it| (&*it.address, it.parameters.len()));
+        assert_eq!(Vec::from_iter(waiting), [("bob@x", 0), ("gone@x", 1)]);
     }
 
     #[test]

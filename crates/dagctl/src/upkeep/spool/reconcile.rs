@@ -149,6 +149,11 @@ impl Reconciler {
             if relinked.contains(&known.shadow.shadow_id) {
                 continue;
             }
+            if self.is_abandoned(&known, &entry) {
+                entry.discard()?;
+                findings.has_more_work = true;
+                continue;
+            }
             match decide(Observation {
                 is_ceded: known.shadow.envelope.is_none(),
                 is_queued: entry.path.is_some(),
@@ -182,6 +187,16 @@ impl Reconciler {
         Ok(missing)
     }
 
+    /// Whether a crash has interrupted Postfix between the milter and the end of the queue file. That file would stand in
+    /// for its shadow for ever. While Postfix is still writing, the shadow has a recent mark.
+    fn is_abandoned(&self, known: &Known, entry: &Entry) -> bool {
+        let age = || self.files.mark_age(&known.shadow.shadow_id, &entry.id);
+        entry.is_unfinished()
+            && (known.shadow.envelope.is_none()
+                || known.mark.is_none()
+                || age().is_some_and(|it| it > ORPHAN_AGE))
+    }
+
     /// Returns the change that the shadow of a queued message needs.
     fn follow(&mut self, known: &Known, entry: &Entry) -> anyhow::Result<Option<Shadow>> {
         if known.mark.is_none() {
@@ -189,7 +204,8 @@ impl Reconciler {
         }
         let old = known.shadow.envelope.as_ref();
         let shadow_id = known.shadow.shadow_id.clone();
-        let narrowed = self.narrowing.next(&shadow_id, old.and_then(|it| entry.reading(it)));
+        let reading = old.and_then(|it| entry.reading(&self.queue_directory, it));
+        let narrowed = self.narrowing.next(&shadow_id, reading);
         let new = narrowed.as_ref().or(old).and_then(|it| entry.updated(it));
         let envelope = new.filter(|new| Some(new) != old);
         let is_changed = envelope.is_some() || entry.id != known.shadow.entry;
