@@ -52,7 +52,9 @@ impl Policy {
         // Unless a site has a majority by itself, a position on the witness stands for a body there or in two sites.
         let voters = || members.iter().filter(|it| it.is_voter);
         let is_in_majority = |member: &Member| {
-            let beside = voters().filter(|it| !it.is_log_only && site(it) == site(member));
+            // A voter whose site is unknown may be in any site.
+            let may_be_beside = |it: &Member| site(it).is_none() || site(it) == site(member);
+            let beside = voters().filter(|it| !it.is_log_only && may_be_beside(it));
             2 * beside.count() > voters().count()
         };
         let counts = |member: &&Member| {
