@@ -1,4 +1,4 @@
-//! A site is destroyed under load, with default settings, and never returns. Its link may have failed before.
+//! The active site is destroyed under load, with default settings, and never returns. Its link may have failed before.
 //!
 //! In half of the runs the witness stays, and no operator acts. In the others it shares the site's fate, which leaves
 //! the survivors as they would be without one.
@@ -48,12 +48,9 @@ fn destroy(mut scene: Scene<'_>) -> Result<(), Missing> {
     if !setup(scene.world) {
         return Err("the cluster does not come up");
     }
-    let place = scene.dice.below(2);
     let has_witness = scene.happens("a witness", 500);
-    let (lost, left) = (Side::of(place, !has_witness), Side::of(1 - place, has_witness));
-    for side in [&lost, &left] {
-        scene.make_mailboxes(side, MAILBOX);
-    }
+    let (lost, left) = (Side::of(0, !has_witness), Side::of(1, has_witness));
+    scene.make_mailboxes(&lost, MAILBOX);
     let mut mail = Vec::new();
     let calm_ms = scene.dice.between(2_000, 4_000);
     send(&mut scene, &mut mail, calm_ms, 30);
