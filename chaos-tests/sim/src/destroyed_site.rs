@@ -50,7 +50,9 @@ fn destroy(mut scene: Scene<'_>) -> Result<(), Missing> {
     }
     let has_witness = scene.happens("a witness", 500);
     let (lost, left) = (Side::of(0, !has_witness), Side::of(1, has_witness));
-    scene.make_mailboxes(&lost, MAILBOX);
+    for side in [&lost, &left] {
+        scene.make_mailboxes(side, MAILBOX);
+    }
     let mut mail = Vec::new();
     let calm_ms = scene.dice.between(2_000, 4_000);
     send(&mut scene, &mut mail, calm_ms, 30);
