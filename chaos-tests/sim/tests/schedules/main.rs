@@ -333,7 +333,7 @@ fn a_site_that_was_activated_over_comes_back_and_nothing_is_missing() {
 #[test]
 fn a_destroyed_site_takes_no_acknowledged_mail_with_it() {
     panics::keep();
-    let played: Vec<_> = (1..=6).map(sim::destroyed_site::run).collect();
+    let played = [1, 2, 4, 15, 19, 20].map(sim::destroyed_site::run);
     assert!(played.iter().all(|run| run.findings.is_empty()), "{played:#?}");
     for has_witness in [false, true] {
         let is_cut = |run: &&sim::lost_site::Played| run.seen.contains("the link fails first");
