@@ -201,8 +201,9 @@ soak: prepare ## Simulated clusters until the time is up: MINUTES=30
 	$(BUILD) run --locked -p sim 9>&2 -- soak --minutes $(MINUTES) --seed $(SEED)
 
 .PHONY: mutants
-mutants: prepare ## Plants each fault in the simulator (docs/internals/testing.md); a table in target/mutants.md: N=200 seeds each
+mutants: prepare ## Plants each fault in the simulator or the model (docs/internals/testing.md); a table in target/mutants.md: N=200 seeds each
 	$(BUILD) run --locked -p sim 9>&2 -- mutants --seeds $(N) --table target/mutants.md
+	$(BUILD) run --locked -p model 9>&2 -- mutants
 
 .PHONY: bench
 bench: dist ## Deliveries a second, latency, gaps, memory, beside the disk's limit: SECS=30 a cell, BENCH=scale

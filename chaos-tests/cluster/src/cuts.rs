@@ -8,7 +8,7 @@
 //! sends leaves through a device that leads nowhere.
 
 use std::ffi::OsString;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -221,11 +221,13 @@ fn between(change: &str, cluster: &LocalCluster, from: &[&str], to: &[&str]) -> 
 /// A node answers on its admin port alone from now on. Needs [`prepare_both_ways`].
 pub fn cut_all_but_admin(cluster: &LocalCluster, node: &str) -> anyhow::Result<()> {
     let node = cluster.node(node)?;
-    for listener in [node.peers, node.clients] {
-        let (address, port) = (format!("{}/32", listener.ip()), listener.port().to_string());
-        ip(&["rule", "add", "pref", "20", "to", &address, "dport", &port, "lookup", NOWHERE.1])?;
-    }
-    Ok(())
+    [node.peers, node.clients].into_iter().try_for_each(|listener| block("add", listener))
+}
+
+/// Adds or deletes a rule by which whatever goes to one port is lost. Needs [`prepare_both_ways`].
+pub fn block(change: &str, listener: SocketAddr) -> anyhow::Result<()> {
+    let (address, port) = (format!("{}/32", listener.ip()), listener.port().to_string());
+    ip(&["rule", change, "pref", "20", "to", &address, "dport", &port, "lookup", NOWHERE.1])
 }
 
 fn both_ways(change: &str, cluster: &LocalCluster, node: &str) -> anyhow::Result<()> {

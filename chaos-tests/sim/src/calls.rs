@@ -102,6 +102,11 @@ impl Calls {
         });
     }
 
+    /// The new mail that each node has acknowledged since the last call.
+    pub fn take_stored_mail(&self) -> Vec<(u64, Vec<history::op::Token>)> {
+        lock(&self.doors).iter().map(|(id, door)| (*id, door.server.take_stored_mail())).collect()
+    }
+
     fn hand_over<F>(
         &self,
         id: u64,

@@ -37,7 +37,7 @@ fn hunted() -> impl Iterator<Item = Mutant> {
         .chain(Mutant::WITNESS)
         .chain([Mutant::ExpiryByOneClock, Mutant::TailNotScanned, Mutant::RepairNotVerified])
         .chain([Mutant::MergeSkipsProperty])
-        .chain([Mutant::ChoiceForgotten, Mutant::PathMovePlannedAgain])
+        .chain([Mutant::ChoiceForgotten, Mutant::PathMovePlannedAgain, Mutant::OneDiskAcknowledges])
 }
 
 /// How a mutant fared.
@@ -96,6 +96,7 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         Mutant::RepairNotVerified => return crate::bad_bodies::run(seed),
         Mutant::ChoiceForgotten => return interrupted::reform(seed),
         Mutant::PathMovePlannedAgain => return interrupted::path_move(seed),
+        Mutant::OneDiskAcknowledges => return crate::holders::last_disk(seed),
         Mutant::SeedUnchecked => return flip::run(seed),
         Mutant::ColdStartUnconfirmed | Mutant::ConfirmationNeverLapses => {
             return leases::silent_site(seed);

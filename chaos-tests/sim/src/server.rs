@@ -2,7 +2,7 @@
 //! terms of a history.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dag_api::mailbox::v1 as api;
@@ -17,6 +17,8 @@ use mailbox::{Operation, Response};
 use mailbox_service::MailboxServer;
 use tokio::time::Instant;
 use tonic::Status;
+
+use crate::world::lock;
 
 /// The folder that every mailbox has.
 pub const INBOX: u32 = 1;
@@ -85,13 +87,19 @@ pub enum Reply {
 pub struct Server {
     node: Arc<Node>,
     service: MailboxServer,
+    stored_mail: Arc<Mutex<Vec<Token>>>,
 }
 
 impl Server {
     /// Starts with empty queues, as the daemon does.
     pub fn new(node: Arc<Node>) -> Self {
         let pools = mailbox_service::pools::Pools::new(&node).into();
-        Self { service: MailboxServer::new(node.clone(), pools), node }
+        Self { service: MailboxServer::new(node.clone(), pools), node, stored_mail: Arc::default() }
+    }
+
+    /// The entries with new mail that were acknowledged since the last call.
+    pub fn take_stored_mail(&self) -> Vec<Token> {
+        std::mem::take(&mut lock(&self.stored_mail))
     }
 
     /// Carries a request out on this node.
@@ -162,7 +170,11 @@ impl Server {
                 (Answer::Expunged { uids, modseq }, done.token)
             }
         };
-        Ok(Reply::Answered(answer, token(at)?))
+        let token = token(at)?;
+        if matches!(answer, Answer::Appended { .. }) {
+            lock(&self.stored_mail).push(token.clone());
+        }
+        Ok(Reply::Answered(answer, token))
     }
 
     async fn write(
@@ -175,9 +187,14 @@ impl Server {
         let node = &self.node;
         let command = node.mailbox_command(database, request_id, operation).await;
         let command = node.by_current_rules(command);
+        let needs = replication::Needs { two_disks: command.adds_mail(), two_sites: false };
         let command = command.encode_to_bytes();
         let _permit = node.admit(database, Kind::Write, command.len() as u64)?;
+        let command = replication::Command::from(command).needing(needs);
         let answer = node.propose(database, request_id, command, deadline).await?;
+        if needs.two_disks {
+            lock(&self.stored_mail).push(token(Some(answer.token.into()))?);
+        }
         Ok(match Response::decode_from(answer.reply) {
             Ok(response) => Reply::Written(response),
             Err(fault) => Reply::Broken(fault.to_string()),

@@ -314,8 +314,11 @@ impl World {
         for position in known..self.journal.len() {
             let journal::Entry { node, event, .. } = &self.journal[position];
             if let journal::Event::Acknowledged { copy, term, index, .. } = event {
-                self.count_holders(*node, DatabaseId(copy.database), *term, *index);
+                self.count_sites(*node, DatabaseId(copy.database), *term, *index);
             }
+        }
+        for (node, tokens) in self.calls.take_stored_mail() {
+            tokens.iter().for_each(|token| self.count_disks(node, token));
         }
     }
 

@@ -15,7 +15,7 @@ fn lose(seed: u64, loss: Loss) -> Vec<String> {
 fn every_planted_fault_breaks_its_scene() {
     panics::keep();
     type Scene = fn(u64) -> Vec<String>;
-    let scenes: [(Mutant, Scene, &str); 16] = [
+    let scenes: [(Mutant, Scene, &str); 17] = [
         (Mutant::SickLeaderStays, sick::leader, "L1"),
         (Mutant::LeaseRead, stale::run, "R1"),
         (Mutant::HeartbeatIgnoresVote, stale::run, "R1"),
@@ -32,6 +32,7 @@ fn every_planted_fault_breaks_its_scene() {
         (Mutant::TailNotScanned, |seed| sim::indexing::run(seed).findings, "X1"),
         (Mutant::ChoiceForgotten, interrupted::reform, "J1"),
         (Mutant::PathMovePlannedAgain, interrupted::path_move, "J2"),
+        (Mutant::OneDiskAcknowledges, sim::holders::last_disk, "A9"),
     ];
     for (mutant, scene, rule) in scenes {
         for seed in 1..=3 {

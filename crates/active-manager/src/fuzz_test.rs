@@ -154,6 +154,10 @@ fn orders() -> Vec<Order> {
             dag_types::NodeId(1),
             dag_types::pairing::Order::Alone(dag_types::pairing::Epoch { term: 1, number: 1 }),
         )),
+        Order::AcceptOneDisk(control::pairing::AcceptOneDisk {
+            databases: [16].into(),
+            accepts: true,
+        }),
         Order::SettleTimeouts(control::timing::SettleTimeouts { index: 1, stores: Vec::new() }),
         Order::DeferAddresses(control::deferral::DeferAddresses { until_ms: NOW }),
         Order::ForgetBackup(ForgetBackup { repository: "r".into() }),

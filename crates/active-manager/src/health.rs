@@ -22,7 +22,7 @@ use crate::control::{ControlState, DatabaseRecord};
 use crate::dag_clock::TOLERANCE;
 use crate::report::{CopyReport, GateReport, NodeReport, Reports};
 use crate::tolerance;
-use crate::{maintenance, witness};
+use crate::{both_sites, disks, maintenance, witness};
 pub use backups::backup_age_limit_ms;
 
 /// A copy that is so far behind the active one does not follow it any more.
@@ -124,7 +124,7 @@ codes! {
              has room; `dagctl events` shows the cause";
         WitnessFilling = "WITNESS_FILLING",
             "restore the other server or give the witness more disk space; once the witness is \
-             full, new mail is stored on only one disk";
+             full, new mail is deferred";
         WritesStalled = "WRITES_STALLED",
             "the database fails over as soon as another copy can serve; if this persists, check \
              the disks of all voters and the bandwidth and MTU of the links between them";
@@ -218,6 +218,15 @@ codes! {
         RunsAlone = "RUNS_ALONE",
             "restore the other site or the link to it; the database pairs again automatically \
              once a copy there has caught up";
+        NoSecondDisk = "NO_SECOND_DISK",
+            "start another node with a copy, or the witness; to accept new mail on one disk until \
+             then, run `dagctl dag accept-one-disk`";
+        OneDiskAccepted = "ONE_DISK_ACCEPTED",
+            "start or replace another node with a copy; the consent then ends automatically";
+        DatabaseInOneSite = "DATABASE_IN_ONE_SITE",
+            "add a copy in the other site with `dagctl copy add DB@NODE`";
+        ClientsRelayed = "CLIENTS_RELAYED",
+            "repair the network or the firewall between the gateways and the client port of NODE";
     }
 }
 
@@ -275,6 +284,7 @@ impl Code {
                 | Self::DatabaseOneFromStopping
                 | Self::MailToRestore
                 | Self::DatabaseOneCopy
+                | Self::DatabaseInOneSite
                 | Self::SiteGivenUp
                 | Self::WitnessFilling
                 | Self::DiskSlow
@@ -479,6 +489,9 @@ fn of_node(
     if let (GateReport::Closed(why), false) = (&report.gate, witness) {
         say(Code::GateClosed, format!("the gate of {name} is closed: {why}"));
     }
+    if report.has_relayed_clients {
+        say(Code::ClientsRelayed, format!("clients reach {name} only through other nodes"));
+    }
     if report.disk_low {
         say(Code::DiskLow, format!("{name} has less free space than its reserve"));
     }
@@ -534,6 +547,25 @@ fn of_database(
             Code::DatabaseOneCopy,
             format!("{name} has only one copy and would be lost with its node"),
         );
+    }
+    let nodes = database.replicas.iter().map(|copy| copy.node());
+    if let Some(site) = both_sites::site_without_copy(state, nodes)
+        && database.replicas.len() > 1
+        && !database.holding
+    {
+        say(
+            Code::DatabaseInOneSite,
+            format!("{name} has no copy in {site}, which could not take over"),
+        );
+    }
+    if disks::lacks_second(state, reports, database) {
+        match state.accepts_one_disk(database.id()) {
+            true => say(Code::OneDiskAccepted, format!("{name} stores new mail on one disk")),
+            false => say(
+                Code::NoSecondDisk,
+                format!("{name} defers new mail, which would be on one disk"),
+            ),
+        }
     }
     let alone_since_ms = state.pairing(database.id()).and_then(|it| it.alone_since_ms);
     if let Some(since_ms) = alone_since_ms
@@ -680,7 +712,13 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
         (None | Some(Ailment::LowDisk | Ailment::FailingDisk), _) => {}
         (Some(ailment), CopyStatus::Mounted) => say(Code::WritesStalled, format!("{ailment}")),
         (Some(slow @ Ailment::SlowDisk), _) => say(Code::DiskSlow, format!("{slow}")),
-        (Some(Ailment::SlowApply | Ailment::Unreplicated), _) => {}
+        (Some(Ailment::Unreplicated), _) => {
+            say(
+                Code::CopyDisconnected,
+                "its full-size packets are lost, as with a wrong MTU".into(),
+            );
+        }
+        (Some(Ailment::SlowApply), _) => {}
     }
     if !copy.digest_equal {
         say(Code::ContentDiffers, "its content differed at the last digest mark".into());

@@ -191,6 +191,7 @@ pub fn plan_reform(
         missing_after,
         missing,
         merges: true,
+        accepts_one_disk: crate::disks::finds_no_second(state, reports, database, node),
         no_loss_found: false,
         token,
     }

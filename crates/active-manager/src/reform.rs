@@ -27,6 +27,7 @@ use prost::Message as _;
 use crate::check::Check;
 use crate::control::pairing::counted;
 use crate::control::{ActivationPolicy, ControlState, DatabaseRecord, ReplicaRecord};
+use crate::disks::finds_no_second;
 use crate::report::{CopyReport, GateReport, Reports, WitnessReport};
 use crate::{recovery, salvage, seed};
 
@@ -92,6 +93,8 @@ pub struct Reform {
     pub missing: Vec<NodeId>,
     /// The copies that it leaves behind are merged afterwards.
     pub merges: bool,
+    /// No second disk is reachable, so the token also accepts new mail on one.
+    pub accepts_one_disk: bool,
     /// A salvage has read every copy and found nothing missing. That is no proof, so the verdict is not zero.
     pub no_loss_found: bool,
     /// Over everything that the plan rests on.
@@ -239,6 +242,8 @@ pub fn plan_reform(
     let loss = (&verdict, missing_after.is_some());
     let token = token(state, database, made_of.as_ref().map(<[u8; 8]>::as_slice), &missing, loss);
     Reform {
+        accepts_one_disk: verdict == Verdict::Unknown
+            && best.as_ref().is_some_and(|it| finds_no_second(state, reports, database, it.node)),
         checks,
         best,
         verdict,

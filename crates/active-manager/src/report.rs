@@ -226,6 +226,8 @@ pub struct NodeReport {
     pub control_copy_disconnected: bool,
     /// Its disk has less free space than the reserve.
     pub disk_low: bool,
+    /// Clients reach it through other nodes.
+    pub has_relayed_clients: bool,
     /// How far its wall clock is from the majority's.
     pub clock_skew: Millis,
     /// The version of its program; empty: it did not say.

@@ -74,6 +74,7 @@ pub fn plan_restore(
         missing_after,
         missing,
         merges: !away.is_empty(),
+        accepts_one_disk: false,
         no_loss_found: false,
         token,
     }

@@ -208,6 +208,7 @@ pub fn plan_salvage(
         missing_after: None,
         missing,
         merges,
+        accepts_one_disk: false,
         no_loss_found,
         token,
     }

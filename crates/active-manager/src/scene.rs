@@ -148,6 +148,7 @@ impl Scene {
             control_copy_runs: true,
             control_copy_disconnected: false,
             disk_low: false,
+            has_relayed_clients: false,
             clock_skew: Millis(0),
             version: "1.0.0".into(),
             reads: ReadableVersions::OURS,

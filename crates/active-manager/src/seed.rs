@@ -17,7 +17,7 @@ use crate::control::{
 };
 use crate::report::Reports;
 use crate::tolerance;
-use crate::{movement, witness};
+use crate::{both_sites, movement, witness};
 
 /// How long a copy is Failed before it is built anew by itself.
 pub const DELAY_MS: u64 = 10_000;
@@ -149,6 +149,10 @@ pub fn check_removal(
     checks.push(idle(state, database, node));
     checks.extend(site_keeps_changes(state, reports, database, node));
     checks.extend(bodies_whole(reports, database, node));
+    let nodes = || database.replicas.iter().map(|copy| copy.node());
+    if both_sites::site_without_copy(state, nodes()).is_none() {
+        checks.push(both_sites::has_copies(state, nodes().filter(|other| *other != node)));
+    }
     checks
 }
 
@@ -175,7 +179,7 @@ fn site_keeps_changes(
     Some(check.advice("wait until one has caught up, or remove the copies that are behind first"))
 }
 
-/// The one check of a removal that may be skipped.
+/// A check of a removal that may be skipped.
 pub const BODIES_WHOLE: &str = "bodies-whole";
 
 /// A copy stays while another may need its message bodies. One whose node does not respond can be given up.

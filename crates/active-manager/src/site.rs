@@ -81,6 +81,8 @@ pub struct Planned {
     pub fate: Fate,
     /// It goes on without loss, and is paired.
     pub is_paired: bool,
+    /// It may lack mail and finds no second disk, so the token also accepts new mail on one.
+    pub accepts_one_disk: bool,
     /// What earlier losses left missing.
     pub earlier: Vec<LossRecord>,
     /// The reachable nodes whose failed copies may have mail that would be missing. They are merged once it serves.
@@ -157,6 +159,12 @@ pub(crate) fn plan_databases(
             failed_copies: failed.map(|copy| copy.node).collect(),
             is_paired: matches!(fate, Fate::GoesOn(_, Verdict::Zero, _))
                 && state.is_paired(database.id()),
+            accepts_one_disk: match fate {
+                Fate::GoesOn(node, Verdict::Unknown, _) | Fate::FromOldCopy(node, _) => {
+                    crate::disks::finds_no_second(state, reports, database, node)
+                }
+                _ => false,
+            },
             fate,
             earlier: state.open_losses(database.id()),
         }
@@ -388,7 +396,7 @@ pub(crate) fn token(
             _ => (0, 0),
         };
         hasher.update(&planned.database.0.to_be_bytes()).update(&copy.to_be_bytes());
-        hasher.update(&[missing]);
+        hasher.update(&[missing, u8::from(planned.accepts_one_disk)]);
     }
     let head = hasher.finalize();
     let hex = head.as_bytes()[..8].iter().map(|byte| format!("{byte:02x}"));

@@ -6,6 +6,7 @@
 //!              ▲  │◄──────────────── the others are level again ────────────────┘
 //!              └──┘ failed, wiped or replaced: a new log, once no server needs the old one
 //! ```
+//! A copy that is left as the only voter votes with the witness, whose log is then the second disk of new mail.
 
 pub mod layout;
 
@@ -18,8 +19,10 @@ use dag_types::NodeId;
 use crate::check::Check;
 use crate::control::command::PlaceWitness;
 use crate::control::{
-    ControlState, DatabaseRecord, ReplicaRecord, Survive, move_object, place_voters, voters,
+    ControlState, DatabaseRecord, NodeRecord, ReplicaRecord, Survive, move_object, place_voters,
+    voters,
 };
+use crate::disks;
 use crate::reform::names;
 use crate::report::Reports;
 
@@ -40,13 +43,7 @@ pub fn wanted(
     let voters = layout::voters(&state.nodes, &shape, |site| state.is_started(site), active);
     match layout::witness_node(&state.nodes).zip(voters) {
         Some((node, voters)) => {
-            let new = ReplicaRecord {
-                node: node.node,
-                store: node.store.clone(),
-                ..ReplicaRecord::default()
-            };
-            after.witness = after.witness.filter(|log| log.store == node.store).or(Some(new));
-            layout::vote_with_witness(&mut after, &voters);
+            add_witness(&mut after, node, &voters);
         }
         None if database.witness.is_none() => {}
         None => {
@@ -57,6 +54,32 @@ pub fn wanted(
         }
     }
     after
+}
+
+fn add_witness(database: &mut DatabaseRecord, node: &NodeRecord, voters: &[NodeId]) {
+    let new =
+        ReplicaRecord { node: node.node, store: node.store.clone(), ..ReplicaRecord::default() };
+    database.witness = database.witness.take().filter(|log| log.store == node.store).or(Some(new));
+    layout::vote_with_witness(database, voters);
+}
+
+/// Whether the active copy is the only one that votes, and no other is level. A new database is not: no other copy
+/// would have the key to the witness's log.
+fn is_lone(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    active: NodeId,
+) -> bool {
+    let mut others = database.replicas.iter().filter(|copy| copy.node() != active);
+    disks::needs_two(state, database)
+        && others.clone().all(|copy| !copy.voter)
+        && others.any(|copy| {
+            copy.seeded
+                || reports.copy(database.id(), copy.node()).is_some_and(|it| it.last.term > 0)
+        })
+        && level_copies(state, reports, database)
+            .all(|it| it.node() == active || !it.unfit.is_empty())
 }
 
 /// Whether the other copies in a node's site all have to be rebuilt, and a witness can stand in for them. The site
@@ -111,7 +134,11 @@ pub fn due(
             .filter(|(order, _)| order.voters.contains(&active.0));
     }
     let mut after = wanted(state, database, Some(active));
-    if !has_level_majority(state, reports, &after) {
+    if is_lone(state, reports, database, active) {
+        heard.filter(|_| !is_full)?;
+        after = database.clone();
+        add_witness(&mut after, node, &[active]);
+    } else if !has_level_majority(state, reports, &after) {
         let partner = interim_partner(state, reports, &after, active)?;
         layout::vote_with_witness(&mut after, &[active, partner]);
     }
@@ -154,7 +181,7 @@ fn interim_partner(
         .min_by_key(|node| state.site_of(*node) == state.site_of(active))
 }
 
-fn level_copies<'a>(
+pub(crate) fn level_copies<'a>(
     state: &ControlState,
     reports: &Reports,
     database: &'a DatabaseRecord,

@@ -90,7 +90,8 @@ async fn replace_rows(
         }
         let command = node.mailbox_command(database, "", command.into()).await;
         let deadline = Instant::now() + node.settings.attempt;
-        let answer = node.propose_bulk(database, command.encode_to_bytes(), deadline).await?;
+        let answer =
+            node.propose_bulk(database, command.encode_to_bytes(), false, deadline).await?;
         match Response::decode_from(answer.reply).ok().and_then(|response| response.outcome) {
             Some(Outcome::Done(_)) => {}
             Some(Outcome::Rejected(rejection)) => {

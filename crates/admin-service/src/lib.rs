@@ -69,7 +69,8 @@ impl AdminService {
         }
         let kind = Kind::of_encoded(database, &request.command);
         let _permit = self.node.admit(database, kind, request.command.len() as u64)?;
-        let answer = self.node.propose_bulk(database, request.command, deadline).await?;
+        let answer =
+            self.node.propose_bulk(database, request.command, request.two_sites, deadline).await?;
         let log_index = answer.token.log_index;
         Ok(api::ProposeCommandResponse { reply: answer.reply, log_index })
     }
@@ -145,6 +146,7 @@ impl DagAdminService for AdminService {
     dag_api::handlers! { by_node:
         poll_status(PollStatusRequest) -> PollStatusResponse;
         list_inventories(ListInventoriesRequest) -> ListInventoriesResponse;
+        merge_entries(MergeEntriesRequest) -> MergeEntriesResponse;
         read_body_rows(ReadBodyRowsRequest) -> ReadBodyRowsResponse;
         list_mailbox_digests(ListMailboxDigestsRequest)
             -> ListMailboxDigestsResponse = mailbox_digests;

@@ -74,7 +74,7 @@ pub fn creation_warning(status: &GetStatusResponse, hosts: &[u64]) -> Option<Str
         ));
     }
     (hosts.len() == 2 && status.nodes.iter().any(|it| it.witness))
-        .then(|| format!("its mail is stored on one disk until {name} has returned and caught up"))
+        .then(|| format!("it defers mail until {name} has returned and caught up"))
 }
 
 /// The request that creates a database.
@@ -86,6 +86,7 @@ pub fn creation(
 ) -> CreateDatabaseRequest {
     CreateDatabaseRequest {
         holding: false,
+        skip: Vec::new(),
         name: name.to_owned(),
         copy_nodes: copies.to_vec(),
         survive: survive.map_or(0, Into::into),
@@ -101,8 +102,12 @@ pub async fn create_one(
     survive: Option<Survive>,
     admin: &Admin,
 ) -> Result<Database> {
-    let request = creation(name, copies, survive, admin);
-    let what = format!("Cannot create database {name}.");
+    create(creation(name, copies, survive, admin), admin).await
+}
+
+/// The same for a request of the caller's own.
+pub async fn create(request: CreateDatabaseRequest, admin: &Admin) -> Result<Database> {
+    let what = format!("Cannot create database {}.", request.name);
     let answer = admin.change(&what, CREATE, &request, Client::create_database).await?;
     answer.database.ok_or_else(|| {
         Failure::new(Exit::Failed, what).why("the node's response contains no database")

@@ -161,7 +161,7 @@ impl Service {
             || status
                 .warnings
                 .iter()
-                .any(|it| it.code == "WRITES_STALLED" && it.database_id == database)
+                .any(|it| crate::view::status::stops_writes(&it.code) && it.database_id == database)
         {
             service.interrupt(
                 "Cannot store mail",

@@ -274,10 +274,25 @@ fn judge(
         }
         _ if needs_operator || since_ms >= Some(LONG_MS) => (State::Outage, first_action),
         _ if status::is_only_starting(best) => (State::Issue, Action::wait_for_start()),
+        _ if has("NO_SECOND_DISK") => without_second_disk(best),
         _ if has("WRITES_STALLED") => (State::Issue, first_action),
         _ => (State::Issue, Action::wait("a copy should become active within seconds")),
     };
     (state, summary, action)
+}
+
+/// New mail is deferred until a copy has been built, or else until an operator acts.
+fn without_second_disk(best: &GetStatusResponse) -> (State, Action) {
+    let is_built = |copy: &DatabaseCopy| {
+        matches!(copy.status(), CopyStatus::Seeding | CopyStatus::Initializing)
+            && crate::names::is_reachable(best, copy.node_id)
+    };
+    let (state, first) = match best.copies.iter().any(is_built) {
+        true => (State::Issue, "wait for the copy that is being built"),
+        false => (State::Outage, "start another node with a copy, or the witness"),
+    };
+    let condition = format!("{first}; to accept new mail on one disk until then, ");
+    (state, Action::run(&condition, "dagctl dag accept-one-disk".to_owned()))
 }
 
 /// The verdict if the nodes serve every database, but users cannot reach some.
@@ -385,7 +400,7 @@ fn interruption(best: &GetStatusResponse) -> Option<(String, Option<u64>)> {
         return Some((format!("no service from {}", listed(&names)), since));
     }
     let is_stalled = |id: u64| {
-        best.warnings.iter().any(|it| it.code == "WRITES_STALLED" && it.database_id == id)
+        best.warnings.iter().any(|it| status::stops_writes(&it.code) && it.database_id == id)
     };
     let impaired = best.copies.iter().filter(|copy| {
         let is_full = copy.ailment() == CopyAilment::LowDisk;

@@ -23,6 +23,7 @@ mod method;
 pub mod pipe;
 mod problem;
 mod reason;
+pub mod relay;
 mod status;
 mod uid_set;
 

@@ -45,6 +45,7 @@ mod ask;
 mod chunks;
 mod client;
 mod deliver;
+mod detour;
 mod doubt;
 mod error;
 mod forward;

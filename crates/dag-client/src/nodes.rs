@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tonic::transport::Endpoint;
 
 use crate::client::InvalidEndpoint;
+use crate::detour::Detours;
 use crate::options::{Jitter, Options};
 use crate::person::PersonChannel;
 use crate::tls::Tls;
@@ -43,7 +44,7 @@ pub(crate) struct Node {
 }
 
 pub(crate) struct Nodes {
-    connect: Duration,
+    detours: Arc<Detours>,
     jitter: Jitter,
     state: Mutex<State>,
 }
@@ -86,7 +87,7 @@ impl Nodes {
     ) -> Result<Self, InvalidEndpoint> {
         let state = State { tls: options.tls.clone(), ..State::default() };
         let nodes = Self {
-            connect: options.connect,
+            detours: Detours::new(options.connect),
             jitter: options.jitter.clone(),
             state: Mutex::new(state),
         };
@@ -170,7 +171,10 @@ impl Nodes {
     pub(crate) fn unshared(&self, node: &Node) -> Node {
         let tls = self.state().tls.clone();
         let Ok(endpoint) = self.endpoint(&node.endpoint, tls.as_ref()) else { return node.clone() };
-        Node { channel: PersonChannel::new(endpoint.connect_lazy(), tls.as_ref()), ..node.clone() }
+        Node {
+            channel: PersonChannel::new(self.detours.channel(&endpoint), tls.as_ref()),
+            ..node.clone()
+        }
     }
 
     pub(crate) fn learn(&self, endpoint: &str) -> Result<Node, InvalidEndpoint> {
@@ -204,18 +208,17 @@ impl Nodes {
     }
 
     fn channel(&self, endpoint: &str, tls: Option<&Tls>) -> Result<PersonChannel, InvalidEndpoint> {
-        let channel = self
+        let endpoint = self
             .endpoint(endpoint, tls)?
             .http2_keep_alive_interval(Duration::from_secs(1))
-            .keep_alive_timeout(Duration::from_secs(1))
-            .connect_lazy();
-        Ok(PersonChannel::new(channel, tls))
+            .keep_alive_timeout(Duration::from_secs(1));
+        self.detours.add_relay(&endpoint);
+        Ok(PersonChannel::new(self.detours.channel(&endpoint), tls))
     }
 
     fn endpoint(&self, endpoint: &str, tls: Option<&Tls>) -> Result<Endpoint, InvalidEndpoint> {
         let invalid = |_| InvalidEndpoint::Malformed { endpoint: endpoint.to_owned() };
         Ok(secure(Endpoint::from_shared(endpoint.to_owned()).map_err(invalid)?, tls)?
-            .connect_timeout(self.connect)
             .initial_stream_window_size(1 << 20)
             .initial_connection_window_size(8 << 20)
             .max_frame_size(FRAME_BYTES))

@@ -3,6 +3,8 @@
 //! A database is removed in two steps: it is closed in its own log, where nothing can come between, and then
 //! forgotten by the control group. A stop in between leaves a closed database, which a repetition removes.
 
+use active_manager::both_sites;
+use active_manager::check::Check;
 use active_manager::control::command::RemoveDatabase;
 use active_manager::control::{ControlState, CreateDatabase, DatabaseRecord, Order, Outcome};
 use active_manager::old_copy::has_no_current_copy;
@@ -16,7 +18,7 @@ use dag_node::mailboxes::directory::mailboxes_in;
 use dag_node::request::named::{check_mailbox_database, named};
 use dag_node::request::status;
 use dag_node::store::machine::View;
-use dag_types::{CopyStatus, DatabaseId};
+use dag_types::{CopyStatus, DatabaseId, NodeId};
 use mailbox::command::CloseDatabase;
 use tokio::time::Instant;
 
@@ -34,6 +36,12 @@ impl Leader {
     ) -> Result<api::CreateDatabaseResponse, Problem> {
         if request.survive != 0 {
             check_choice(request.survive())?;
+        }
+        if !request.copy_nodes.is_empty() && !request.holding {
+            let nodes = request.copy_nodes.iter().copied().map(NodeId);
+            let check = both_sites::has_copies(&self.confirm(deadline).await?.state, nodes);
+            let skipped = request.skip.iter().any(|name| name == check.name);
+            refuse(&[Check { skipped, ..check }], &request.name)?;
         }
         let order = CreateDatabase {
             holding: request.holding,
@@ -89,6 +97,10 @@ impl Leader {
             && !self.is_abandoned(&lead.state, record)
         {
             self.check_not_stranded(&lead.state, record)?;
+            let anywhere = match record.holding {
+                true => anywhere,
+                false => anywhere.in_both_sites(&record.name)?,
+            };
             let closed = anywhere.mailbox(database, CloseDatabase {}.into(), deadline).await?;
             if let (mailbox::Outcome::Rejected(rejection), _) = closed {
                 if record.spool {
@@ -101,6 +113,7 @@ impl Leader {
         }
         let order = Order::RemoveDatabase(RemoveDatabase { database: database.0 });
         self.order(order, &caller).await?;
+        self.await_other_site().await?;
         Ok(api::RemoveDatabaseResponse {})
     }
 

@@ -9,9 +9,9 @@ use dag_types::DagVersion;
 use tokio::time::Instant;
 
 use crate::{
-    Leader, Look, UnderWay, access, backups, balance, hook_events, operation, raise_version, reach,
-    rebuild, reform, rehearsal, seed, site_failover, site_return, spool, timeouts, upgrade,
-    witness,
+    Leader, Look, UnderWay, access, backups, balance, cut_link, hook_events, operation,
+    raise_version, reach, rebuild, reform, rehearsal, seed, site_failover, site_return, spool,
+    timeouts, upgrade, witness,
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -30,6 +30,7 @@ struct Duties {
     balance: balance::Waiting,
     in_office: rehearsal::InOffice,
     tenure: reach::Tenure,
+    closing_site: Option<String>,
     applicants: active_manager::reach::Applicants,
     adoption: active_manager::control::timing::Adoption,
     hooks: hook_events::Cursor,
@@ -85,6 +86,7 @@ impl Duties {
         access::look(&look);
         backups::look(&look);
         reach::look(&look, &mut self.tenure, &mut self.applicants);
+        cut_link::look(&look, &mut self.closing_site);
         site_failover::look(&look);
         rehearsal::look(&look, &mut self.in_office);
         site_return::look(&look, &mut self.whole);

@@ -14,6 +14,7 @@
 pub mod access;
 mod backups;
 mod balance;
+mod cut_link;
 mod databases;
 mod deferral;
 mod drain;

@@ -158,6 +158,7 @@ fn reform() -> Reform {
         snapshot: String::new(),
         next: 0,
         from_old_copy: false,
+        accepts_one_disk: false,
         is_urgent: false,
     }
 }

@@ -2,7 +2,7 @@
 
 use active_manager::control::command::{CopySuspension, NodeOrder, SetNodePolicy};
 use active_manager::control::{ActivationPolicy, ControlState, Hook, Order, Settings};
-use active_manager::{seed, site};
+use active_manager::{disks, seed, site};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::change_activation_request::Change;
 use dag_api::{Problem, Reason};
@@ -28,6 +28,10 @@ impl Leader {
     ) -> Result<api::ChangeActivationResponse, Problem> {
         let state = self.confirm(deadline).await?.state;
         let mut order = order_of(&state, request.change)?;
+        if let Order::AcceptOneDisk(consent) = &mut order {
+            self.node.check_dag_version(dag_types::DagVersion::TWO_DISKS, "this consent")?;
+            *consent = disks::consent(&state, &self.node.ask_all(STALE).await);
+        }
         if let Order::SuspendCopy(suspension) = &mut order
             && !suspension.activation_only
         {
@@ -120,6 +124,8 @@ fn order_of(state: &ControlState, change: Option<Change>) -> Result<Order, Probl
             maximum_active: limits.maximum_active,
             preferred_active: limits.preferred_active,
         }),
+        Change::AcceptOneDisk(true) => Order::AcceptOneDisk(Default::default()),
+        Change::AcceptOneDisk(false) => return Err(no_change()),
         Change::DrainNode(node) => Order::DrainNode(NodeOrder { node }),
         Change::UndrainNode(node) => Order::UndrainNode(NodeOrder { node }),
         Change::Copy(copy) => {

@@ -15,6 +15,7 @@
 use std::time::Duration;
 
 use active_manager::control::command::{EndReform, ReformDatabase};
+use active_manager::control::pairing::AcceptOneDisk;
 use active_manager::control::{
     ControlState, DatabaseRecord, Operation, OperationState, Order, openings_of,
 };
@@ -49,6 +50,8 @@ const SERVE: Duration = Duration::from_secs(120);
 /// How long an urgent reform keeps waiting for a source that is being read.
 const URGENT_READING: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(200);
+/// What a plan says if its token includes that consent.
+pub(super) const ONE_DISK: &str = "accept new mail on one disk until a second copy is level";
 /// Nodes that were heard a moment ago, and a leader that took office a moment ago, pass.
 const PASSING: [&str; 5] =
     ["takeover-wait", "gates-closed", "survivor", "survivor-gate", "no-copy-left"];
@@ -87,6 +90,9 @@ pub struct Reform {
     /// it has been merged and its replacement has been admitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_urgent: bool,
+    /// An operator has accepted new mail on one disk, until there is a second.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_one_disk: bool,
 }
 
 /// A step of it.
@@ -125,6 +131,7 @@ impl Reform {
             salvage: String::new(),
             verifies: false,
             is_urgent: false,
+            accepts_one_disk: found.accepts_one_disk,
         }
     }
 
@@ -163,6 +170,9 @@ impl Reform {
             }
             ReformStep::Form => {
                 format!("stop every copy of {name} and form generation {next} from the best one")
+            }
+            ReformStep::Serve if self.accepts_one_disk => {
+                format!("wait until generation {next} of {name} serves, and {ONE_DISK}")
             }
             ReformStep::Serve => format!("wait until generation {next} of {name} serves"),
         }
@@ -533,6 +543,10 @@ impl Leader {
     async fn await_generation(&self, at: &Execution, planned: &Reform) -> StepResult {
         let end = Instant::now() + SERVE;
         let (id, next) = (planned.id(), planned.next_generation());
+        if planned.accepts_one_disk {
+            let consent = AcceptOneDisk { databases: vec![planned.database], accepts: true };
+            self.order_at(at, Order::AcceptOneDisk(consent)).await?;
+        }
         loop {
             self.record(at).await?;
             let reports = self.node.cluster_reports(STALE);

@@ -138,8 +138,9 @@ impl Leader {
         let lead = self.confirm(deadline).await?;
         let database = named(&lead.state, &request.database_name)?.clone();
         let (reports, node) = (self.node.ask_all(STALE).await, NodeId(request.node_id));
-        if request.skip.iter().any(|name| name != seed::BODIES_WHOLE) {
-            return Err(BadMessage { field: "skip", wanted: seed::BODIES_WHOLE }.into());
+        let skippable = [seed::BODIES_WHOLE, active_manager::both_sites::BOTH_SITES];
+        if request.skip.iter().any(|name| !skippable.contains(&name.as_str())) {
+            return Err(BadMessage { field: "skip", wanted: "bodies-whole or both-sites" }.into());
         }
         let mut checks = seed::check_removal(&lead.state, &reports, &database, node);
         for check in checks

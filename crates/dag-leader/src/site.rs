@@ -38,7 +38,7 @@ use tokio::time::Instant;
 use super::balance::ToSite;
 use super::operation::{Execution, StepError, StepResult, Steps, begun_by, part_of};
 use super::orders::{Leadership, refuse, show_checks, unreadable};
-use super::reform::{Reform, show_verdict};
+use super::reform::{ONE_DISK, Reform, show_verdict};
 use super::{CONTROL, Caller, Leader, Plan};
 
 /// How long databases may take to go on, beyond the takeover wait.
@@ -71,6 +71,9 @@ pub struct Activate {
     /// The paired databases of which the plan has said that they lose nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paired: Vec<u64>,
+    /// The databases for which the operator has accepted new mail on one disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub one_disk: Vec<u64>,
 }
 
 /// A step of it.
@@ -112,7 +115,9 @@ impl Activate {
         let paired =
             found.databases.iter().filter(|it| it.is_paired).map(|it| it.database.0).collect();
         let token = found.token.clone();
-        Self { request, site, lost, steps, databases, old_copies, token, paired }
+        let one_disk = found.databases.iter().filter(|it| it.accepts_one_disk);
+        let one_disk = one_disk.map(|it| it.database.0).collect();
+        Self { request, site, lost, steps, databases, old_copies, token, paired, one_disk }
     }
 
     /// For a site that has all databases already.
@@ -126,6 +131,7 @@ impl Activate {
             old_copies: Vec::new(),
             token: String::new(),
             paired: Vec::new(),
+            one_disk: Vec::new(),
         }
     }
 
@@ -150,10 +156,12 @@ impl Activate {
         let given_up =
             self.lost.iter().map(|it| format!("declare {it} lost: its gates can no longer open"));
         let failed = found.checks.iter().filter(|check| !check.passed);
+        let steps = self.steps.iter().map(|step| self.step_words(*step));
+        let consent = (!self.one_disk.is_empty()).then(|| ONE_DISK.to_owned());
         api::ActivateSiteResponse {
             checks: show_checks(&found.checks),
             to_declare_lost: failed.flat_map(|check| check.to_declare_lost.clone()).collect(),
-            steps: given_up.chain(self.steps.iter().map(|step| self.step_words(*step))).collect(),
+            steps: given_up.chain(steps).chain(consent).collect(),
             lost: found.lost.clone(),
             databases: found.databases.iter().map(show_database).collect(),
             token: found.token.clone(),
@@ -508,7 +516,14 @@ impl Leader {
             let plan = Reform::of(&lead.state, database, &found, &request);
             // A damaged copy fails and is not chosen again. No other obstacle to reading it may prolong the outage.
             let verifies = *number as usize <= database.replicas.len();
-            let plan = Plan::Reform(Reform { from_old_copy, verifies, is_urgent: true, ..plan });
+            let accepts_one_disk = activation.one_disk.contains(&database.database);
+            let plan = Plan::Reform(Reform {
+                from_old_copy,
+                verifies,
+                is_urgent: true,
+                accepts_one_disk,
+                ..plan
+            });
             if let Err(problem) = self.start(&request, plan, at.term, at.caller.clone()).await {
                 tracing::debug!(problem = problem.message, "failed to reform a database");
             }

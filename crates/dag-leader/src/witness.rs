@@ -16,6 +16,10 @@ use super::orders::{refuse, show_checks};
 use super::{Caller, Leader, Look};
 
 pub(super) fn look(look: &Look<'_>) {
+    if let Some(order) = active_manager::disks::ended_consents(look.state, look.reports) {
+        let why = "there is a second disk again".into();
+        look.order("consents".into(), Order::AcceptOneDisk(order), why);
+    }
     for database in &look.state.databases {
         if let Some((order, why)) = witness::due(look.state, look.reports, database) {
             // The log is deleted, so only the audit log can tell later what was wrong with it.

@@ -50,6 +50,7 @@ pub mod version;
 
 use std::collections::HashMap;
 use std::ops::Deref;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use active_manager::control::ControlState;
@@ -82,6 +83,8 @@ pub struct ClusterNode {
     pub control_rebuild: control_rebuild::ControlRebuild,
     pub time: time::Timekeeper,
     pub steps: steps::Steps,
+    /// The open connections of clients that reach this node through another one.
+    pub relayed_connections: AtomicU64,
     /// The failovers to this node that the control log does not have yet.
     pub failovers: Arc<notes::Notes<failovers::Failover>>,
 }
@@ -126,6 +129,7 @@ impl ClusterNode {
             control_rebuild: control_rebuild::ControlRebuild::of(store),
             time: time::Timekeeper::open(store, &*base.host),
             steps: steps::Steps::of(&store.root),
+            relayed_connections: AtomicU64::new(0),
             failovers: Arc::default(),
             base: Arc::new(base),
         }

@@ -25,6 +25,7 @@ pub mod examination;
 pub mod held;
 pub mod indexer;
 pub mod leave;
+pub mod lost_tail;
 pub mod marks;
 pub mod presence;
 pub mod readable;
@@ -63,6 +64,7 @@ pub struct CopyNode {
     pub erasures: erasure::Erasures,
     pub differing: compare::Differing,
     pub marks: marks::Marks,
+    pub lost_tails: lost_tail::LostTails,
     /// Where the logs of the active copies ended, and when.
     paces: Mutex<HashMap<DatabaseId, Pace>>,
     /// The directory and the mailbox databases by name, and whether each is mounted here.
@@ -81,6 +83,7 @@ impl CopyNode {
             erasures: Default::default(),
             differing: Default::default(),
             marks: marks::Marks::of(&cluster.store),
+            lost_tails: Default::default(),
             paces: Mutex::default(),
             served: watch::Sender::default(),
             cluster: Arc::new(cluster),

@@ -8,6 +8,7 @@
 //!  <root>/addresses            where the nodes are now (addresses.rs)
 //!  <root>/acknowledged         what copies of other nodes acknowledged (turned_back.rs)
 //!  <root>/marks                up to when the copies here have everything (marks.rs)
+//!  <root>/stopped              the last start that ended with a clean stop
 //!  <root>/scrub                how far each copy has been read (scrub.rs)
 //!  <root>/takeover             what this node forms a control group of (control_copy.rs)
 //!  <root>/control-copy         the copy of the control group that replaced a failed one (control_rebuild.rs)
@@ -56,6 +57,7 @@ use index::IndexFolder;
 use paths::KnownPaths;
 
 const COPIES: &str = "copies";
+const STOPPED: &str = "stopped";
 
 /// Why a node's store cannot be used.
 #[derive(Debug, Error)]
@@ -432,7 +434,7 @@ impl Store {
     pub fn close(&self) -> Vec<(CopyIdentity, PathBuf)> {
         self.flusher.close();
         let held = std::mem::take(&mut *self.held());
-        let mut closed = Vec::new();
+        let (mut closed, count) = (Vec::new(), held.len());
         for (database, Held { copy, index, attached, identity, path }) in held {
             if let Some(index) = index {
                 index.close();
@@ -443,7 +445,18 @@ impl Store {
             }
         }
         self.volume.stop();
+        if closed.len() == count
+            && let Err(error) = self.write_record(STOPPED, &self.root.identity().boot.counter)
+        {
+            tracing::warn!(%error, "failed to record the clean stop");
+        }
         closed
+    }
+
+    /// Whether the last run closed every log, so that a damaged end cannot pass for a torn write.
+    pub fn was_stopped_cleanly(&self) -> bool {
+        let stopped = self.read_record::<u64>(STOPPED).ok().flatten().unwrap_or(0);
+        stopped + 1 == self.root.identity().boot.counter
     }
 
     fn held(&self) -> std::sync::MutexGuard<'_, HashMap<DatabaseId, Held>> {

@@ -9,8 +9,8 @@ use crate::cluster::version;
 use crate::cluster::{ClusterNode, absences, drift, duplicates, gate, jump, time, timing};
 use crate::copies::snapshots::{self};
 use crate::copies::{
-    CopyNode, compare, driver, erasure, indexer, marks, presence, rebuild, repair, scrub, seeds,
-    space, tidy,
+    CopyNode, compare, driver, erasure, indexer, lost_tail, marks, presence, rebuild, repair,
+    scrub, seeds, space, tidy,
 };
 use crate::mailboxes::default_retention;
 use crate::mailboxes::{
@@ -64,6 +64,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(indexer::run(copies()));
     node.spawn_blocking(merge::run(mailboxes()));
     node.spawn_blocking(seeds::old_copies::run(copies()));
+    node.spawn_blocking(lost_tail::run(copies()));
     node.spawn_blocking(scrub::run(copies()));
     node.spawn_blocking(snapshots::keeper::run(copies()));
     node.spawn_blocking(tidy::run(copies()));

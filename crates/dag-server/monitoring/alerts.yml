@@ -20,7 +20,7 @@ groups:
           runbook: docs/runbooks/whole-dag-powered-off.md
 
       - alert: HoldfastDatabaseDown
-        expr: max by (code) (holdfast_health{code=~"ACTIVATION_BLOCKED|DATABASE_NOT_MOUNTED|DATABASE_MAJORITY_LOST|DIRECTORY_NOT_MOUNTED|WRITES_STALLED"}) > 0
+        expr: max by (code) (holdfast_health{code=~"ACTIVATION_BLOCKED|DATABASE_NOT_MOUNTED|DATABASE_MAJORITY_LOST|DIRECTORY_NOT_MOUNTED|WRITES_STALLED|NO_SECOND_DISK"}) > 0
         for: 1m
         labels:
           severity: critical
@@ -70,7 +70,7 @@ groups:
           runbook: docs/runbooks/witness-lost.md
 
       - alert: HoldfastRedundancyLost
-        expr: max by (code) (holdfast_health{code=~"DATABASE_REDUNDANCY|DATABASE_ONE_FROM_STOPPING|CONTROL_MAJORITY_AT_RISK|WITNESS_LOG_FAILED|WITNESS_NOT_VOTING|WITNESS_FILLING"}) > 0
+        expr: max by (code) (holdfast_health{code=~"DATABASE_REDUNDANCY|ONE_DISK_ACCEPTED|CLIENTS_RELAYED|DATABASE_ONE_FROM_STOPPING|CONTROL_MAJORITY_AT_RISK|WITNESS_LOG_FAILED|WITNESS_NOT_VOTING|WITNESS_FILLING"}) > 0
         for: 15m
         labels:
           severity: warning

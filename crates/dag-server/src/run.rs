@@ -49,6 +49,7 @@ use crate::journal::FileJournal;
 use crate::service::front_end::FrontEndServer;
 use crate::service::health::NodeHealth;
 use crate::service::identity::IdentityServer;
+use crate::service::relay::RelayServer;
 use crate::service::snapshots::SnapshotServer;
 use crate::settings::Settings;
 use crate::tls::door::{self, Door};
@@ -86,6 +87,8 @@ pub enum Error {
 
 /// How long the services may take to end what they are doing.
 const GRACE: Duration = Duration::from_secs(3);
+/// Relayed connections that wait for their handshake to begin.
+const RELAYED_QUEUE: usize = 64;
 /// Between two writes of what the journal held back.
 const JOURNAL: Duration = Duration::from_millis(20);
 
@@ -188,7 +191,8 @@ fn bind(name: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
     bound.map_err(|source| Error::Listen { name, address, source })
 }
 
-const FOR_FRONT_ENDS: [&str; 8] = [
+const FOR_FRONT_ENDS: [&str; 9] = [
+    dag_api::mailbox::v1::relay_service_server::SERVICE_NAME,
     dag_api::mailbox::v1::spool_service_server::SERVICE_NAME,
     dag_api::mailbox::v1::outbox_service_server::SERVICE_NAME,
     machine_service_server::SERVICE_NAME,
@@ -245,12 +249,15 @@ async fn serve(
         .add_service(mailboxes.clone().spool_service())
         .add_service(mailboxes.account_service())
         .add_service(FrontEndServer::service(node.clone()))
+        .add_service(RelayServer::service(node.clone(), None))
         .add_service(MachineServer::service(node.clone()))
         .add_service(NodeHealth::service(node.clone(), &FOR_FRONT_ENDS))
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1().map_err(unreadable)?)
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1alpha().map_err(unreadable)?);
     let leader = Leader::new(node.clone());
+    let (relay, relayed) = tokio::sync::mpsc::channel(RELAYED_QUEUE);
     let operators = Routes::new(AdminService::service(leader.clone()))
+        .add_service(RelayServer::service(node.clone(), Some(relay)))
         .add_service(IdentityServer::service(node.clone()))
         .add_service(SnapshotServer::service(leader.clone(), pools.clone()))
         .add_service(RestoreServer::service(leader.clone()))
@@ -261,6 +268,7 @@ async fn serve(
         .add_service(reflection(&FOR_OPERATORS).build_v1alpha().map_err(unreadable)?);
     let stopping = || node.stopping.clone();
     let door = Door::for_clients(machine.tls.clone(), guard.clone());
+    tokio::spawn(door::serve_relayed(server(), mail.clone(), relayed, door.clone(), stopping()));
     let intake = Some(Intake::start());
     let mail =
         tokio::spawn(door::serve(server(), mail, listener(clients)?, door, intake, stopping()));

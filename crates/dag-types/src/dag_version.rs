@@ -25,6 +25,8 @@ impl DagVersion {
     pub const MERGED_REVOCATIONS: Self = Self(5);
     /// Responses wait for the other site, unless the control log records that their database runs alone.
     pub const PAIRING: Self = Self(5);
+    /// New mail is acknowledged only from two disks, and the lost entries of a replaced log are merged.
+    pub const TWO_DISKS: Self = Self(5);
 
     /// The version that a stored number stands for; 0 is the first.
     pub fn of(stored: u32) -> Self {

@@ -39,7 +39,7 @@ pub enum Ailment {
     SlowDisk,
     /// It does not apply committed entries in time.
     SlowApply,
-    /// It leads, and its entries are not committed in time.
+    /// It leads and its entries are not committed in time, or full-size packets do not reach a majority.
     Unreplicated,
     /// Its disk keeps losing message bodies.
     FailingDisk,
@@ -118,6 +118,8 @@ pub struct Sample {
     pub applied: u64,
     /// Its disk.
     pub disk: DiskCondition,
+    /// So many voters receive only its small packets that the others are no majority.
+    pub loses_large_packets: bool,
 }
 
 /// How long entries wait in one stage of a write.
@@ -154,6 +156,7 @@ impl Backlog {
 pub struct Vitals {
     space: Space,
     is_disk_failing: bool,
+    loses_large_packets: bool,
     /// From appending to durable.
     sync: Backlog,
     /// From committed to applied.
@@ -173,7 +176,8 @@ pub struct Vitals {
 impl Vitals {
     /// Takes the next sample.
     pub fn note(&mut self, sample: Sample) {
-        let Sample { leads, last, durable, committed, applied, disk } = sample;
+        let Sample { leads, last, durable, committed, applied, disk, loses_large_packets } = sample;
+        self.loses_large_packets = loses_large_packets;
         (self.space, self.is_disk_failing) = (disk.space, disk.is_failing);
         self.sync.note(last, durable);
         self.apply.note(committed.min(last), applied);
@@ -198,7 +202,7 @@ impl Vitals {
             Some(Ailment::SlowDisk)
         } else if self.apply.is_sick() {
             Some(Ailment::SlowApply)
-        } else if self.write.is_sick() {
+        } else if self.write.is_sick() || self.loses_large_packets {
             Some(Ailment::Unreplicated)
         } else if self.space == Space::Exhausted {
             Some(Ailment::LowDisk)
@@ -216,6 +220,7 @@ impl Vitals {
     pub fn is_fit(&self) -> bool {
         self.space == Space::Ample
             && !self.is_disk_failing
+            && !self.loses_large_packets
             && self.is_prompt()
             && self.recovery == 0
     }

@@ -12,7 +12,7 @@ fn observe(vitals: &mut Vitals, leads: bool, samples: u64, [sync, commit, apply]
             durable: last.saturating_sub(sync),
             committed,
             applied: committed.saturating_sub(apply),
-            disk: DiskCondition::default(),
+            ..Sample::default()
         });
     }
 }

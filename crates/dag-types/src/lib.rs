@@ -40,6 +40,7 @@ mod ids;
 pub mod kinds;
 mod lineage;
 mod log_id;
+pub mod lost_tail;
 mod mutant;
 pub mod pairing;
 pub mod parking;

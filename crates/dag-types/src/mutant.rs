@@ -130,6 +130,8 @@ pub enum Mutant {
     RetryDoesNotWait,
     /// A database still counts as paired after a copy that has confirmed changes was removed.
     RemovalKeepsPaired,
+    /// A lone voter acknowledges new mail without an operator's consent.
+    OneDiskAcknowledges,
 }
 
 impl Mutant {

@@ -14,6 +14,13 @@ pub fn held_by_servers(mut ends: Vec<Option<u64>>, voters: usize) -> Option<u64>
     ends.get(voters / 2).copied().flatten()
 }
 
+/// The last index that a set of `voters` has before it may take over. A lone server beside the witness is level by
+/// itself: the witness is the second disk only for later entries.
+pub fn level_among(ends: Vec<Option<u64>>, voters: usize) -> Option<u64> {
+    let voters = if ends.len() == 1 { 1 } else { voters };
+    held_by_servers(ends, voters)
+}
+
 /// Indexes in a leader's log at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {

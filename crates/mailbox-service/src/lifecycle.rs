@@ -151,10 +151,12 @@ impl MailboxServer {
     }
 
     async fn forget(&self, record: &MailboxRecord, deadline: Instant) -> Result<(), Problem> {
+        let anywhere = self.anywhere.in_both_sites("the purge")?;
         // With its database its rows went, too.
         let control = self.node.control();
         while !control.as_ref().is_some_and(|state| state.was_removed(record.database())) {
-            let purged = self.change(record, PurgeMailbox::new(record.id()), deadline).await?;
+            let purge = PurgeMailbox::new(record.id()).into();
+            let (purged, _) = anywhere.change(record.database(), purge, deadline).await?;
             let Outcome::MailboxPurged(purged) = purged else {
                 return Err(unexpected(record.database()));
             };
@@ -164,7 +166,7 @@ impl MailboxServer {
             }
         }
         let forget = Order::Forget(Forget { mailbox: record.mailbox.clone() });
-        self.anywhere.directory(forget, deadline).await.map(drop)
+        anywhere.directory(forget, deadline).await.map(drop)
     }
 
     pub(super) async fn change_addresses(
@@ -250,6 +252,11 @@ impl MailboxServer {
                 )));
             }
             restoring::check_not_holding(&self.node, database)?;
+            // A move can always be cancelled.
+            let anywhere = match database.0 == 0 || database == record.database() {
+                true => self.anywhere.clone(),
+                false => self.anywhere.in_both_sites("the move")?,
+            };
             let mailbox = record.mailbox.clone();
             let order = Move { mailbox, database: database.0, ..Move::default() };
             let name = |id| {
@@ -257,7 +264,7 @@ impl MailboxServer {
             };
             let change = format!("database: {} -> {}", name(record.database()), name(database));
             let begun = self.begin(caller, "move mailbox", &record, change).await;
-            let ordered = self.anywhere.directory(Order::Move(order), deadline).await;
+            let ordered = anywhere.directory(Order::Move(order), deadline).await;
             begun.end(&ordered, deadline).await;
             match ordered? {
                 directory::Outcome::Moving(moving) => Some(moving),

@@ -67,6 +67,11 @@ impl Drop for SlotUse {
     }
 }
 
+fn proposal(command: Command) -> replication::Command {
+    let needs = replication::Needs { two_disks: command.adds_mail(), two_sites: false };
+    replication::Command::of(command).needing(needs)
+}
+
 impl MailboxServer {
     /// Proposes a command, and waits until it is applied. A large message is waited for beyond the deadline.
     pub(super) async fn commit(
@@ -79,7 +84,7 @@ impl MailboxServer {
         let is_large = belongs_to_large_upload(&command);
         let may_be_slow = is_large || (!request_id.is_empty() && self.node.lanes.is_congested());
         if !may_be_slow || self.node.group(database).is_err() {
-            let command = replication::Command::of(command);
+            let command = proposal(command);
             return self.node.propose(database, request_id, command, deadline).await;
         }
         let end = if is_large { Instant::now() + 2 * TRANSFER_TIME } else { deadline };
@@ -110,7 +115,7 @@ impl MailboxServer {
             let (start, kept) = (Instant::now(), self.slow_commits.open(slot.key));
             let (finish, finished) = oneshot::channel();
             self.node.spawn(async move {
-                let (command, end) = (replication::Command::of(command), start + TRANSFER_TIME);
+                let (command, end) = (proposal(command), start + TRANSFER_TIME);
                 let answer =
                     node.propose_through(Some(passage), database, &request_id, command, end).await;
                 drop(finish.send(answer.map(move |answer| {

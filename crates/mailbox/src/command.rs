@@ -93,6 +93,8 @@ pub(crate) const LOST_MESSAGES_ARE_SPARED: u32 = 12;
 pub(crate) const REDIRECTS_ARE_KEPT: u32 = 13;
 /// From this version on a merge recognises an appended message by its request; see [`OldRequest`].
 pub const REQUESTS_IDENTIFY: u32 = 13;
+/// From this version on a merge records the bodies that a mailbox has stored since the loss, and finds any of them.
+pub(crate) const BODIES_IDENTIFY: u32 = 13;
 
 /// The version of the commands that are proposed in a DAG of this version.
 pub fn version_in(dag: DagVersion) -> u32 {

@@ -17,6 +17,7 @@
 mod election;
 mod handle;
 mod heartbeat;
+mod lost_tail;
 mod members;
 mod pairing;
 mod reads;
@@ -239,6 +240,9 @@ pub enum ProposeError {
     /// Too much is under way. Nothing was proposed.
     #[error("too many bytes are in flight")]
     Overloaded,
+    /// The command adds mail, and no other disk follows this copy. Nothing was proposed.
+    #[error("new mail is deferred, because only one disk would have it")]
+    OneDisk,
     /// The command is too large. Nothing was proposed.
     #[error("the command has {bytes} bytes; the limit is {MAX_COMMAND_BYTES}")]
     TooLarge {
@@ -274,6 +278,7 @@ impl ProposeError {
             | Self::GateClosed(_)
             | Self::NoQuorum
             | Self::Overloaded
+            | Self::OneDisk
             | Self::TooLarge { .. }
             | Self::Deadline
             | Self::Failed { .. }
@@ -409,6 +414,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             copy: state.clone(),
             fault: fault.clone(),
             released: Mutex::default(),
+            inquiry: Mutex::default(),
             state_transfers: Arc::default(),
         });
         let (reads, waiting) = mpsc::unbounded_channel();
@@ -768,7 +774,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let serving = self.serving()?;
         let _room = self.admit(command.bytes)?;
         let (under, deadline) = self.enter(serving, deadline)?;
+        let needs = self.check_needs(command.needs, serving.term)?;
         let (at, part, reply) = self.write_command(command, serving, deadline).await?;
+        self.await_needs(needs, at, deadline).await?;
         let still = self.still_answers(serving, &under);
         let checked = still.map_err(|why| ProposeError::OutcomeUnknown { why })?;
         let counts_until = under.deadline();

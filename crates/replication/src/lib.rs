@@ -104,7 +104,7 @@ mod witness;
 
 pub use bodies::readable_bodies;
 pub use change_journal::Cursor;
-pub use command::Command;
+pub use command::{Command, Needs};
 pub use copy_store::OpenCopy;
 pub use event::{Event, EventSink, GroupEvent, Role};
 pub use gate::{BootClock, Leave, LockedGate, ServingGate};

@@ -62,7 +62,7 @@ pub(crate) struct Peers {
 pub(crate) struct Peer {
     pub control: ControlClient,
     pub append: AppendClient,
-    pub prober: Prober,
+    pub prober: Arc<Prober>,
     /// Signalled when the control stream ends. The streams that carry data are slow to notice a lost node.
     pub lost: Arc<Notify>,
 }
@@ -84,11 +84,12 @@ impl Peers {
         let mut peers = self.peers.lock().expect("no panic while the table is held");
         let peer = peers.entry(node).or_insert_with(|| {
             let lost = Arc::new(Notify::new());
+            let control = ControlClient::start(self.dialer.clone(), node, lost.clone());
             Arc::new(Peer {
-                control: ControlClient::start(self.dialer.clone(), node, lost.clone()),
+                prober: Prober::start(self.dialer.clone(), node, control.clone()),
+                control,
                 append: AppendClient::new(self.dialer.clone(), node, lost.clone()),
                 lost,
-                prober: Prober::new(self.dialer.clone(), node),
             })
         });
         peer.clone()

@@ -11,6 +11,7 @@ use dag_api::peer::v1 as pb;
 use dag_api::peer::v1::control_answer::Answer;
 use dag_api::peer::v1::control_call::Call;
 use dag_format::witness::STUB;
+use dag_types::lost_tail::Inquiry;
 use dag_types::{Candidacy, DatabaseId, Generation, NodeId, ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, once};
@@ -66,11 +67,22 @@ pub(crate) struct GroupLink {
     pub fault: Arc<CopyFault>,
     /// On a witness: the last index whose body it is known not to owe anybody.
     pub released: Mutex<Option<u64>>,
+    /// Set for a limited time after an unclean stop.
+    pub inquiry: Mutex<Option<Inquiry>>,
     /// Each state that is being sent to a follower holds a clone.
     pub state_transfers: Arc<()>,
 }
 
 impl GroupLink {
+    pub fn inquiry(&self) -> MutexGuard<'_, Option<Inquiry>> {
+        self.inquiry.lock().expect("no panic while held")
+    }
+
+    /// Whether this copy may help to elect a candidate whose log ends here.
+    pub fn may_elect(&self, last: Option<dag_types::LogId>) -> bool {
+        self.inquiry().as_ref().is_none_or(|it| it.permits(last))
+    }
+
     /// Whether this request is empty because its entries cannot be read.
     fn is_stuck_at<R: AsyncRuntime>(&self, request: &AppendEntriesRequest<Types<R>>) -> bool {
         let (before, purged) =
@@ -402,7 +414,8 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
         let call = Call::PreVote(wire::vote_call_to_wire(&request));
         let answer = self.ask_for_vote(call, &option).await?;
         // openraft sees no heartbeats, so it would not know that the leader has been heard since.
-        if answer.vote_granted && !self.link.standing().wants_election(self.node, self.link.now()) {
+        let is_wanted = self.link.standing().wants_election(self.node, self.link.now());
+        if answer.vote_granted && !(is_wanted && self.link.may_elect(self.link.log.bounds().last)) {
             return Err(rpc_error(Refusal::MayNotCampaign.into()));
         }
         Ok(answer)

@@ -11,4 +11,4 @@ mod sender;
 
 pub(crate) use receiver::admit;
 pub(crate) use seal::SealKey;
-pub(crate) use sender::{Metrics, WitnessSender, held_by_servers, released};
+pub(crate) use sender::{Metrics, WitnessSender, ends_of_servers, released};

@@ -33,6 +33,7 @@ pub mod mail_recovered;
 pub mod mailboxes;
 pub mod members;
 mod old_stores;
+mod one_disk;
 pub mod operations;
 pub mod overload;
 pub mod paths;

@@ -223,6 +223,12 @@ fn clocks_that_drift_and_a_silent_site_open_no_second_gate() {
 }
 
 #[test]
+fn the_last_disk_acknowledges_no_mail() {
+    panics::keep();
+    assert_eq!(sim::holders::last_disk(1), Vec::<String>::new());
+}
+
+#[test]
 fn a_sick_leader_gives_way_unless_every_copy_is_as_sick() {
     panics::keep();
     for seed in 1..=6 {

@@ -108,6 +108,7 @@ pub fn apply<V: StateView>(
         Order::SettleTimeouts(order) => super::timing::settle(&mut change, at, order),
         Order::SetRestoring(order) => restoring::set(&mut change, order),
         Order::SetPairing(order) => pairing::apply(&mut change, command, order),
+        Order::AcceptOneDisk(order) => pairing::accept_one_disk(&mut change, order),
         other => activation::change(&mut change, at, command, other),
     };
     let response = match ruling {

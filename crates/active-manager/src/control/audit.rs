@@ -244,6 +244,13 @@ fn audited(order: &Order) -> (&'static str, String) {
         Order::DeferAddresses(_) => ("defer addresses", "dag".into()),
         Order::ChangeTimeouts(_) => ("change timeouts", "dag".into()),
         Order::SetPairing(order) => ("set pairing", format!("database {}", order.database)),
+        Order::AcceptOneDisk(order) => {
+            let action = if order.accepts { "accept one disk" } else { "require two disks" };
+            match order.databases[..] {
+                [database] => (action, format!("database {database}")),
+                _ => (action, "dag".into()),
+            }
+        }
         Order::SettleTimeouts(_) => ("settle timeouts", "dag".into()),
         Order::SetAddresses(order) => ("set addresses", format!("node {}", order.node)),
         Order::AcceptDifference(order) => ("accept difference", format!("difference {}", order.id)),

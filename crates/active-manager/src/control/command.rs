@@ -44,7 +44,7 @@ pub struct Command {
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
                 43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92, 100, 101, 110, \
                 120, 121, \
-                130, 131, 132, 137, 138, 142, 152, 162, 172, 173, 180"
+                130, 131, 132, 137, 138, 142, 152, 162, 172, 173, 180, 181"
     )]
     pub order: Option<Order>,
 }
@@ -235,6 +235,9 @@ pub enum Order {
     /// A database runs without the other site, or has paired with it. From DAG version 5.
     #[prost(message, tag = "180")]
     SetPairing(super::pairing::SetPairing),
+    /// Databases may acknowledge new mail from one disk, or no longer. From DAG version 5.
+    #[prost(message, tag = "181")]
+    AcceptOneDisk(super::pairing::AcceptOneDisk),
 }
 
 /// See [`Order::SetRestoring`].

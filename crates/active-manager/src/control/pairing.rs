@@ -8,7 +8,7 @@ use dag_types::change::{Change, Fault, read};
 use dag_types::pairing::{Epoch, Order, Policy, Record, State};
 use dag_types::{DagVersion, DatabaseId, NodeId, ReplicaId, StateView};
 
-use super::apply::{Ruling, Verdict};
+use super::apply::{Ruling, Verdict, read_state};
 use super::record::{DAG, DATABASES, NODES, SITES, number_key, text_key};
 use super::{
     Command, ControlState, DagRecord, DatabaseRecord, NodeRecord, ReplicaRecord, SiteRecord,
@@ -32,6 +32,9 @@ pub struct PairingRecord {
     /// Since when the database runs alone, in milliseconds since 1970.
     #[prost(uint64, optional, tag = "6")]
     pub alone_since_ms: Option<u64>,
+    /// An operator has accepted new mail on one disk, until there is a second.
+    #[prost(bool, tag = "7")]
+    pub accepts_one_disk: bool,
 }
 
 impl PairingRecord {
@@ -80,6 +83,16 @@ impl SetPairing {
     }
 }
 
+/// See [`Order::AcceptOneDisk`](super::Order::AcceptOneDisk).
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct AcceptOneDisk {
+    #[prost(uint64, repeated, tag = "1")]
+    pub databases: Vec<u64>,
+    /// False ends the consent.
+    #[prost(bool, tag = "2")]
+    pub accepts: bool,
+}
+
 /// The members that the active copy may count as a site's, and that a recovery must therefore hear.
 pub(crate) fn counted(database: &DatabaseRecord) -> impl Iterator<Item = &ReplicaRecord> {
     database.members().filter(|member| member.unfit.is_empty())
@@ -94,6 +107,11 @@ impl ControlState {
     /// Whether two sites have every change of a database that was acknowledged.
     pub fn is_paired(&self, database: DatabaseId) -> bool {
         self.pairing(database).is_some_and(|it| it.is_paired)
+    }
+
+    /// Whether an operator has accepted that one disk acknowledges a database's new mail.
+    pub fn accepts_one_disk(&self, database: DatabaseId) -> bool {
+        self.pairing(database).is_some_and(|it| it.accepts_one_disk)
     }
 
     /// Whether a database has usable copies in more than one site.
@@ -117,6 +135,8 @@ impl ControlState {
             counted: counted(record).map(ReplicaRecord::id).collect(),
             is_in_one_site: !self.spans_sites(record),
             is_asynchronous: self.settings.asynchronous,
+            needs_two_disks: crate::disks::needs_two(self, record)
+                && !self.accepts_one_disk(database),
             record: self.pairing(database).map(PairingRecord::record).unwrap_or_default(),
         })
     }
@@ -143,6 +163,24 @@ pub(super) fn apply<V: StateView>(
     }
     update(change, command, order.database, |record| _ = record.apply(order.order()))?;
     Ok(Verdict::Audited)
+}
+
+pub(super) fn accept_one_disk<V: StateView>(
+    change: &mut Change<'_, V>,
+    order: &AcceptOneDisk,
+) -> Ruling<V> {
+    let state = read_state(change)?;
+    let mut verdict = Verdict::was_so();
+    for database in order.databases.iter().copied().map(DatabaseId) {
+        if state.database(database).is_some() && state.accepts_one_disk(database) != order.accepts {
+            let stored = state.pairing(database).copied().unwrap_or_default();
+            let new =
+                PairingRecord { database: database.0, accepts_one_disk: order.accepts, ..stored };
+            change.put(number_key(PAIRINGS, database.0), &new);
+            verdict = Verdict::changed();
+        }
+    }
+    Ok(verdict)
 }
 
 /// Ends the pairing of each database from which this command takes a counted member.
@@ -188,6 +226,7 @@ fn update<V: StateView>(
         removals: record.removals,
         is_paired: record.state == State::Paired,
         alone_since_ms: (record.state == State::Alone).then_some(since_ms),
+        accepts_one_disk: stored.accepts_one_disk,
     };
     change.put(key, &new);
     Ok(())

@@ -201,8 +201,8 @@ impl Activated {
         });
         let alone = (!self.single_voter.is_empty()).then(|| {
             format!(
-                "{} has only one copy of {}. New mail is then acknowledged from one disk, and there is no \
-                 automatic failover.",
+                "{} has only one copy of {}. New mail then needs the other site or a witness as its \
+                 second disk, and there is no automatic failover.",
                 self.site,
                 self.single_voter.join(", ")
             )

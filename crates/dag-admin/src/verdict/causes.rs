@@ -15,12 +15,14 @@ use crate::names::Names;
 use crate::view::sites;
 
 /// Findings that follow from the failure of a node or of a copy of their database, if there is one.
-const CONSEQUENCES: [&str; 16] = [
+const CONSEQUENCES: [&str; 18] = [
     "CONTROL_MAJORITY_LOST",
     "DATABASE_MAJORITY_LOST",
     "DATABASE_NOT_MOUNTED",
     "DIRECTORY_NOT_MOUNTED",
     "NO_CONTROL_LEADER",
+    "NO_SECOND_DISK",
+    "ONE_DISK_ACCEPTED",
     "CONTROL_MAJORITY_AT_RISK",
     "DATABASE_REDUNDANCY",
     "DATABASE_ONE_FROM_STOPPING",
@@ -157,7 +159,8 @@ impl Cause {
 
     fn urgency(&self) -> impl Ord + use<> {
         let has = |code: &str| self.code == code || self.findings.iter().any(|it| it.code == code);
-        let is_unserved = ["DATABASE_NOT_MOUNTED", "DIRECTORY_NOT_MOUNTED", "WRITES_STALLED"];
+        let is_unserved =
+            ["DATABASE_NOT_MOUNTED", "DIRECTORY_NOT_MOUNTED", "WRITES_STALLED", "NO_SECOND_DISK"];
         std::cmp::Reverse((
             has("FORKED"),
             // No restriction can be lifted without the control group.

@@ -28,6 +28,11 @@ const OF_A_START: [&str; 9] = [
     "COPY_DISCONNECTED",
 ];
 
+/// Whether a finding with this code means that its database is mounted, and stores no new mail.
+pub fn stops_writes(code: &str) -> bool {
+    matches!(code, "WRITES_STALLED" | "NO_SECOND_DISK")
+}
+
 /// A node's line.
 #[derive(Debug, Serialize)]
 pub struct NodeLine {

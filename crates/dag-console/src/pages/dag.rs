@@ -257,7 +257,7 @@ impl Group<'_> {
         if self.active == 0 {
             Health::Unserved
         } else if self.copies.iter().any(is_full)
-            || self.findings.iter().any(|it| it.code == "WRITES_STALLED")
+            || self.findings.iter().any(|it| dag_admin::view::status::stops_writes(&it.code))
         {
             Health::Stalled
         } else if self.copies.iter().any(|it| !it.status().is_well())

@@ -61,6 +61,8 @@ pub struct NodeGate {
     settling: Mutex<()>,
     /// What the granter last read of the control state, and an entry that this includes.
     last_read: Mutex<Option<(LogId, Registry)>>,
+    /// See [`Self::withhold`].
+    withheld: Mutex<(u64, Vec<NodeId>)>,
 }
 
 impl std::fmt::Debug for NodeGate {
@@ -84,6 +86,7 @@ impl NodeGate {
             arriving: Mutex::new(Some(arriving)),
             settling: Mutex::default(),
             last_read: Mutex::default(),
+            withheld: Mutex::default(),
         }
     }
 
@@ -95,6 +98,16 @@ impl NodeGate {
     /// Uses other times from now on, as holder and as granter.
     pub fn set_times(&self, times: LeaseTimes) {
         self.keeper().set_times(&mut self.gate(), times);
+    }
+
+    /// Grants these nodes no lease while this node leads in `term`, until the next call.
+    pub fn withhold(&self, term: u64, nodes: Vec<NodeId>) {
+        *self.withheld.lock().expect(UNPOISONED) = (term, nodes);
+    }
+
+    fn withholds(&self, term: u64, node: NodeId) -> bool {
+        let (of_term, nodes) = &*self.withheld.lock().expect(UNPOISONED);
+        *of_term == term && nodes.contains(&node)
     }
 
     /// Tells the loop. It hears nothing any more when the node stops.

@@ -80,6 +80,8 @@ pub struct Facts {
     pub insecure: bool,
     /// Its volume has less free space than its reserve.
     pub disk_low: bool,
+    /// Clients reach it through other nodes.
+    pub has_relayed_clients: bool,
     /// The times of its active databases that are in the future.
     pub future_times: BTreeMap<DatabaseId, Millis>,
     /// What its program can be a node of.
@@ -134,6 +136,7 @@ impl Word {
             timeouts_index: said.timeouts_index,
             insecure: said.insecure,
             disk_low: said.disk_low,
+            has_relayed_clients: said.relayed_connections > 0,
             future_times: said
                 .future_times_ms
                 .iter()

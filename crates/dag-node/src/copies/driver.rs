@@ -75,6 +75,7 @@ pub async fn run(node: Arc<CopyNode>) {
         is_idle: false,
         under_way: Arc::default(),
         not_before: BTreeMap::new(),
+        started: (!node.store.was_stopped_cleanly()).then(BTreeSet::new),
         replays: Replays::new(),
     };
     while !node.stopping.is_cancelled() {
@@ -222,6 +223,8 @@ struct Driver {
     under_way: Arc<Mutex<HashSet<Step>>>,
     /// When a copy is tried again.
     not_before: BTreeMap<DatabaseId, Instant>,
+    /// After an unclean stop, the databases whose copies have been started since.
+    started: Option<BTreeSet<DatabaseId>>,
     replays: Replays,
 }
 
@@ -548,6 +551,10 @@ impl Driver {
                 if database == DatabaseId::CONTROL {
                     self.begin_control(member, &group).await;
                 }
+                let is_first = self.started.as_mut().is_some_and(|it| it.insert(database));
+                if is_first && opened.born.is_none() && database != DatabaseId::CONTROL {
+                    group.inquire();
+                }
                 self.node.failed.forget(database);
                 turned_back::check(&self.node, member, database);
                 settle(&self.node, &[group]);
@@ -705,7 +712,7 @@ impl Driver {
     }
 }
 
-fn seal_key(node: &CopyNode) -> [u8; 32] {
+pub(crate) fn seal_key(node: &CopyNode) -> [u8; 32] {
     blake3::derive_key(
         "holdfast seal key",
         [(); 3].map(|()| node.random().to_le_bytes()).as_flattened(),

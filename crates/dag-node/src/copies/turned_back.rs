@@ -105,7 +105,7 @@ fn lacks(node: &CopyNode, database: DatabaseId, entry: LogId) -> bool {
 }
 
 /// Keeps the mail of a copy whose leader lacks entries that were agreed to, before it is built anew: a
-/// protected snapshot, out of which `dagctl mail restore` brings it back.
+/// protected snapshot. It stays for `dagctl mail restore` unless [`super::lost_tail`] can merge all of that mail.
 pub fn keep_mail(node: &Arc<CopyNode>, status: &GroupStatus) {
     let database = status.database;
     if status.holds_more.is_none()

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use active_manager::both_sites;
+use active_manager::check::refusal;
+use active_manager::control::Rejection;
 use bytes::Bytes;
 use dag_api::admin::v1::ProposeCommandRequest;
 use dag_api::{Problem, Reason, Retry};
@@ -11,9 +14,11 @@ use mailbox::command::{CreateMailbox, StageChunk};
 use mailbox::records::MailboxSettings;
 use mailbox::{Operation, Outcome, Response};
 use prost::Message as _;
+use replication::Needs;
 use tokio::time::Instant;
 
 use crate::cluster::proposals;
+use crate::cluster::reports::STALE;
 use crate::mailboxes::MailboxNode;
 use crate::mailboxes::dry_run::DryRun;
 use crate::request::admission::Kind;
@@ -32,6 +37,8 @@ pub struct Anywhere {
     node: Arc<MailboxNode>,
     /// Set for a plan, whose commands go here instead of into a log.
     dry_run: Option<Arc<DryRun>>,
+    /// See [`Needs::two_sites`].
+    two_sites: bool,
 }
 
 /// What a command answered, and its entry.
@@ -43,12 +50,26 @@ struct Answer {
 impl Anywhere {
     /// For commands of this node.
     pub fn new(node: &Arc<MailboxNode>) -> Self {
-        Self { node: node.clone(), dry_run: None }
+        Self { node: node.clone(), dry_run: None, two_sites: false }
     }
 
     /// For the commands of a new plan, which are evaluated and never proposed.
     pub fn with_dry_run(&self) -> Self {
-        Self { node: self.node.clone(), dry_run: Some(Arc::default()) }
+        Self { dry_run: Some(Arc::default()), ..self.clone() }
+    }
+
+    /// For a change that a merge could not bring together: it is rejected while the sites are apart, and its commands
+    /// are acknowledged only from both.
+    pub fn in_both_sites(&self, subject: &str) -> Result<Self, Problem> {
+        let (state, reports) = (self.node.control_state()?, self.node.cluster_reports(STALE));
+        match refusal(&[both_sites::are_together(&state, &reports)], subject) {
+            Some(check) => Err(status::control(&Rejection::Check(check))),
+            None => Ok(self.awaiting_both_sites()),
+        }
+    }
+
+    pub(super) fn awaiting_both_sites(&self) -> Self {
+        Self { two_sites: true, ..self.clone() }
     }
 
     pub(super) fn node(&self) -> &Arc<MailboxNode> {
@@ -71,7 +92,16 @@ impl Anywhere {
         // All attempts are one request.
         let request_id = self.node.new_id();
         let command = self.node.mailbox_command(database, &request_id, operation).await;
-        let command = self.node.by_current_rules(command);
+        self.repeat(database, &self.node.by_current_rules(command), deadline).await
+    }
+
+    /// The same for a complete command, which may have been proposed before.
+    pub(super) async fn repeat(
+        &self,
+        database: DatabaseId,
+        command: &mailbox::Command,
+        deadline: Instant,
+    ) -> Result<(Outcome, u64), Problem> {
         let answer = self.propose(database, command.encode_to_bytes(), deadline).await?;
         let response = Response::decode_from(answer.reply).ok();
         let outcome = response.and_then(|response| response.outcome);
@@ -212,7 +242,7 @@ impl Anywhere {
             let _permit = node.admit(database, kind, command.len() as u64)?;
             let answer = match self.dry_run() {
                 Some(dry_run) => dry_run.propose(node, database, command, by).await?,
-                None => node.propose_bulk(database, command, by).await?,
+                None => node.propose_bulk(database, command, self.two_sites, by).await?,
             };
             return Ok(Answer { reply: answer.reply, log_index: answer.token.log_index });
         };
@@ -221,8 +251,9 @@ impl Anywhere {
             return Ok(Answer { reply, log_index: 0 });
         }
         let by = if command.len() > LARGE_BYTES { by + 2 * TRANSFER_TIME } else { by };
-        let database_id = database.0;
-        let mut request = tonic::Request::new(ProposeCommandRequest { database_id, command });
+        let request =
+            ProposeCommandRequest { database_id: database.0, command, two_sites: self.two_sites };
+        let mut request = tonic::Request::new(request);
         request.set_timeout(by.saturating_duration_since(Instant::now()));
         match node.admin_client(active)?.propose_command(request).await {
             Ok(answer) => {
@@ -249,20 +280,24 @@ impl MailboxNode {
         &self,
         database: DatabaseId,
         command: Bytes,
+        two_sites: bool,
         deadline: Instant,
     ) -> Result<proposals::Answer, Problem> {
-        // The command is decoded only in the rare case that it matters.
-        if self.check_holds(database).is_err()
+        let mut needs = Needs { two_sites, two_disks: false };
+        if database != DatabaseId::DIRECTORY
             && let Ok(decoded) = mailbox::Command::decode_from(command.clone())
         {
             self.check_holds_for(database, decoded.operation.as_ref())?;
+            needs.two_disks = decoded.adds_mail();
         }
-        let Some(group) = self.group(database).ok().filter(|_| command.len() > LARGE_BYTES) else {
+        let bytes = command.len();
+        let command = replication::Command::from(command).needing(needs);
+        let Some(group) = self.group(database).ok().filter(|_| bytes > LARGE_BYTES) else {
             return self.propose(database, "", command, deadline).await;
         };
         deadline::check(deadline)?;
-        let passage = self.lanes.enter(&group, command.len()).await?;
+        let passage = self.lanes.enter(&group, bytes).await?;
         let end = Instant::now() + TRANSFER_TIME;
-        self.propose_through(Some(passage), database, "", command.into(), end).await
+        self.propose_through(Some(passage), database, "", command, end).await
     }
 }

@@ -46,6 +46,7 @@ impl MailboxNode {
             let text = "the source and the target are the same mailbox";
             return Err(Problem::new(Reason::CheckFailed, text).check("two-mailboxes"));
         }
+        let anywhere = anywhere.in_both_sites("the join")?;
         let (view, id) = (self.read(source.database(), by()).await?.view, source.id());
         let whole = move |view: View<'_>| match query::has_all_rows(&view, id)? {
             true => query::get_mailbox(&view, id),

@@ -15,6 +15,7 @@
 //! The same task merges the [`strays`] of the databases that are active here.
 
 mod entries;
+mod log_entries;
 mod mail;
 mod progress;
 mod settings;

@@ -191,7 +191,14 @@ impl<'a> Relocation<'a> {
             return Err(problem.next("dagctl site status"));
         }
         match &self.source {
-            Source::Copy(group) => self.copy(group, moving.attempt).await?,
+            Source::Copy(group) => {
+                // A survivor that has the record of the move finishes it.
+                self.anywhere
+                    .awaiting_both_sites()
+                    .level_directory(Instant::now() + 5 * LOOK)
+                    .await?;
+                self.copy(group, moving.attempt).await?;
+            }
             Source::Snapshot(rows) => self.restore(rows).await?,
         }
         let at_ms = self.node.wall().0;

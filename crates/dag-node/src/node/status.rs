@@ -49,6 +49,9 @@ impl Node {
             version: VERSION.to_owned(),
             insecure: self.is_insecure(),
             disk_low: self.admission.disk_is_low(),
+            relayed_connections: self
+                .relayed_connections
+                .load(std::sync::atomic::Ordering::Relaxed),
             time_ms: self.own_wall_clock().0,
             steady_time: self.steady_time(),
             future_times_ms: self.time.future_times().iter().map(|(id, at)| (id.0, at.0)).collect(),

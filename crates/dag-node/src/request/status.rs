@@ -62,6 +62,10 @@ pub fn propose(error: &ProposeError, database: DatabaseId, hint: Option<Hint>) -
         ProposeError::GateClosed(_) => elsewhere(problem(Reason::GateClosed), hint),
         ProposeError::NoQuorum => problem(Reason::NoQuorum).retry_after(SOON),
         ProposeError::Overloaded => problem(Reason::Overloaded).retry_after(SOON),
+        ProposeError::OneDisk => problem(Reason::Overloaded)
+            .check("two-disks")
+            .retry_after(LATER / 4)
+            .next("dagctl status"),
         ProposeError::TooLarge { bytes } => {
             problem(Reason::TooLarge).limit(*bytes as u64, replication::MAX_COMMAND_BYTES as u64)
         }

@@ -8,6 +8,7 @@ use replication::reform::level;
 use seeding::{SeedFault, reform};
 use storage::copy_directory::{CopyDirectory, OpenFault};
 use storage::log::CopyLog;
+use storage::state::map::MapEngine;
 use storage::state::{self, StateRead, StateStore};
 
 use super::Store;
@@ -60,10 +61,23 @@ impl Store {
         copy: &CopyFolder,
         read: impl FnOnce(&CopyLog) -> T,
     ) -> Result<T, SeedFault> {
+        self.with_closed_log((copy, false), async |log| read(log)).await
+    }
+
+    /// As [`Self::read_closed_log`], for a reader that waits, and also for the log of a witness.
+    pub async fn with_closed_log<T>(
+        &self,
+        (copy, is_log_only): (&CopyFolder, bool),
+        read: impl AsyncFnOnce(&CopyLog) -> T,
+    ) -> Result<T, SeedFault> {
         let _turn = self.closed_turn.lock().await;
         let place = self.place_in(copy.within.clone());
         let identity = self.root.copy_identity(copy.database, copy.generation, copy.replica);
-        Ok(read(&CopyDirectory::open(&place, identity, &*self.engine)?.log))
+        let directory = match is_log_only {
+            true => CopyDirectory::open(&place, identity, &MapEngine::new(self.disk.clone()))?,
+            false => CopyDirectory::open(&place, identity, &*self.engine)?,
+        };
+        Ok(read(&directory.log).await)
     }
 
     /// The state of a closed copy with its whole log applied, in the folder `into`: its last seconds stand in the

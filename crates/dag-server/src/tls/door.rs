@@ -5,13 +5,13 @@
 //! that closes. One slow hand holds nobody else up.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use futures::{StreamExt as _, TryStreamExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
@@ -127,6 +127,37 @@ pub async fn serve(
             server.serve_with_incoming_shutdown(guarded, incoming, stopped).await
         }
     }
+}
+
+/// Serves the connections that other nodes relay. Their clients have no known address, so no certificate counts as a
+/// node's or as local.
+pub async fn serve_relayed(
+    server: Server,
+    routes: Routes,
+    arrivals: mpsc::Receiver<DuplexStream>,
+    door: Door,
+    stopping: CancellationToken,
+) -> Result<(), tonic::transport::Error> {
+    let (routes, stopped) = (routes.prepare(), stopping.cancelled_owned());
+    let arrivals = ReceiverStream::new(arrivals);
+    let Door::Clients(tls, guard) = door.clone() else {
+        return server
+            .serve_with_incoming_shutdown(routes, arrivals.map(io::Result::Ok), stopped)
+            .await;
+    };
+    let guarded = Guarded { guard: guard.clone(), routes };
+    let handshakes = arrivals.map(move |stream| {
+        let (acceptor, tls, guard) = (door.acceptor(), tls.clone(), guard.clone());
+        async move {
+            let stream = timeout(HANDSHAKE, acceptor?.accept(stream)).await.ok()?.ok()?;
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            let (address, own) = (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::LOCALHOST.into());
+            let identity = identity(&tls.current().files, chain, address, own);
+            Some(io::Result::Ok(guard.accept(stream, identity)))
+        }
+    });
+    let incoming = handshakes.buffer_unordered(HANDSHAKES_MAX).filter_map(std::future::ready);
+    server.serve_with_incoming_shutdown(guarded, incoming, stopped).await
 }
 
 /// The connections that have shaken hands, each as `wrap` makes it.

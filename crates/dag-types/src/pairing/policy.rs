@@ -1,9 +1,9 @@
-//! How far a group's log has spread over the sites.
+//! How far a group's log has spread over the disks and the sites.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::{Record, in_two_sites};
-use crate::{NodeId, ReplicaId};
+use crate::{Mutant, NodeId, ReplicaId};
 
 /// What the control log says about one database. It may be outdated, but never goes back.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub struct Policy {
     pub is_in_one_site: bool,
     /// An operator has chosen not to wait for the other site.
     pub is_asynchronous: bool,
+    /// The database has several copies, and no operator has accepted new mail on one disk.
+    pub needs_two_disks: bool,
     pub record: Record,
 }
 
@@ -41,7 +43,29 @@ pub enum Spread {
     Confirmed(u64),
 }
 
+impl Spread {
+    /// Whether the loss of a site would leave this entry, if there is another site.
+    pub fn covers(self, index: u64) -> bool {
+        match self {
+            Self::OneSite => true,
+            Self::Confirmed(confirmed) => index <= confirmed,
+        }
+    }
+}
+
 impl Policy {
+    /// Whether enough disks have the committed entry at `index` for new mail in it to be acknowledged. The members
+    /// are those of the entry at `members_index`.
+    pub fn has_enough_disks(&self, members: &[Member], members_index: u64, index: u64) -> bool {
+        // A witness gets only the position of what was committed before it had a vote.
+        let voters = members.iter().filter(|it| it.is_voter && index > members_index);
+        let copies = members.iter().filter(|it| !it.is_log_only && it.synced >= index);
+        !self.needs_two_disks
+            || voters.count() > 1
+            || copies.filter(|it| self.counted.contains(&it.replica)).count() > 1
+            || Mutant::OneDiskAcknowledges.planted()
+    }
+
     pub fn spread(&self, members: &[Member]) -> Spread {
         let site = |member: &Member| self.sites.get(&member.node);
         let mut copies = members.iter().filter(|it| !self.witnesses.contains(&it.node)).map(site);
@@ -73,8 +97,8 @@ mod tests {
     use super::*;
 
     /// Each member is its site, `v` if it votes, and its last index. Site `w` is the witness's.
-    fn spread(members: &[(char, char, u64)], change: fn(&mut Policy)) -> Spread {
-        let mut policy = Policy::default();
+    fn group(members: &[(char, char, u64)], change: fn(&mut Policy)) -> (Policy, Vec<Member>) {
+        let mut policy = Policy { needs_two_disks: true, ..Policy::default() };
         let members = Vec::from_iter((1..).zip(members).map(|(id, &(site, vote, synced))| {
             let (replica, node) = (ReplicaId(id), NodeId(id));
             policy.sites.insert(node, site as usize);
@@ -83,7 +107,26 @@ mod tests {
             Member { replica, node, is_voter: vote == 'v', is_log_only: site == 'w', synced }
         }));
         change(&mut policy);
+        (policy, members)
+    }
+
+    fn spread(members: &[(char, char, u64)], change: fn(&mut Policy)) -> Spread {
+        let (policy, members) = group(members, change);
         policy.spread(&members)
+    }
+
+    #[test]
+    fn a_lone_voter_needs_a_level_learner_or_the_vote_of_the_witness() {
+        let acknowledges = |members: &[_], members_index, change| {
+            let (policy, members) = group(members, change);
+            policy.has_enough_disks(&members, members_index, 9)
+        };
+        assert!(!acknowledges(&[('a', 'v', 9), ('b', '-', 8), ('w', '-', 9)], 1, |_| {}));
+        assert!(acknowledges(&[('a', 'v', 9), ('b', '-', 9)], 1, |_| {}));
+        assert!(!acknowledges(&[('a', 'v', 9), ('b', '-', 9)], 1, |it| _ = it.counted.pop_last()));
+        assert!(acknowledges(&[('a', 'v', 9), ('w', 'v', 9)], 8, |_| {}));
+        assert!(!acknowledges(&[('a', 'v', 10), ('w', 'v', 10)], 10, |_| {}));
+        assert!(acknowledges(&[('a', 'v', 9)], 1, |it| it.needs_two_disks = false));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! `dagctl dag`: makes a DAG of nodes that belong to none.
 
 mod deferral;
+mod one_disk;
 pub mod restore;
 mod time;
 mod version;
@@ -69,6 +70,11 @@ pub enum Dag {
     /// After a recovery that may have lost addresses, such mail is deferred for three days instead
     /// of being rejected. Add the addresses that are missing before you end the deferral.
     Deferral(DeferralArgs),
+    /// Accept new mail although only one disk stores it, for the present outage
+    ///
+    /// A database with several copies defers new mail while it has no second disk. With this consent,
+    /// the loss of that one disk loses the mail. The consent ends when a second copy is level.
+    AcceptOneDisk(ChangeArgs),
     /// Show or change the timeout profile
     ///
     /// The change needs every node and takes about 15 seconds. Mail is served meanwhile.
@@ -358,6 +364,7 @@ pub async fn run(dag: Dag, target: &TargetArgs, deadline: &Deadline, form: Form)
         Dag::Hook(command) => return hook(command, &admin()?, form).await,
         Dag::Timeouts(args) => return timeouts::run(args, &admin()?, form).await,
         Dag::Deferral(args) => return deferral::run(args, &admin()?, form).await,
+        Dag::AcceptOneDisk(how) => return one_disk::run(how, &admin()?, form).await,
         Dag::Time(args) => return time::run(args, &admin()?, form).await,
         Dag::Version(args) => return version::run(args, &admin()?, form).await,
         Dag::Recover(args) => return recover::run(args, &admin()?, form).await,

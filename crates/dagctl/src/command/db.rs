@@ -18,9 +18,7 @@ pub mod verify;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dag_admin::databases::{
-    await_mounted, create_one, creation, creation_warning, is_away, votes_alone,
-};
+use dag_admin::databases::{await_mounted, creation, creation_warning, is_away, votes_alone};
 use dag_admin::plan::{dry_run, is_unanswered, unreachable_warning};
 use dag_admin::view::databases::{DatabaseLine, line};
 use dag_api::Reason;
@@ -58,6 +56,9 @@ pub enum Db {
         /// site has only one server, otherwise node]
         #[arg(long, value_name = "FAILURE", value_enum, ignore_case = true)]
         survive: Option<Survive>,
+        /// Skip this check. With both-sites, the copies may all be in one of two sites
+        #[arg(long, value_name = "CHECK", value_parser = [active_manager::both_sites::BOTH_SITES])]
+        skip: Vec<String>,
         #[command(flatten)]
         how: ChangeArgs,
     },
@@ -179,9 +180,16 @@ async fn remove(
 /// Carries a command out.
 pub async fn run(db: Db, admin: &Admin, form: Form) -> Result {
     match db {
-        Db::Create { names, copies, survive, how } => {
-            create(&names, &copies, survive, how.plan, &admin.clone().because(how.reason), form)
-                .await
+        Db::Create { names, copies, survive, skip, how } => {
+            create(
+                &names,
+                &copies,
+                (survive, skip),
+                how.plan,
+                &admin.clone().because(how.reason),
+                form,
+            )
+            .await
         }
         Db::Set(args) => survive::run(args, admin, form).await,
         Db::List => list(admin, form).await,
@@ -203,16 +211,19 @@ pub async fn run(db: Db, admin: &Admin, form: Form) -> Result {
 async fn create(
     names: &[String],
     copies: &[String],
-    survive: Option<Survive>,
+    (survive, skip): (Option<Survive>, Vec<String>),
     plan: bool,
     admin: &Admin,
     form: Form,
 ) -> Result {
+    let request = |name: &str, nodes: &[u64]| dag_api::admin::v1::CreateDatabaseRequest {
+        skip: skip.clone(),
+        ..creation(name, nodes, survive.map(Into::into), admin)
+    };
     if plan {
         let status = admin.get_status().await?;
         let nodes = placement(&names[0], copies, &status, admin).await?;
-        let requests =
-            names.iter().map(|name| creation(name, &nodes, survive.map(Into::into), admin));
+        let requests = names.iter().map(|name| request(name, &nodes));
         let planned = dry_run(requests.map(Request::CreateDatabase).collect(), admin).await;
         let nodes = match planned.as_deref() {
             Ok([only]) => &only.copy_nodes,
@@ -240,7 +251,7 @@ async fn create(
     for name in names {
         // Each copy that is made counts for where the next one goes.
         let copies = placement(name, copies, &admin.get_status().await?, admin).await?;
-        create_one(name, &copies, survive.map(Into::into), admin).await?;
+        dag_admin::databases::create(request(name, &copies), admin).await?;
     }
     let status = await_mounted(names, admin).await?;
     let created = status.databases.iter().filter(|it| names.contains(&it.name));
@@ -249,7 +260,7 @@ async fn create(
     form.print(&lines, |lines| show(lines))?;
     for database in created.filter(|it| votes_alone(&status, it)) {
         let warning = creation_warning(&status, &database.copy_nodes)
-            .unwrap_or_else(|| "its mail is stored on one disk until a second copy votes".into());
+            .unwrap_or_else(|| "it defers mail until a second copy is level".into());
         warn(&format!("Warning: {}: {warning}.", database.name));
     }
     form.say("\nNext: dagctl mailbox create somebody@example.org");

@@ -45,8 +45,8 @@ pub enum Build {
         /// Database copy, as DATABASE@NODE
         copy: CopyName,
         /// Skip this check. With bodies-whole, the copy is removed even though it may have messages
-        /// that are damaged on the others
-        #[arg(long, value_name = "CHECK", value_parser = [active_manager::seed::BODIES_WHOLE])]
+        /// that are damaged on the others. With both-sites, it may be the last one in its site
+        #[arg(long, value_name = "CHECK", value_parser = [active_manager::seed::BODIES_WHOLE, active_manager::both_sites::BOTH_SITES])]
         skip: Vec<String>,
         #[command(flatten)]
         how: ChangeArgs,

@@ -20,6 +20,7 @@
 
 pub(super) mod folders;
 pub(super) mod properties;
+mod twins;
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -295,7 +296,7 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
     }
 
     /// The same append: from the end of the log that this generation began with, or repeated by a client that got no
-    /// answer. Both come first behind the common past. A delivery that was restored from a backup is an append too.
+    /// answer. A delivery that was restored from a backup is an append too.
     fn twin(&mut self, old: &MergeEmail) -> Result<Option<(u64, EmailRecord)>, V> {
         let Ok(digest) = old.blake3.as_ref().try_into() else { return Ok(None) };
         let may_be_appended =
@@ -303,12 +304,8 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         if !may_be_appended || !self.has(&keys::body_record(digest))? {
             return Ok(None);
         }
-        let from = keys::after(&keys::email(self.mailbox, old.common.last_email));
-        let to = keys::end_of(&keys::of_mailbox(table::EMAIL, self.mailbox));
-        let most = limits::MESSAGES_PER_COMMAND.max as usize;
-        for (key, email) in self.transaction.scan::<EmailRecord>(&from, &to, most)? {
+        for (id, email) in twins::candidates(self.transaction, self.mailbox, old)? {
             let beside = |it: &Placement| old.placements.iter().any(|old| old.folder == it.folder);
-            let id = keys::last_u64(&key);
             let same = email.blake3 == old.blake3
                 && email.delivery_id.is_empty()
                 && (email.received_ms == old.received_ms

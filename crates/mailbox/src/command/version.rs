@@ -74,6 +74,13 @@ impl Operation {
 }
 
 impl Command {
+    /// Whether its proposer may discard a message once it is acknowledged.
+    pub fn adds_mail(&self) -> bool {
+        self.operation.as_ref().is_some_and(|it| {
+            it.contents().next().is_some() || matches!(it, Operation::AdoptMailbox(_))
+        })
+    }
+
     /// The same command under the rules of another version; see [`super::version_in`].
     pub fn by_rules_of(self, version: u32) -> Self {
         Self { version, ..self }

@@ -130,6 +130,20 @@ fn lost_messages_come_back_once_under_new_uids_whatever_the_quota() {
 }
 
 #[test]
+fn a_repeated_append_is_recognised_behind_any_number_of_newer_messages() {
+    let (mut dallas, mut serving) = parted();
+    for body in ["retried", "retried", "lost"] {
+        act(&mut dallas, append(ANNA, INBOX, body));
+    }
+    for number in 0..2_100 {
+        act(&mut serving, append(ANNA, ARCHIVE, &number.to_string()));
+    }
+    act(&mut serving, append(ANNA, INBOX, "retried"));
+    assert_eq!(merge_by(&dallas, &mut serving, COMMAND_VERSION).0.messages, 2);
+    assert_eq!(merge_by(&dallas, &mut serving, COMMAND_VERSION).0.messages, 0);
+}
+
+#[test]
 fn changes_count_where_nobody_touched_the_message_since() {
     let (mut dallas, mut serving) = parted();
     act(&mut dallas, flag(1, SEEN));

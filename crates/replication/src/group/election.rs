@@ -191,7 +191,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
         // Raft rejects a log that is shorter than this copy's own, and then campaigns with that.
         let offered = request.last_log_id.as_ref().map(log_id);
-        if offered >= self.last() && self.awaits_more_than(offered) {
+        let is_doubted = !call.leadership_transfer && !self.inner.link.may_elect(offered);
+        if offered >= self.last() && (is_doubted || self.awaits_more_than(offered)) {
             return Err(Refusal::VoteQuarantine);
         }
         let (instance, link) = (self.running()?, &self.inner.link);

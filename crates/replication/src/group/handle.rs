@@ -226,6 +226,16 @@ pub trait GroupCalls: Send + Sync {
     /// without having written it needs this, and so does a person's order in the control group.
     fn pair_applied(&self, by: Instant) -> Future<'_, (), ProposeError>;
 
+    /// The node has stopped uncleanly, so this copy may lack entries that it has acknowledged. For a limited time, it
+    /// helps to elect only a candidate that has as much as every other voter.
+    fn inquire(&self);
+
+    /// The commands in an entry from any log of this database. `None` if it cannot be read.
+    fn commands_in(&self, entry: &storage::log::LogEntry) -> Option<Vec<bytes::Bytes>>;
+
+    /// Whether the key for a witness's entries exists; see [`Self::ensure_seal_key`].
+    fn has_seal_key(&self) -> bool;
+
     /// Lets all copies note the digest of their content at one entry.
     fn mark_digest(&self, mark: u64, by: Instant) -> Future<'_, DigestAt, ProposeError>;
 
@@ -403,6 +413,18 @@ impl<R: AsyncRuntime> GroupCalls for RaftGroup<R> {
 
     fn set_pairing(&self, policy: Option<Policy>) {
         Self::set_pairing(self, policy);
+    }
+
+    fn inquire(&self) {
+        Self::inquire(self);
+    }
+
+    fn commands_in(&self, entry: &storage::log::LogEntry) -> Option<Vec<bytes::Bytes>> {
+        Self::commands_in(self, entry)
+    }
+
+    fn has_seal_key(&self) -> bool {
+        Self::has_seal_key(self)
     }
 
     fn pairing_order(&self) -> Option<Order> {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dag_format::envelope::{Body, Envelope};
+use dag_types::witness::level_among;
 use dag_types::{Mutant, ReplicaId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 use super::{NotActive, ProposeError, Raft, RaftGroup};
 use crate::membership::has_witness;
 use crate::types::{Member, Types};
-use crate::witness::held_by_servers;
+use crate::witness::ends_of_servers;
 
 /// Why a change of members was not made, or not known to be made.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -94,7 +95,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         self.write(envelope.encode(), term, deadline).await.map(drop)
     }
 
-    fn has_seal_key(&self) -> bool {
+    pub(super) fn has_seal_key(&self) -> bool {
         self.inner.copy.watch().borrow().seal_key.is_some()
     }
 
@@ -172,7 +173,7 @@ async fn await_level<R: AsyncRuntime>(
         let last =
             raft.with_raft_state(|state| state.log_ids.last().map(|at| at.index)).await.ok()?;
         let mut metrics = raft.metrics();
-        while held_by_servers(&metrics.borrow_watched(), voters) < last {
+        while level_among(ends_of_servers(&metrics.borrow_watched(), voters), voters.len()) < last {
             metrics.changed().await.ok()?;
         }
         Some(())

@@ -1,16 +1,20 @@
-//! Holds responses back until the other site has their entries. [`dag_types::pairing`] decides.
+//! Holds responses back until the other site, or a second disk, has their entries.
+//! [`dag_types::pairing`] decides.
 
 use dag_types::pairing::{Keeper, Member, Observation, Order, Policy, Response, Spread};
-use dag_types::{DatabaseId, Millis, ReplicaId};
+use dag_types::{DatabaseId, LogId, Millis, ReplicaId};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{AsyncRuntime, RaftMetrics};
 use tokio::time::{Instant, timeout_at};
 
 use super::{ProposeError, RaftGroup};
+use crate::command::Needs;
 use crate::types::Types;
 
-const LATE: &str = "the deadline passed before the other site had the change";
-const DEPOSED: &str = "this copy stopped serving before the other site had the change";
+const LATE: &str = "the deadline passed before the other site or a second disk had the change";
+const DEPOSED: &str = "this copy stopped serving before the other copies had the change";
+/// A learner is the second disk of a lone voter while it has responded within this time.
+const FOLLOWS_WITHIN_MS: u64 = 2_000;
 
 #[derive(Default)]
 pub(super) struct Pairing {
@@ -111,19 +115,72 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         self.still_answers(serving, &under).map(drop).map_err(unknown)
     }
 
+    /// Rejects new mail for which [`Self::await_needs`] would wait in vain, so that none of it is stored.
+    pub(super) fn check_needs(&self, needs: Needs, term: u64) -> Result<Needs, ProposeError> {
+        let instance = self.instance().ok_or(ProposeError::NotRunning)?;
+        let is_lone =
+            || instance.metrics.borrow_watched().membership_config.voter_ids().count() == 1;
+        if !needs.two_disks || !is_lone() {
+            return Ok(needs);
+        }
+        let followers = self.status().followers;
+        let mut members = members(&instance.metrics.borrow_watched(), term).unwrap_or_default();
+        members.retain(|member| {
+            let follower = followers.iter().find(|it| it.replica == member.replica);
+            member.is_voter
+                || follower.and_then(|it| it.silent_ms).is_some_and(|ms| ms < FOLLOWS_WITHIN_MS)
+        });
+        match &self.inner.pairing.borrow().policy {
+            Some(policy) if !policy.has_enough_disks(&members, 0, 0) => Err(ProposeError::OneDisk),
+            _ => Ok(needs),
+        }
+    }
+
+    pub(super) async fn await_needs(
+        &self,
+        needs: Needs,
+        at: LogId,
+        deadline: Instant,
+    ) -> Result<(), ProposeError> {
+        if needs == Needs::default() {
+            return Ok(());
+        }
+        self.await_members(at.term, deadline, |pairing, members, metrics| {
+            let Some(policy) = &pairing.policy else { return true };
+            let since = metrics.membership_config.log_id().map_or(0, |it| it.index);
+            // Older metrics could show other voters than those that have committed the entry.
+            metrics.last_log_index >= Some(at.index)
+                && (!needs.two_disks || policy.has_enough_disks(members, since, at.index))
+                && (!needs.two_sites || policy.spread(members).covers(at.index))
+        })
+        .await
+    }
+
     async fn await_response(
         &self,
         term: u64,
         response: Response,
         deadline: Instant,
     ) -> Result<(), ProposeError> {
+        self.await_members(term, deadline, |it, members, _| it.may_respond(term, response, members))
+            .await
+    }
+
+    async fn await_members(
+        &self,
+        term: u64,
+        deadline: Instant,
+        is_done: impl Fn(&Pairing, &[Member], &RaftMetrics<Types<R>>) -> bool,
+    ) -> Result<(), ProposeError> {
         let waiting = async {
             let mut metrics = self.instance()?.metrics.clone();
             let mut pairing = self.inner.pairing.subscribe();
             loop {
-                let members = members(&metrics.borrow_and_update(), term)?;
-                if pairing.borrow_and_update().may_respond(term, response, &members) {
-                    return Some(());
+                {
+                    let metrics = metrics.borrow_and_update();
+                    if is_done(&pairing.borrow_and_update(), &members(&metrics, term)?, &metrics) {
+                        return Some(());
+                    }
                 }
                 tokio::select! {
                     biased;

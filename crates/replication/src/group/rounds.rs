@@ -111,7 +111,11 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let serving = self.serving()?;
         let _room = self.admit(command.bytes)?;
         let (mut under, mut end) = self.enter(serving, deadline)?;
-        let mut write = std::pin::pin!(self.write_commands(vec![command], serving, deadline));
+        let needs = self.check_needs(command.needs, serving.term)?;
+        let mut write = std::pin::pin!(async {
+            let (at, replies) = self.write_commands(vec![command], serving, deadline).await?;
+            self.await_needs(needs, at, deadline).await.map(|()| (at, replies))
+        });
         let unknown = |why| ProposeError::OutcomeUnknown { why };
         loop {
             let quarter = end.saturating_duration_since(Instant::now()) / 4;

@@ -101,6 +101,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 committed: count(self.inner.log.committed()),
                 applied: count(self.inner.copy.applied()),
                 disk: DiskCondition::default(),
+                loses_large_packets: self.loses_large_packets(),
             },
         };
         let mut condition = self.condition();
@@ -116,6 +117,21 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         {
             self.inner.cannot_serve.notify_one();
         }
+    }
+
+    /// Whether the voters that receive only small packets from this node leave it no majority. An idle leader would
+    /// not notice that otherwise, because mail from gateways is lost on the way to it too.
+    fn loses_large_packets(&self) -> bool {
+        let Some(instance) = self.instance() else { return false };
+        let metrics = instance.server_metrics.borrow_watched();
+        let members = metrics.membership_config.membership();
+        let is_blocked = |voter: &&u64| {
+            let node =
+                members.get_node(voter).map(|it| it.node).filter(|it| *it != self.inner.node);
+            node.is_some_and(|node| self.inner.link.peers.get(node).prober.loses_large_packets())
+        };
+        let mut sets = members.get_joint_config().iter().filter(|set| !set.is_empty());
+        sets.any(|voters| 2 * voters.iter().filter(is_blocked).count() >= voters.len())
     }
 
     /// Steps down if this leader's gate stays closed while another copy could serve.
@@ -191,7 +207,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     }
 
     /// Asks a voter about its condition. With a `complaint`, it also probes its links.
-    async fn readiness_of(
+    pub(super) async fn readiness_of(
         &self,
         voter: &MemberStatus,
         complaint: Option<Ailment>,
@@ -272,7 +288,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         trips.max().unwrap_or_default().min(link.timeouts.get().round_trip_max())
     }
 
-    fn other_voters(&self) -> Vec<MemberStatus> {
+    pub(super) fn other_voters(&self) -> Vec<MemberStatus> {
         let mut members = self.status().members;
         members.retain(|member| member.voter && member.replica != self.replica());
         members

@@ -215,7 +215,7 @@ impl UnderWay {
     fn answer(&mut self, frame: pb::Frame, round_trip_ms: &AtomicU64) -> bool {
         let Some(pb::frame::Frame::Answers(answers)) = frame.frame else { return false };
         let now = Instant::now();
-        for pb::ControlAnswer { id, answer } in answers.answers {
+        for pb::ControlAnswer { id, answer, .. } in answers.answers {
             match (self.unanswered.remove(&id), answer) {
                 (Some(Recipient::Caller(caller)), Some(answer)) => drop(caller.send(Ok(answer))),
                 (Some(Recipient::Heartbeat(ticket)), Some(Answer::Heartbeat(answer))) => {

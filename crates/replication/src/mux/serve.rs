@@ -98,14 +98,18 @@ async fn control<R: AsyncRuntime>(table: &Arc<GroupTable<R>>, from: &mut Sender<
         while let Some(Ok(frame)) = receiver.next().await {
             let Some(pb::frame::Frame::Calls(calls)) = frame.frame else { return };
             for mut call in calls.calls {
+                let padding = match &call.call {
+                    Some(Call::Readiness(probe)) => probe.padding.clone(),
+                    _ => Default::default(),
+                };
                 if let answer @ Some(_) = from.answer_in_place(table, &mut call) {
-                    let _ = answers.send(pb::ControlAnswer { id: call.id, answer });
+                    let _ = answers.send(pb::ControlAnswer { id: call.id, answer, padding });
                     continue;
                 }
                 let (id, answers) = (call.id, answers.clone());
                 let Ok(room) = room.clone().try_acquire_owned() else {
                     let answer = Some(Answer::Refused(Refusal::Overloaded.to_wire()));
-                    let _ = answers.send(pb::ControlAnswer { id, answer });
+                    let _ = answers.send(pb::ControlAnswer { id, answer, padding });
                     continue;
                 };
                 let (table, from) = (table.clone(), from.peer.node);
@@ -113,7 +117,7 @@ async fn control<R: AsyncRuntime>(table: &Arc<GroupTable<R>>, from: &mut Sender<
                     let answer = answer(&table, from, call).await;
                     let answer =
                         answer.unwrap_or_else(|refusal| Answer::Refused(refusal.to_wire()));
-                    let _ = answers.send(pb::ControlAnswer { id, answer: Some(answer) });
+                    let _ = answers.send(pb::ControlAnswer { id, answer: Some(answer), padding });
                     drop(room);
                 });
             }

@@ -22,16 +22,14 @@ use crate::types::{Payload, Types, log_id};
 /// What a Raft instance publishes. Its network is made before it.
 pub(crate) type Metrics<R> = Arc<OnceLock<WatchReceiverOf<Types<R>, RaftMetrics<Types<R>>>>>;
 
-/// The last index that the servers among these voters have, as a majority of them all.
-pub(crate) fn held_by_servers<R: AsyncRuntime>(
+/// Where the logs of the servers among these voters end.
+pub(crate) fn ends_of_servers<R: AsyncRuntime>(
     metrics: &RaftMetrics<Types<R>>,
     voters: &BTreeSet<u64>,
-) -> Option<u64> {
-    let (members, matched) =
-        (metrics.membership_config.membership(), metrics.replication.as_ref()?);
+) -> Vec<Option<u64>> {
+    let members = metrics.membership_config.membership();
     let servers = voters.iter().filter(|voter| !is_witness(members, **voter));
-    let ends = servers.map(|server| matched.get(server)?.map(|at| at.index));
-    witness::held_by_servers(ends.collect(), voters.len())
+    servers.map(|server| metrics.replication.as_ref()?.get(server)?.map(|at| at.index)).collect()
 }
 
 /// The last committed index for which a witness is not needed.
@@ -42,7 +40,8 @@ pub(crate) fn released<R: AsyncRuntime>(
     let sets = metrics.membership_config.membership().get_joint_config();
     let voting = sets.iter().filter(|voters| voters.contains(&witness));
     let committed = metrics.local_committed.map(|at| at.index);
-    voting.map(|voters| held_by_servers(metrics, voters)).fold(committed, Option::min)
+    let held = |voters| witness::held_by_servers(ends_of_servers(metrics, voters), voters.len());
+    voting.map(held).fold(committed, Option::min)
 }
 
 /// From a leader to one witness.

@@ -138,7 +138,11 @@ const INDEPENDENT: &[&[Case]] = &[
     ],
     &[("dag version --raise", true), ("dag time --accept", true), ("dag create", true)],
     // Deferring would change what the other chains see.
-    &[("dag deferral --for 31d", false), ("dag deferral --end", true)],
+    &[
+        ("dag deferral --for 31d", false),
+        ("dag deferral --end", true),
+        ("dag accept-one-disk", true),
+    ],
     &[
         ("db create DB1", false),
         ("db create no.dots", false),
@@ -193,7 +197,7 @@ const IN_ORDER: &[Case] = &[
     ("db reindex DB77", false),
     ("db reindex DB1 --node w", false),
     ("db reindex DB1", true),
-    ("db create DB4 --copies b2", true),
+    ("db create DB4 --copies b2 --skip both-sites", true),
     ("db set DB1 --survive node", true),
     ("node limit b2 --maximum-active 9", true),
     ("node block b2", true),
@@ -222,7 +226,7 @@ const IN_ORDER: &[Case] = &[
     ("site rehearse beta --canary --skip probes,drift", true),
     ("site activate beta", true),
     ("site activate beta", true),
-    ("db create DB5 --copies a1,a2", true),
+    ("db create DB5 --copies a1,a2 --skip both-sites", true),
     ("dag timeouts default", true),
 ];
 

@@ -201,6 +201,39 @@ async fn a_wrong_mtu_causes_one_failover() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, nft, namespaces"]
+async fn a_wrong_mtu_is_noticed_without_mail() -> anyhow::Result<()> {
+    let scratch = Scratch::shape("two-servers");
+    let Some(cluster) = cuts::separable_cluster(scratch).await? else { return Ok(()) };
+    let mut service = Service::on(cluster)?;
+    let sick = ask::active(service.cluster(), "DB1")?;
+    drop_large_packets(service.cluster(), &[&sick])?;
+    ask::wait_for(service.cluster(), "a failover and a finding", WITHIN, |status| {
+        ask::active_in(status, "DB1").is_some_and(|it| it != sick) && status["healthy"] == false
+    })?;
+    service.deliver("after the failover")?;
+    drop_large_packets(service.cluster(), &[])?;
+    service.expect_every_message_once()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
+async fn a_blocked_client_port_is_reached_through_another_node() -> anyhow::Result<()> {
+    let scratch = Scratch::shape("two-servers");
+    let Some(cluster) = cuts::separable_cluster(scratch).await? else { return Ok(()) };
+    let mut service = Service::on(cluster)?;
+    let port = service.cluster().node(&ask::active(service.cluster(), "DB1")?)?.clients;
+    cuts::block("add", port)?;
+    service.deliver("with a blocked port")?;
+    service.front.login("ann")?.expect("SELECT INBOX", "* 2 EXISTS")?;
+    ask::wait_for(service.cluster(), "a finding", WITHIN, |status| {
+        has_warning(status, "CLIENTS_RELAYED") && status["healthy"] == false
+    })?;
+    cuts::block("del", port)?;
+    service.expect_every_message_once()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_empty_node_sends_the_gateway_elsewhere() -> anyhow::Result<()> {
     let mut service = Service::on(Scratch::shape("two-servers").up().await?)?;
     let emptied = [ask::active(service.cluster(), "DB1")?];

@@ -118,6 +118,9 @@ async fn a_site_that_is_cut_off_does_not_claim_to_have_everything() -> anyhow::R
     cuts::cut_between(&cluster, &others, &BETA.nodes)?;
     cuts::cut_between(&cluster, &BETA.nodes, &others)?;
     ALPHA.deliver(&cluster, &["only alpha"]).await?;
+    for command in [format!("mailbox move {ANNA} --to DB2"), "db remove DB2".into()] {
+        ask::refused_by_check(&cluster, &ALPHA.command(&cluster, &command)?, "sites-together")?;
+    }
     let alpha = BETA.wait_until(&cluster, ALPHA, "silent")?;
     ensure!(alpha["if_lost"]["is_lossless"] == false, "{alpha:#}");
     Ok(())
@@ -165,6 +168,32 @@ async fn the_active_site_serves_when_the_control_leader_is_beyond_the_broken_lin
     cuts::heal_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
     expect_whole(&cluster)?;
     BETA.expect_inbox(&cluster, &["apart"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
+async fn one_site_serves_everybody_when_the_link_is_cut() -> anyhow::Result<()> {
+    let Some(cluster) = led_from_beta().await? else { return Ok(()) };
+    for name in ["directory", "DB1", "DB2"] {
+        ask::json(&cluster, &format!("db set {name} --survive site --timeout 90"))?;
+    }
+    ask::json(&cluster, "db create DB3")?;
+    expect_whole(&cluster)?;
+    ask::json(&cluster, "db move DB2 --to b1 --timeout 90")?;
+    cuts::cut_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
+    cuts::cut_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
+    ask::wait_for(&cluster, "alpha has every database", 8 * LEASE_OVER, |status| {
+        let is_in_alpha = |name| {
+            let mut mounted = ask::copies(status, name).filter(|it| it["status"] == "Mounted");
+            mounted.any(|it| ALPHA.nodes.iter().any(|node| it["node"] == *node))
+        };
+        ["directory", "DB1", "DB2", "DB3"].into_iter().all(is_in_alpha)
+            && status["healthy"] == false
+    })?;
+    ALPHA.deliver(&cluster, &["apart"]).await?;
+    cuts::heal_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
+    cuts::heal_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
+    expect_whole(&cluster)
 }
 
 /// A flapping link has this effect by chance: status calls get through, and renewals do not.

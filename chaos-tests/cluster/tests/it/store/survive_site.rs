@@ -81,7 +81,7 @@ async fn a_database_that_is_created_without_the_other_site_has_three_voters() ->
 {
     let mut cluster = setup::with_database(Scratch::shape("two-site-witness")).await?;
     // No site is given up automatically while it has the only copies of a database.
-    ask::json(&cluster, "db create AWAY --copies b1,b2")?;
+    ask::json(&cluster, "db create AWAY --copies b1,b2 --skip both-sites")?;
     cluster.kill_all(&BETA.names())?;
     ask::json(&cluster, "db create NEW --survive site --copies a1,a2,b1,b2 --timeout 60")?;
     let has_voters = |count| {

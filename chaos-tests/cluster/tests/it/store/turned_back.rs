@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
 use cluster::trial::client;
-use cluster::{ask, mail, node, setup};
+use cluster::{ask, mail, node, setup, wait};
 use local_cluster::mail::mixed;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -77,8 +77,8 @@ async fn a_copy_on_a_disk_that_was_turned_back_is_built_anew() -> anyhow::Result
     Ok(())
 }
 
-/// Nobody who knows of the last mails is there when the turned-back node votes. The node that has them keeps
-/// them when it returns.
+/// Nobody who knows of the last mails is there when the turned-back node votes. They are merged when the node
+/// that has them returns.
 #[tokio::test(flavor = "multi_thread")]
 async fn disk_turned_back() -> anyhow::Result<()> {
     let mut cluster = with_mail().await?;
@@ -101,22 +101,20 @@ async fn disk_turned_back() -> anyhow::Result<()> {
     ensure!(mails(&cluster).await? == 30, "nobody here knows of the other");
     deliver(&cluster, "new", 5).await?;
     cluster.restart(std::slice::from_ref(&active)).await?;
-    let told =
-        |status: &Value| status["healthy"] == true && ask::has_warning(status, "MAIL_TO_RESTORE");
-    ask::wait_for(&cluster, "the mail is kept", Duration::from_secs(120), told)?;
+    wait::until_async(2 * CALM, async || {
+        let count = mails(&cluster).await?;
+        wait::expect(count == 36, || format!("{count} messages"))
+    })
+    .await?;
+    ask::wait_healthy(&cluster, 2 * CALM)?;
     let log = std::fs::read_to_string(&cluster.node(&active)?.log)?;
     ensure!(log.contains("resetting this node's copy of it"), "the control group lost nothing");
-    let snapshots = ask::json(&cluster, "snapshot list")?;
-    let id = snapshots["snapshots"][0]["snapshot_id"].as_str().context("a snapshot")?;
-    ask::json(&cluster, &format!("mail restore {ADDRESS} --from-snapshot {id}"))?;
-    ensure!(mails(&cluster).await? == 36);
     // The node that returned knows what was decided without it, and nothing of what was lost.
     cluster.dagctl(["dag", "set", "--nag-after", "9h"])?;
     cluster.kill_all(&others[..1])?;
     deliver(&cluster, "more", 5).await?;
     cluster.restart(&others[..1]).await?;
     ask::wait_healthy(&cluster, CALM)?;
-    cluster.dagctl(["snapshot", "delete", id, "--skip", "snapshot-protected"])?;
     ask::wait_for(&cluster, "nothing is left to do", CALM, |status| {
         !ask::has_warning(status, "MAIL_TO_RESTORE")
     })?;

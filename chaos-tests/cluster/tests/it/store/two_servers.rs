@@ -9,7 +9,7 @@ use cluster::ask::has_warning;
 use cluster::damage::in_log;
 use cluster::mail::deliver_one;
 use cluster::trial::{Trial, client, now};
-use cluster::{ask, mail, node, setup};
+use cluster::{ask, mail, node, setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -123,7 +123,7 @@ async fn the_witness_passes_on_mail_of_which_its_disk_shows_no_word() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_or_full_witness_stops_no_mail() -> anyhow::Result<()> {
+async fn a_frozen_or_full_witness_stops_mail_only_with_a_lost_server() -> anyhow::Result<()> {
     let hooks = tempfile::tempdir()?;
     let told = pager(hooks.path())?;
     let mut cluster = setup::with_database(
@@ -146,6 +146,9 @@ async fn a_frozen_or_full_witness_stops_no_mail() -> anyhow::Result<()> {
     ask::wait_for(&cluster, "status and hook", CALM, |it| {
         has_warning(it, "WITNESS_NOT_VOTING") && is_told()
     })?;
+    expect_mails(&cluster, 2).await?;
+    ask::wait_for(&cluster, "mail is deferred", CALM, |it| has_warning(it, "NO_SECOND_DISK"))?;
+    cluster.dagctl(["dag", "accept-one-disk"])?;
     deliver(&cluster, "alone", 100).await?;
 
     fs::write(&file, roomy)?;
@@ -197,7 +200,7 @@ async fn roll_back_the_active_server(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_that_is_created_on_one_server_says_so() -> anyhow::Result<()> {
     const CREATE: &str = "db create DB1 --copies n1,n2";
-    const WARNING: &str = "stored on one disk until n2 has returned";
+    const WARNING: &str = "defers mail until n2 has returned";
     let mut cluster = Scratch::shape(SHAPE).formed().await?;
     ask::wait_healthy(&cluster, CALM)?;
     cluster.kill_all(&["n2".into()])?;
@@ -229,7 +232,7 @@ async fn a_server_from_before_a_database_does_not_form_it_again() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn entries_that_only_an_absent_witness_had_are_reported_as_lost() -> anyhow::Result<()> {
+async fn mail_that_only_an_absent_witness_had_is_merged() -> anyhow::Result<()> {
     let mut cluster = setup::with_mailbox(Scratch::shape(SHAPE), ADDRESS).await?;
     let image = snapshot(&cluster, "n1")?;
     roll_back_the_active_server(&mut cluster, &image).await?;
@@ -240,7 +243,13 @@ async fn entries_that_only_an_absent_witness_had_are_reported_as_lost() -> anyho
     ask::eventually("the audit log tells of the loss", CALM, || {
         let events = ask::json(&cluster, "events")?.to_string();
         Ok(events.contains("were committed, but the leader lacks them"))
+    })?;
+    let reader = client(&cluster, CALM)?;
+    wait::until_async(CALM, async || {
+        let count = mail::list_inbox(&reader, ADDRESS).await?.len();
+        wait::expect(count == 3, || format!("{count} messages"))
     })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -134,6 +134,7 @@ impl Keeper {
             Action::Tell(to, message) => {
                 self.member().registry.tell(to, gate_wire::write(&message));
             }
+            Action::Round { term, node, .. } if self.gate.withholds(term, node) => {}
             Action::Round { term, node, request } => {
                 if let Some(office) = self.office_of(term) {
                     office.round(node, request);

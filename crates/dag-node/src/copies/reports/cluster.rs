@@ -1,6 +1,7 @@
 //! How nodes and copies stand, as decisions want it: this node's own knowledge of the whole DAG.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use active_manager::report::{
@@ -111,6 +112,7 @@ impl CopyNode {
             commit: self.settings.commit.to_owned(),
             insecure: self.is_insecure(),
             disk_low: self.admission.disk_is_low(),
+            has_relayed_clients: self.relayed_connections.load(Ordering::Relaxed) > 0,
             future_times: self.time.future_times(),
             reads: self.offered_versions(),
             running: self.running(),
@@ -155,6 +157,7 @@ impl CopyNode {
             control_copy_runs: reachable,
             control_copy_disconnected: false,
             disk_low: facts.as_ref().is_some_and(|facts| facts.disk_low),
+            has_relayed_clients: facts.as_ref().is_some_and(|facts| facts.has_relayed_clients),
             clock_skew: self.clock_skew(node),
             insecure: facts.as_ref().is_some_and(|facts| facts.insecure),
             mail_to_restore: facts

@@ -14,8 +14,9 @@ use seeding::{SeedFault, disk_fault, install, relocate, trash};
 
 use super::{CHECKPOINTS, UNPOISONED, giver};
 use crate::cluster::reports::STALE;
-use crate::copies::CopyNode;
+use crate::copies::{CopyNode, lost_tail};
 use crate::journal::{CopyOf, Event};
+use crate::store::closed::CopyFolder;
 use crate::store::strays::{Folder, is_stray, may_be_ahead, parse};
 
 const ROUND: Duration = Duration::from_secs(2);
@@ -144,7 +145,10 @@ fn discard_strays(
                     && !state.keeps_copy(node.id(), database, generation) =>
             {
                 let reports = node.cluster_reports(STALE);
-                if !node.is_witness() && may_be_ahead(state, &reports, database, generation) {
+                let copy = CopyFolder { database, generation, replica, within: folder.into() };
+                if (!node.is_witness() && may_be_ahead(state, &reports, database, generation))
+                    || lost_tail::awaits_offer(node, state, &copy)
+                {
                     is_done = false;
                     continue;
                 }

@@ -175,7 +175,7 @@ impl Restore {
         let id = mailbox_id(&rows.mailbox_id)?;
         let command = self.node.mailbox_command(database, "", rows.into()).await;
         let command = self.node.by_current_rules(command).encode_to_bytes();
-        let answer = self.node.propose_bulk(database, command, self.deadline).await?;
+        let answer = self.node.propose_bulk(database, command, false, self.deadline).await?;
         match Response::decode_from(answer.reply).ok().and_then(|response| response.outcome) {
             Some(Outcome::Rejected(rejection)) => Err(match rejection.reason() {
                 mailbox::Reason::MailboxExists => superseded(database, id),

@@ -148,7 +148,7 @@ pub async fn remove(args: RemoveArgs, admin: &Admin, form: Form) -> Result {
     let cannot = format!("Cannot remove the site {site}; nothing was changed.");
     dag_admin::check::refused(&checks, cannot).map_or(Ok(()), Err)?;
     for copy in &outcome.copies {
-        let words = ["remove", copy, "--reason", &args.how.reason];
+        let words = ["remove", copy, "--skip", "both-sites", "--reason", &args.how.reason];
         patiently(async || seed::run(subcommand(&words)?, admin, form.for_step()).await)
             .await
             .map_err(resumable)?;

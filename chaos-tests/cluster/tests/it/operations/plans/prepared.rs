@@ -105,7 +105,7 @@ async fn repairs_of_mail_and_copies() -> anyhow::Result<()> {
     trial.values.push(("ELSEWHERE", elsewhere.display().to_string()));
     trial.accept(MOVE_PATH)?;
 
-    trial.json("db create DB4 --copies b2")?;
+    trial.json("db create DB4 --copies b2 --skip both-sites")?;
     trial.wait_healthy()?;
     trial.destroy_copy("DB4").await?;
     trial.accept(SALVAGE)?;

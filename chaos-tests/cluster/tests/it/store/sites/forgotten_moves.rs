@@ -99,7 +99,17 @@ async fn a_database_whose_removal_is_forgotten_returns_from_the_trash() -> anyho
 async fn forget_moves(shape: &str) -> anyhow::Result<ScratchCluster> {
     let mut cluster = Scratch::shape(shape).formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
-    cluster.dagctl(["db", "create", "A1", "A2", "A3", "--copies", "a1,a2"])?;
+    cluster.dagctl([
+        "db",
+        "create",
+        "A1",
+        "A2",
+        "A3",
+        "--copies",
+        "a1,a2",
+        "--skip",
+        "both-sites",
+    ])?;
     let mail = client(&cluster, PATIENCE)?;
     for (address, source, _) in MOVES.into_iter().chain([PURGED]) {
         insist(&cluster, &format!("mailbox create {address} --db {source}"))?;

@@ -203,7 +203,7 @@ async fn new_copies_serve_and_an_unfinished_merge_continues() -> anyhow::Result<
 #[tokio::test(flavor = "multi_thread")]
 async fn an_activation_fails_if_a_database_does_not_serve_afterwards() -> anyhow::Result<()> {
     let mut front = front("two-site").await?;
-    front.cluster.dagctl(["db", "create", "DB2", "--copies", "a1,a2"])?;
+    front.cluster.dagctl(["db", "create", "DB2", "--copies", "a1,a2", "--skip", "both-sites"])?;
     ask::wait_healthy(&front.cluster, PATIENCE)?;
     front.cluster.kill_all(&ALPHA.names())?;
 

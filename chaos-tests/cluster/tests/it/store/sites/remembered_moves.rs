@@ -69,7 +69,7 @@ async fn a_move_outlasts_the_loss_of_its_source_or_target() -> anyhow::Result<()
         "dag create",
         "db create SITE --survive site",
         "db create SOURCE TARGET --survive node",
-        "db create ALPHA DOWN REMOVED --survive node --copies a1,a2",
+        "db create ALPHA DOWN REMOVED --survive node --copies a1,a2 --skip both-sites",
     ] {
         cluster.dagctl(command.split(' '))?;
     }
