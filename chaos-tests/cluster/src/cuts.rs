@@ -98,12 +98,13 @@ pub async fn separable_cluster(scratch: Scratch) -> anyhow::Result<Option<Scratc
         return Ok(None);
     }
     prepare_both_ways()?;
+    let through = scratch.through.clone();
     let mut cluster = scratch.up().await?;
     let names = cluster.names();
     cluster.kill_all(&names)?;
     for name in &names {
         let user = own_user(cluster.node(name)?.id);
-        cluster.start_through(name, user);
+        cluster.start_through(name, [through.clone(), user].concat());
     }
     cluster.restart(&names).await?;
     Ok(Some(cluster))

@@ -580,8 +580,11 @@ impl<'a> Scene<'a> {
         };
         let command = node.directory_command(Order::SetAccounts(order));
         let database_id = DatabaseId::DIRECTORY.0;
-        let request =
-            api::ProposeCommandRequest { database_id, command: command.encode_to_vec().into() };
+        let request = api::ProposeCommandRequest {
+            database_id,
+            command: command.encode_to_vec().into(),
+            two_sites: false,
+        };
         let mut client = AdminClient::new(self.world.calls.connection(CLIENTS, id));
         let (done, mut asking) = oneshot::channel();
         self.world.spawn_client(async move {

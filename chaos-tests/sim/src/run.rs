@@ -255,6 +255,7 @@ fn make_databases(world: &mut World) -> bool {
         let mut all = calls.at_leader(MAKE, ask).await.is_ok();
         for database in mailbox_databases() {
             let create = api::CreateDatabaseRequest {
+                skip: vec![active_manager::both_sites::BOTH_SITES.into()],
                 holding: false,
                 reason: String::new(),
                 survive: if weather.witness_votes && database.0 != LAST_DATABASE {

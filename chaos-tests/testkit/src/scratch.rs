@@ -50,6 +50,8 @@ pub struct Scratch {
     timeouts: Option<Timeouts>,
     tls: bool,
     daemons: Option<PathBuf>,
+    /// The command that the nodes are started through.
+    pub through: Vec<std::ffi::OsString>,
 }
 
 impl Scratch {
@@ -59,6 +61,7 @@ impl Scratch {
             shape: shape.to_owned(),
             settings: Vec::new(),
             timeouts: None,
+            through: Vec::new(),
             tls: false,
             daemons: None,
         };
@@ -104,8 +107,16 @@ impl Scratch {
             tls: self.tls,
         })?;
         let names = cluster.names();
+        names.iter().for_each(|name| cluster.start_through(name, self.through.clone()));
         cluster.start_all(&names, Lifetime::WithParent).await?;
         Ok(ScratchCluster { cluster, bins, directory: Arc::new(folder) })
+    }
+
+    /// Lets the nodes move and purge mailboxes while the sites are apart, which only a DAG below version 5 does. The
+    /// merge must still cope with such a history.
+    pub fn with_changes_while_apart(mut self) -> Self {
+        self.through = ["env", "HOLDFAST_PLANT=ChangesWhileApart"].map(Into::into).into();
+        self
     }
 
     /// Starts the nodes and makes the DAG.

@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::{DagVersion, DatabaseId, NodeId};
+use dag_types::{DagVersion, DatabaseId, Mutant, NodeId};
 
 use crate::check::Check;
 use crate::control::{ControlState, DatabaseRecord};
@@ -17,8 +17,9 @@ pub const BOTH_SITES: &str = "both-sites";
 
 /// Mailboxes are moved, joined and purged, and databases are removed, only while this holds.
 pub fn are_together(state: &ControlState, reports: &Reports) -> Check {
-    let obstacle =
-        separation(state, reports).filter(|_| state.dag.version() >= DagVersion::PAIRING);
+    let applies =
+        state.dag.version() >= DagVersion::PAIRING && !Mutant::ChangesWhileApart.planted();
+    let obstacle = separation(state, reports).filter(|_| applies);
     let passed = obstacle.is_none();
     let value = obstacle.unwrap_or_else(|| "they are".into());
     Check::new("sites-together", passed, value, "one history, in every site").advice(

@@ -27,6 +27,15 @@ fn has_second(state: &ControlState, reports: &Reports, database: &DatabaseRecord
     Some(voters.len() > 1 || level.any(|copy| copy.node() != active && copy.unfit.is_empty()))
 }
 
+/// Whether two servers have the whole database, so that it needs nothing that a witness has kept.
+pub fn is_on_two_servers(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+) -> bool {
+    level_copies(state, reports, database).count() >= database.replicas.len().min(2)
+}
+
 /// Whether a database is served, and has only one disk although it should have two.
 pub fn lacks_second(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> bool {
     needs_two(state, database) && has_second(state, reports, database) == Some(false)

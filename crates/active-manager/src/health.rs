@@ -227,6 +227,9 @@ codes! {
             "add a copy in the other site with `dagctl copy add DB@NODE`";
         ClientsRelayed = "CLIENTS_RELAYED",
             "repair the network or the firewall between the gateways and the client port of NODE";
+        LogNotMerged = "LOG_NOT_MERGED",
+            "raise the quota or restore the mailbox, and the merge is repeated within a minute; to \
+             give these messages up, run `dagctl node replace NODE`";
     }
 }
 
@@ -488,6 +491,9 @@ fn of_node(
     }
     if let (GateReport::Closed(why), false) = (&report.gate, witness) {
         say(Code::GateClosed, format!("the gate of {name} is closed: {why}"));
+    }
+    if let count @ 1.. = report.unmerged_messages {
+        say(Code::LogNotMerged, format!("{name} keeps messages that could not be merged: {count}"));
     }
     if report.has_relayed_clients {
         say(Code::ClientsRelayed, format!("clients reach {name} only through other nodes"));

@@ -228,6 +228,8 @@ pub struct NodeReport {
     pub disk_low: bool,
     /// Clients reach it through other nodes.
     pub has_relayed_clients: bool,
+    /// The messages in its replaced logs that their databases could not store.
+    pub unmerged_messages: u64,
     /// How far its wall clock is from the majority's.
     pub clock_skew: Millis,
     /// The version of its program; empty: it did not say.

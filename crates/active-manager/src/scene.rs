@@ -149,6 +149,7 @@ impl Scene {
             control_copy_disconnected: false,
             disk_low: false,
             has_relayed_clients: false,
+            unmerged_messages: 0,
             clock_skew: Millis(0),
             version: "1.0.0".into(),
             reads: ReadableVersions::OURS,

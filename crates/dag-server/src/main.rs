@@ -81,7 +81,7 @@ fn plant_fault() {
         Mutant::ACCESS
             .into_iter()
             .chain(Mutant::PATHS)
-            .chain([Mutant::NoActor])
+            .chain([Mutant::NoActor, Mutant::ChangesWhileApart])
             .find(|mutant| format!("{mutant:?}") == named),
     );
 }

@@ -132,6 +132,9 @@ pub enum Mutant {
     RemovalKeepsPaired,
     /// A lone voter acknowledges new mail without an operator's consent.
     OneDiskAcknowledges,
+    /// Mailboxes are moved and purged while the sites are apart, as below DAG version 5. Tests of the merge plant it to
+    /// create such a history.
+    ChangesWhileApart,
 }
 
 impl Mutant {

@@ -30,7 +30,8 @@ impl MailboxServer {
         if self.node.bad_bodies.contains(database, &first.blake3) {
             self.put_back(database, chunks).await?;
         }
-        let mut next = self.staged_chunks(place, first).await.unwrap_or(0);
+        let may_skip = !self.relies_on_witness(database)?;
+        let mut next = self.staged_chunks(place, first).await.filter(|_| may_skip).unwrap_or(0);
         let attempt_end = || Instant::now() + self.node.settings.attempt;
         while let Some(mut chunk) = chunks.get(next).cloned() {
             // A body of one chunk was compressed when it was parsed, if it could be.
@@ -47,9 +48,16 @@ impl MailboxServer {
             let Outcome::Staged(staged) = carried.outcome else {
                 return Err(unexpected(database));
             };
-            next = (staged.chunks as usize).max(next + 1);
+            next = if may_skip { (staged.chunks as usize).max(next + 1) } else { next + 1 };
         }
         Ok(attempt_end())
+    }
+
+    /// A witness that is the only other voter lacks the chunks from before its vote, so it must get all of them.
+    fn relies_on_witness(&self, database: DatabaseId) -> Result<bool, Problem> {
+        let members = self.node.group(database)?.status().members;
+        let servers = members.iter().filter(|it| it.voter && !it.log_only).count();
+        Ok(servers == 1 && members.iter().any(|it| it.log_only))
     }
 
     /// Equal messages share one body, so a new message would inherit the damage of an earlier one. Its own bytes

@@ -82,6 +82,8 @@ pub struct Facts {
     pub disk_low: bool,
     /// Clients reach it through other nodes.
     pub has_relayed_clients: bool,
+    /// The messages in its replaced logs that their databases could not store.
+    pub unmerged_messages: u64,
     /// The times of its active databases that are in the future.
     pub future_times: BTreeMap<DatabaseId, Millis>,
     /// What its program can be a node of.
@@ -137,6 +139,7 @@ impl Word {
             insecure: said.insecure,
             disk_low: said.disk_low,
             has_relayed_clients: said.relayed_connections > 0,
+            unmerged_messages: said.unmerged_messages,
             future_times: said
                 .future_times_ms
                 .iter()

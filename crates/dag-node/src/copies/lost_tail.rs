@@ -1,10 +1,10 @@
 //! Offers the end of a replaced log to the active copy, which stores the mail in it that the database lacks.
 //!
 //! This concerns every log that a witness gives up, and a copy whose leader lacked committed entries; see
-//! [`super::turned_back`]. Such a log stays out of the trash until it has been offered. That is not recorded, because
-//! the active copy recognises mail that it is offered again.
+//! [`super::turned_back`]. Such a log stays out of the trash until it has been offered, and a witness's until two
+//! servers have all of its mail. That is not recorded, because the active copy recognises mail that it is offered again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use active_manager::witness::layout::witness_node;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::lost_tail::parting;
-use dag_types::{DagVersion, DatabaseId, LogId, ReplicaId};
+use dag_types::{DagVersion, DatabaseId, Generation, LogId, ReplicaId};
 use seeding::snapshot::SnapshotId;
 use storage::log::{CopyLog, LogEntry};
 use tokio::time::Instant;
@@ -23,11 +23,13 @@ use super::CopyNode;
 use super::driver::seal_key;
 use super::snapshots::KEEPER;
 use crate::cluster::access::Caller;
+use crate::cluster::reports::STALE;
 use crate::request::status;
 use crate::store::closed::{CopyFolder, passes};
 use crate::store::strays::is_stray;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The entries of one call, unless a single one is larger.
 const BATCH_BYTES: usize = 256 << 10;
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -39,10 +41,24 @@ pub struct LostTails(Mutex<Progress>);
 #[derive(Debug, Default)]
 struct Progress {
     waiting: BTreeSet<CopyFolder>,
-    offered: BTreeSet<ReplicaId>,
+    offers: BTreeMap<ReplicaId, Offer>,
+}
+
+/// The last offer of a log.
+#[derive(Debug, Clone, Copy)]
+struct Offer {
+    /// A later generation may have lost the mail again.
+    generation: Generation,
+    at: Instant,
+    missing: u64,
 }
 
 impl LostTails {
+    /// The messages in the kept logs that their databases could not store.
+    pub fn missing(&self) -> u64 {
+        self.lock().offers.values().map(|offer| offer.missing).sum()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Progress> {
         self.0.lock().expect("no panic while it is held")
     }
@@ -51,17 +67,25 @@ impl LostTails {
 /// Whether a replaced copy must stay where it is. It is then offered soon. Blocks.
 pub fn awaits_offer(node: &CopyNode, state: &ControlState, copy: &CopyFolder) -> bool {
     // Every server stores the shadows of its queue again.
-    let has_mail =
-        state.database(copy.database).is_some_and(|it| it.is_mailbox_database() && !it.spool);
-    let awaits = has_mail
-        && state.dag.version() >= DagVersion::TWO_DISKS
-        && !state.is_fenced(copy.database)
-        && !node.lost_tails.lock().offered.contains(&copy.replica)
-        && (node.is_witness() || snapshot_of(node, copy).is_some());
-    if awaits {
+    let database = state.database(copy.database).filter(|it| {
+        it.is_mailbox_database()
+            && !it.spool
+            && state.dag.version() >= DagVersion::TWO_DISKS
+            && !state.is_fenced(copy.database)
+            && (node.is_witness() || snapshot_of(node, copy).is_some())
+    });
+    let Some(database) = database else {
+        node.lost_tails.lock().offers.remove(&copy.replica);
+        return false;
+    };
+    let last = node.lost_tails.lock().offers.get(&copy.replica).copied();
+    let last = last.filter(|offer| offer.generation == database.generation());
+    if last.is_none_or(|offer| offer.missing > 0 && offer.at.elapsed() > RETRY_INTERVAL) {
         node.lost_tails.lock().waiting.insert(copy.clone());
     }
-    awaits
+    last.is_none_or(|offer| offer.missing > 0)
+        || (node.is_witness()
+            && !disks::is_on_two_servers(state, &node.cluster_reports(STALE), database))
 }
 
 /// Runs until the node is stopped. Blocks its thread at times.
@@ -72,8 +96,14 @@ pub async fn run(node: Arc<CopyNode>) {
         let waiting = std::mem::take(&mut node.lost_tails.lock().waiting);
         for copy in waiting.iter().filter(|it| is_stray(node.id(), &state, it.database, it.replica))
         {
+            let Some(generation) = state.database(copy.database).map(|it| it.generation()) else {
+                continue;
+            };
             match node.stopping.run_until_cancelled(offer(&node, copy)).await {
-                Some(Ok(())) => _ = node.lost_tails.lock().offered.insert(copy.replica),
+                Some(Ok(missing)) => {
+                    let offer = Offer { generation, at: Instant::now(), missing };
+                    node.lost_tails.lock().offers.insert(copy.replica, offer);
+                }
                 Some(Err(problem)) => {
                     tracing::debug!(db = %copy.database, %problem, "a replaced log is not merged yet");
                 }
@@ -105,42 +135,34 @@ fn snapshot_of(node: &CopyNode, copy: &CopyFolder) -> Option<SnapshotId> {
     manifests.find(|it| it.made_by == KEEPER && it.replica == copy.replica).map(|it| it.id)
 }
 
-async fn offer(node: &Arc<CopyNode>, copy: &CopyFolder) -> Result<(), Problem> {
+/// Returns the number of messages that only this log still has. A server's snapshot has them too.
+async fn offer(node: &Arc<CopyNode>, copy: &CopyFolder) -> Result<u64, Problem> {
     let db = copy.database;
     let terms =
         Vec::from_iter(send(node, db, Vec::new()).await?.terms.into_iter().map(LogId::from));
     let sending = async |log: &CopyLog| send_tail(node, db, log, &terms).await;
-    match node.store.with_closed_log((copy, node.is_witness()), sending).await {
-        Ok(Ok(Outcome::Unknown)) => {}
-        Ok(Ok(Outcome::Merged)) => {
-            if let Some(id) = snapshot_of(node, copy) {
-                node.snapshots.delete(
-                    node,
-                    id,
-                    true,
-                    Caller::named(KEEPER, "its mail is merged".to_owned()),
-                )?;
-            }
-        }
-        Ok(Ok(Outcome::Missing(count))) => {
-            tracing::error!(%db, count, "some of the mail that only a replaced log had could not be \
-                stored; see docs/runbooks/disk-turned-back.md");
-        }
-        Ok(Err(problem)) => return Err(problem),
+    let outcome = match node.store.with_closed_log((copy, node.is_witness()), sending).await {
+        Ok(outcome) => outcome?,
         Err(fault) if passes(&fault) => {
             return Err(Problem::new(Reason::Overloaded, fault.to_string()));
         }
-        Err(fault) => tracing::warn!(%db, %fault, "a replaced log cannot be read"),
+        Err(fault) => {
+            tracing::warn!(%db, %fault, "a replaced log cannot be read");
+            return Ok(0);
+        }
+    };
+    if let Some(id) = snapshot_of(node, copy).filter(|_| outcome.is_complete) {
+        let caller = Caller::named(KEEPER, "its mail is merged".to_owned());
+        node.snapshots.delete(node, id, true, caller)?;
     }
-    Ok(())
+    Ok(if node.is_witness() { outcome.missing } else { 0 })
 }
 
-enum Outcome {
-    /// The database has all of its mail.
-    Merged,
-    /// One of the logs no longer reaches back to where they part.
-    Unknown,
-    Missing(u64),
+#[derive(Default)]
+struct Outcome {
+    /// The database has everything of the log, except for flags.
+    is_complete: bool,
+    missing: u64,
 }
 
 async fn send_tail(
@@ -153,23 +175,25 @@ async fn send_tail(
     let first = bounds.purged.map_or(0, |at| at.index + 1);
     let end = bounds.last.map_or(0, |at| at.index + 1);
     let parted = parting(terms, bounds.purged, |index| log.id_at(index));
-    let Some(parted) = parted.filter(|index| *index < end) else { return Ok(Outcome::Unknown) };
-    let (mut from, mut missing) = (parted.max(first), 0);
+    // If the active copy's log no longer reaches back to where they part, that can be anywhere.
+    let is_exact = |index: &u64| terms.first().is_some_and(|it| it.index < *index);
+    let start = parted.map_or(end, |index| if is_exact(&index) { index.max(first) } else { first });
+    let (mut from, mut missing, mut skipped) = (start, 0, 0);
     while from < end {
         let entries = log.read(from, end, BATCH_BYTES).unwrap_or_default();
         if entries.is_empty() {
             missing += 1;
         }
         from += entries.len().max(1) as u64;
-        missing += send(node, db, entries).await?.missing;
+        let response = send(node, db, entries).await?;
+        missing += response.missing;
+        skipped += response.skipped;
     }
-    tracing::warn!(%db, from = parted, to = end - 1, "offered entries that only a replaced log had");
-    let is_exact = parted >= first && terms.first().is_some_and(|it| it.index < parted);
-    Ok(match missing {
-        0 if is_exact => Outcome::Merged,
-        0 => Outcome::Unknown,
-        count => Outcome::Missing(count),
-    })
+    if start < end {
+        tracing::warn!(%db, from = start, to = end - 1, missing, skipped, "offered a replaced log");
+    }
+    let is_whole = parted.is_some_and(|index| is_exact(&index) && (first..end).contains(&index));
+    Ok(Outcome { is_complete: is_whole && missing + skipped == 0, missing })
 }
 
 async fn send(

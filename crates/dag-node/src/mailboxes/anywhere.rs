@@ -69,7 +69,7 @@ impl Anywhere {
     }
 
     pub(super) fn awaiting_both_sites(&self) -> Self {
-        Self { two_sites: true, ..self.clone() }
+        Self { two_sites: !dag_types::Mutant::ChangesWhileApart.planted(), ..self.clone() }
     }
 
     pub(super) fn node(&self) -> &Arc<MailboxNode> {

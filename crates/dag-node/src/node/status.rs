@@ -49,6 +49,7 @@ impl Node {
             version: VERSION.to_owned(),
             insecure: self.is_insecure(),
             disk_low: self.admission.disk_is_low(),
+            unmerged_messages: self.lost_tails.missing(),
             relayed_connections: self
                 .relayed_connections
                 .load(std::sync::atomic::Ordering::Relaxed),

@@ -235,7 +235,7 @@ async fn a_lone_node_never_says_not_found(cluster: &mut ScratchCluster) -> anyho
 async fn after_a_lost_site_the_later_change_is_kept() -> anyhow::Result<()> {
     const NEW: &str = "new@new.example";
     const EVE: &str = "eve@example.org";
-    let mut cluster = Scratch::shape("two-site").formed().await?;
+    let mut cluster = Scratch::shape("two-site").with_changes_while_apart().formed().await?;
     fill(&cluster)?;
     let alpha = ALPHA.client(&cluster)?;
     set(&alpha, [ANNA, BOB, CAT, DAN, EVE].map(|user| password(user, "old"))).await?;

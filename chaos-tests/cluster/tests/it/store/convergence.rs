@@ -14,7 +14,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// A gateway that uses alpha, and an INBOX with the messages 1 to 3 on every copy. None: the test has run in another
 /// process.
 async fn start() -> anyhow::Result<Option<Front>> {
-    let Some(cluster) = cuts::separable_cluster(Scratch::shape("two-site")).await? else {
+    let Some(cluster) =
+        cuts::separable_cluster(Scratch::shape("two-site").with_changes_while_apart()).await?
+    else {
         return Ok(None);
     };
     cluster.dagctl(["dag", "create"])?;

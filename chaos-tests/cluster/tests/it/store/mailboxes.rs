@@ -91,7 +91,8 @@ async fn a_small_mailbox_moves_in_a_few_commands() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_that_waits_for_a_site_does_not_hold_up_the_next() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("two-site-witness").formed().await?;
+    let mut cluster =
+        Scratch::shape("two-site-witness").with_changes_while_apart().formed().await?;
     sites::fill(&cluster)?;
     let addresses = [1, 2, 3].map(|number| format!("user{number}@example.org"));
     cluster.kill_all(&BETA.names())?;
@@ -109,7 +110,8 @@ async fn a_move_that_waits_for_a_site_does_not_hold_up_the_next() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_that_waits_for_a_site_copies_again_what_its_target_loses() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("two-site-witness").formed().await?;
+    let mut cluster =
+        Scratch::shape("two-site-witness").with_changes_while_apart().formed().await?;
     for database in ["DB1", "DB2"] {
         cluster.dagctl(["db", "create", database, "--copies", "a1,a2,b1"])?;
     }

@@ -6,10 +6,11 @@ use anyhow::{Context as _, ensure};
 use cluster::ask::has_warning;
 use cluster::damage::in_log;
 use cluster::mail::{deliver_one, expunge, list_inbox};
-use cluster::sites::{ALPHA, ANNA, BETA};
+use cluster::sites::ALPHA;
 use cluster::trial::client;
 use cluster::{ANN, ask, node, setup, wait};
 use dag_client::v1::UidSet;
+use local_cluster::mail::dense_lines;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const CALM: Duration = Duration::from_secs(90);
@@ -54,30 +55,91 @@ async fn new_mail_needs_a_second_disk_or_a_consent_for_this_outage() -> anyhow::
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_witness_is_the_second_disk_of_a_lone_survivor() -> anyhow::Result<()> {
+/// Alpha is lost, and b1 has acknowledged one appended message with the witness.
+async fn lone_survivor() -> anyhow::Result<ScratchCluster> {
     let scratch = Scratch::shape("two-site-witness");
     let mut cluster = setup::with_databases(scratch, "DB1 --copies a1,a2,b1").await?;
-    cluster.dagctl(["mailbox", "create", ANNA])?;
-    ALPHA.deliver(&cluster, &["before"]).await?;
+    cluster.dagctl(["mailbox", "create", ANN])?;
+    deliver(&cluster, "before", CALM).await?;
     cluster.kill_all(&ALPHA.names())?;
-    BETA.deliver(&cluster, &["on b1 and the witness"]).await?;
+    wait::for_success(CALM, || import(&cluster, "appended", 100, 60))?;
+    Ok(cluster)
+}
 
+fn import(cluster: &ScratchCluster, name: &str, bytes: usize, seconds: u64) -> anyhow::Result<()> {
+    let file = cluster.folder().join(format!("{name}.eml"));
+    if !file.exists() {
+        std::fs::write(&file, format!("Subject: {name}\r\n\r\n{}", dense_lines(1, bytes)))?;
+    }
+    let command = format!("mail import {} --to {ANN} --timeout {seconds}", file.display());
+    cluster.dagctl(command.split(' ')).map(drop)
+}
+
+/// Continues from alpha's old copies, without b1.
+async fn reform(cluster: &mut ScratchCluster, loses_witness: bool) -> anyhow::Result<()> {
     cluster.kill("b1")?;
-    node::wipe(&cluster, "b1")?;
     cluster.restart(&ALPHA.names()).await?;
+    if loses_witness {
+        ask::wait_for(cluster, "alpha votes", CALM, |it| {
+            ask::items(&it["control_voters"]).any(|it| it == "a1")
+        })?;
+        cluster.kill("w")?;
+    }
     wait::for_success(CALM, || {
-        let plan = ask::plan(&cluster, "db reform --all")?;
+        let plan = ask::plan(cluster, "db reform --all")?;
         ensure!(plan.to_string().contains("DB1"), "{plan:#}");
         let token = plan["token"].as_str().context("a token")?;
-        ask::json(&cluster, &format!("db reform --all --apply {token} --timeout 60"))
-    })?;
-    let subjects = ["before", "on b1 and the witness"];
-    wait::until_async(CALM, async || match ALPHA.expect_inbox(&cluster, &subjects).await {
-        Ok(_) => Ok(()),
-        Err(error) => wait::not_yet(error.to_string()),
+        ask::json(cluster, &format!("db reform --all --apply {token} --timeout 60")).map(drop)
+    })
+}
+
+async fn wait_for_messages(cluster: &ScratchCluster, count: usize) -> anyhow::Result<()> {
+    let reader = client(cluster, CALM)?;
+    wait::until_async(CALM, async || {
+        let found = list_inbox(&reader, ANN).await?.len();
+        wait::expect(found == count, || format!("{found} messages instead of {count}"))
     })
     .await
+}
+
+/// The witness is away in between, so it has two logs. The large message's first attempt reaches only b1.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_witness_is_the_second_disk_of_a_lone_survivor() -> anyhow::Result<()> {
+    let mut cluster = lone_survivor().await?;
+    cluster.kill("w")?;
+    ask::wait_for(&cluster, "an error", CALM, |it| has_warning(it, "NO_SECOND_DISK"))?;
+    ensure!(import(&cluster, "large", 9 << 20, 8).is_err(), "one disk has acknowledged");
+    cluster.restart(&["w".into()]).await?;
+    wait::for_success(CALM, || import(&cluster, "large", 9 << 20, 60))?;
+    reform(&mut cluster, false).await?;
+    wait_for_messages(&cluster, 3).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_of_a_late_witness_doubles_nothing_that_was_merged() -> anyhow::Result<()> {
+    let mut cluster = lone_survivor().await?;
+    reform(&mut cluster, true).await?;
+    cluster.restart(&["b1".into()]).await?;
+    wait_for_messages(&cluster, 2).await?;
+    cluster.restart(&["w".into()]).await?;
+    let log = cluster.node("w")?.log.clone();
+    ask::eventually("the witness offers its log", CALM, || {
+        Ok(std::fs::read_to_string(&log)?.contains("offered a replaced log"))
+    })?;
+    ensure!(list_inbox(&client(&cluster, CALM)?, ANN).await?.len() == 2);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_witness_keeps_mail_that_a_quota_rejects() -> anyhow::Result<()> {
+    let mut cluster = lone_survivor().await?;
+    reform(&mut cluster, true).await?;
+    cluster.dagctl(["mailbox", "set-quota", ANN, "--messages", "1"])?;
+    cluster.restart(&["w".into()]).await?;
+    ask::wait_for(&cluster, "an error", CALM, |it| has_warning(it, "LOG_NOT_MERGED"))?;
+    cluster.dagctl(["mailbox", "set-quota", ANN, "--messages", "9"])?;
+    wait_for_messages(&cluster, 2).await?;
+    ask::wait_for(&cluster, "its end", CALM, |it| !has_warning(it, "LOG_NOT_MERGED")).map(drop)
 }
 
 /// The damage covers the end of the log, so it passes for a write that the crash has torn.

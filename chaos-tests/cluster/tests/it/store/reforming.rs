@@ -117,6 +117,7 @@ async fn one_of_two_copies_goes_on_by_itself_under_load_and_nothing_is_lost() ->
     // Nobody asks: after the takeover wait and some seconds it is known that nothing is lost.
     let anew = |status: &Value| generation(status, "DB1") == 2;
     ask::wait_for(&trial.cluster, "generation 2", Duration::from_secs(60), anew)?;
+    trial.cluster.dagctl(["dag", "accept-one-disk"])?;
     work.progress(100, Duration::from_secs(30)).await?;
     // What was left behind comes back with its old log, serves nothing, and is built anew.
     trial.cluster.restart(std::slice::from_ref(&lost)).await?;
@@ -297,6 +298,7 @@ async fn every_database_of_a_lost_site_is_formed_anew_by_one_command() -> anyhow
         "active site lost",
     );
     let (mut trial, work) = begun.await?;
+    cluster::sites::make_asynchronous(&trial.cluster)?;
     let serving = ask::json(&trial.cluster, "db reform --all --plan")?;
     ensure!(serving["databases"].as_array().is_some_and(Vec::is_empty), "{serving:#}");
     // The copies that are left have everything: what the verdict may not promise, the test sees to.

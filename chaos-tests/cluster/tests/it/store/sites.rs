@@ -159,6 +159,9 @@ async fn a_site_takes_over_without_its_suspended_copies() -> anyhow::Result<()> 
         cluster.restart(&BETA.names()).await?;
         let plan = BETA.activate(&cluster, "--lost alpha")?;
         ensure!(!plan.to_string().contains("copy resume"), "{plan:#}");
+        if shape == "two-site" {
+            ask::json(&cluster, &BETA.command(&cluster, "dag accept-one-disk")?)?;
+        }
         BETA.deliver(&cluster, &["second"]).await?;
         // Neither does a suspended copy keep its own site from rejoining.
         ask::json(&cluster, &BETA.command(&cluster, "copy suspend DB1@a1")?)?;

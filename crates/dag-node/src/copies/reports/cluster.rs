@@ -113,6 +113,7 @@ impl CopyNode {
             insecure: self.is_insecure(),
             disk_low: self.admission.disk_is_low(),
             has_relayed_clients: self.relayed_connections.load(Ordering::Relaxed) > 0,
+            unmerged_messages: self.lost_tails.missing(),
             future_times: self.time.future_times(),
             reads: self.offered_versions(),
             running: self.running(),
@@ -158,6 +159,7 @@ impl CopyNode {
             control_copy_disconnected: false,
             disk_low: facts.as_ref().is_some_and(|facts| facts.disk_low),
             has_relayed_clients: facts.as_ref().is_some_and(|facts| facts.has_relayed_clients),
+            unmerged_messages: facts.as_ref().map_or(0, |facts| facts.unmerged_messages),
             clock_skew: self.clock_skew(node),
             insecure: facts.as_ref().is_some_and(|facts| facts.insecure),
             mail_to_restore: facts

@@ -1,23 +1,32 @@
 //! Stores the mail in entries that only a replaced log has; see [`crate::copies::lost_tail`].
 //!
-//! Their commands are proposed again, and their delivery and request IDs reveal what the database has already. Flags,
-//! moves and expunges are left out, because their UIDs may name other messages by now.
+//! Their commands are proposed again. The database recognises a delivery by its ID. An append is recognised here by
+//! its body and date, because a request ID expires sooner, and does not survive the merge of an old copy. Other changes
+//! are left out, because their UIDs and folders may name something else by now.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
-use dag_types::DatabaseId;
-use mailbox::command::{Append, AppendMany};
-use mailbox::{Command, Operation, Outcome, Reason};
+use dag_types::{DatabaseId, MailboxId};
+use mailbox::command::{Append, AppendMany, Content};
+use mailbox::records::EmailRecord;
+use mailbox::view::MailboxView as _;
+use mailbox::{Command, Operation, Outcome, Reason, keys, query};
+use prost::Message as _;
 use storage::log::LogEntry;
 
 use crate::mailboxes::MailboxNode;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::follow::by;
 use crate::request::named::check_mailbox_database;
+use crate::request::status;
+use crate::store::machine::{ReadFault, View};
 
 const INBOX: u32 = 1;
+const PAGE_ROWS: usize = 1_000;
 
 impl MailboxNode {
     /// Serves `MergeEntries` where the database is active.
@@ -28,26 +37,124 @@ impl MailboxNode {
         let database = DatabaseId(request.database_id);
         check_mailbox_database(database)?;
         self.read(database, by()).await?;
-        let (group, anywhere) = (self.group(database)?, Anywhere::new(self));
+        let group = self.group(database)?;
         let terms = self.store.copy(database).map(|copy| copy.log().terms());
-        let terms = terms.ok_or_else(|| crate::request::status::not_active(database, None))?;
-        let mut missing = 0;
+        let terms = terms.ok_or_else(|| status::not_active(database, None))?;
+        let mut merge = Merge { node: self, database, stored: BTreeMap::new() };
+        let terms = terms.into_iter().map(Into::into).collect();
+        let mut response = api::MergeEntriesResponse { terms, missing: 0, skipped: 0 };
         for api::StoredEntry { id, kind, payload } in request.entries {
             let entry = LogEntry { id: id.unwrap_or_default().into(), kind: kind as u8, payload };
             let commands = group.commands_in(&entry);
-            missing += u64::from(commands.is_none());
+            response.missing += u64::from(commands.is_none());
             for command in commands.unwrap_or_default() {
-                missing += match Command::decode_from(command) {
-                    Ok(command) => store_again(&anywhere, database, command).await?,
-                    Err(_) => 1,
-                };
+                match Command::decode_from(command) {
+                    Ok(command) => merge.take(command, &mut response).await?,
+                    Err(_) => response.missing += 1,
+                }
             }
         }
-        Ok(api::MergeEntriesResponse {
-            terms: terms.into_iter().map(Into::into).collect(),
-            missing,
-        })
+        Ok(response)
     }
+}
+
+/// The digest and the internal date of each email of a mailbox.
+type Emails = BTreeSet<(Bytes, u64)>;
+
+struct Merge<'a> {
+    node: &'a Arc<MailboxNode>,
+    database: DatabaseId,
+    /// The mailboxes that had to be read.
+    stored: BTreeMap<MailboxId, Emails>,
+}
+
+impl Merge<'_> {
+    async fn take(
+        &mut self,
+        mut command: Command,
+        response: &mut api::MergeEntriesResponse,
+    ) -> Result<(), Problem> {
+        match &mut command.operation {
+            Some(Operation::Deliver(delivery)) => delivery.ignores_quota = true,
+            Some(Operation::Append(it)) => {
+                if self.has(&it.mailbox_id, &it.content, it.internal_date_ms).await? {
+                    return Ok(());
+                }
+            }
+            Some(Operation::AppendMany(many)) => {
+                let all = std::mem::take(&mut many.messages);
+                let count = all.len();
+                for it in all {
+                    if !self.has(&many.mailbox_id, &it.content, it.internal_date_ms).await? {
+                        many.messages.push(it);
+                    }
+                }
+                match many.messages.len() {
+                    0 => return Ok(()),
+                    left if left < count => command.request_id = derived_id(&command.request_id),
+                    _ => {}
+                }
+            }
+            Some(Operation::StageChunk(_) | Operation::MergeEmail(_)) => {}
+            Some(Operation::AdoptMailbox(_)) => {
+                response.missing += 1;
+                return Ok(());
+            }
+            None | Some(Operation::StoreFlags(_) | Operation::Sweep(_)) => return Ok(()),
+            Some(_) => {
+                response.skipped += 1;
+                return Ok(());
+            }
+        }
+        response.missing += store_again(&Anywhere::new(self.node), self.database, command).await?;
+        Ok(())
+    }
+
+    /// Whether a mailbox has an email with this body and date. An append without a date matches any.
+    async fn has(
+        &mut self,
+        mailbox: &[u8],
+        content: &Content,
+        date_ms: u64,
+    ) -> Result<bool, Problem> {
+        let (Ok(mailbox), Ok(digest)) = (mailbox.try_into(), content.blake3.as_ref().try_into())
+        else {
+            return Ok(false);
+        };
+        let mailbox = MailboxId(mailbox);
+        if !self.stored.contains_key(&mailbox) {
+            let view = self.node.group(self.database)?.view();
+            let read = self.node.blocking(move || {
+                let view = View(&*view);
+                query::get_body(&view, digest)?.map(|_| emails_of(&view, mailbox)).transpose()
+            });
+            let read = read.await.ok_or_else(status::shutting_down)?;
+            let Some(emails) = read.map_err(|it| status::fault(&it, self.database))? else {
+                return Ok(false);
+            };
+            self.stored.insert(mailbox, emails);
+        }
+        let dated = |date_ms| (content.blake3.clone(), date_ms);
+        let last_ms = if date_ms == 0 { u64::MAX } else { date_ms };
+        Ok(self.stored[&mailbox].range(dated(date_ms)..=dated(last_ms)).next().is_some())
+    }
+}
+
+fn emails_of(view: &View<'_>, mailbox: MailboxId) -> Result<Emails, ReadFault> {
+    let (mut emails, end) = (Emails::new(), keys::email(mailbox, u64::MAX));
+    let mut from = keys::email(mailbox, 0).to_vec();
+    loop {
+        let rows = view.scan(&from, &end, PAGE_ROWS)?;
+        let Some((last, _)) = rows.last() else { return Ok(emails) };
+        from = [last, &[0][..]].concat();
+        let records = rows.into_iter().filter_map(|(_, row)| EmailRecord::decode(row).ok());
+        emails.extend(records.map(|it| (Bytes::copy_from_slice(&it.blake3), it.internal_date_ms)));
+    }
+}
+
+/// The ID of a request that differs from the one in the log.
+fn derived_id(request_id: &str) -> String {
+    blake3::hash(request_id.as_bytes()).to_string()
 }
 
 /// Returns how many of the command's messages the database lacks afterwards.
@@ -56,13 +163,6 @@ async fn store_again(
     database: DatabaseId,
     mut command: Command,
 ) -> Result<u64, Problem> {
-    match &mut command.operation {
-        Some(Operation::Deliver(delivery)) => delivery.ignores_quota = true,
-        Some(Operation::Append(_) | Operation::AppendMany(_)) => {}
-        Some(Operation::StageChunk(_) | Operation::MergeEmail(_)) => {}
-        Some(Operation::AdoptMailbox(_)) => return Ok(1),
-        _ => return Ok(0),
-    }
     let mut outcome = anywhere.repeat(database, &command, by()).await?.0;
     if let Outcome::Rejected(rejection) = &outcome
         && matches!(rejection.reason(), Reason::FolderNotFound | Reason::UidValidityChanged)
@@ -72,14 +172,16 @@ async fn store_again(
         ) = &mut command.operation
     {
         (*folder, *expected_uid_validity) = (INBOX, 0);
-        command.request_id = blake3::hash(command.request_id.as_bytes()).to_string();
+        command.request_id = derived_id(&command.request_id);
         outcome = anywhere.repeat(database, &command, by()).await?.0;
     }
-    Ok(match outcome {
-        Outcome::Rejected(_) => 1,
-        Outcome::Delivered(it) => {
-            it.results.iter().filter(|it| it.rejection.is_some()).count() as u64
-        }
-        _ => 0,
-    })
+    let rejections = match outcome {
+        Outcome::Rejected(rejection) => vec![rejection],
+        Outcome::Delivered(it) => it.results.into_iter().filter_map(|it| it.rejection).collect(),
+        _ => Vec::new(),
+    };
+    for rejection in &rejections {
+        tracing::warn!(db = %database, ?rejection, "a message of a replaced log is not stored");
+    }
+    Ok(rejections.len() as u64)
 }

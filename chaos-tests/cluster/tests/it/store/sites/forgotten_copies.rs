@@ -26,7 +26,7 @@ async fn mail_that_only_forgotten_copies_have_is_merged_after_a_reform() -> anyh
     let mail = client(&cluster, PATIENCE)?;
     cluster.dagctl(["db", "create", "DB1"])?;
     for (database, copies, address) in DATABASES {
-        cluster.dagctl(["db", "create", database, "--copies", copies])?;
+        cluster.dagctl(["db", "create", database, "--copies", copies, "--skip", "both-sites"])?;
         insist(&cluster, &format!("mailbox create {address} --db {database}"))?;
         deliver(&mail, address, 1).await?;
     }
@@ -37,7 +37,7 @@ async fn mail_that_only_forgotten_copies_have_is_merged_after_a_reform() -> anyh
         "copy add MOVED@a2 --follow",
         "copy add MOVED@a3 --follow",
         "db move MOVED --to a2 --skip move-block-time",
-        "copy remove MOVED@a1",
+        "copy remove MOVED@a1 --skip both-sites",
         "db move RESEEDED --to a1 --skip move-block-time",
         "copy reseed RESEEDED@a3 --follow",
         "copy reseed RESEEDED@a2 --follow",

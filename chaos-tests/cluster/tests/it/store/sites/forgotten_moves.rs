@@ -97,7 +97,7 @@ async fn a_database_whose_removal_is_forgotten_returns_from_the_trash() -> anyho
 }
 
 async fn forget_moves(shape: &str) -> anyhow::Result<ScratchCluster> {
-    let mut cluster = Scratch::shape(shape).formed().await?;
+    let mut cluster = Scratch::shape(shape).with_changes_while_apart().formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     cluster.dagctl([
         "db",

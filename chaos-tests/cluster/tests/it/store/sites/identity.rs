@@ -93,7 +93,7 @@ fn paste(cluster: &ScratchCluster, entry: &Value, directory: &Path) -> anyhow::R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merge_gives_mail_only_to_its_owner_and_lists_the_rest() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("two-site").formed().await?;
+    let mut cluster = Scratch::shape("two-site").with_changes_while_apart().formed().await?;
     fill(&cluster)?;
     let alpha = ALPHA.client(&cluster)?;
     let names =

@@ -61,7 +61,9 @@ async fn send(request: DeliverMessageRequest, endpoints: Vec<String>) -> anyhow:
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn a_move_outlasts_the_loss_of_its_source_or_target() -> anyhow::Result<()> {
-    let Some(mut cluster) = cuts::separable_cluster(Scratch::shape("two-site-witness")).await?
+    let Some(mut cluster) =
+        cuts::separable_cluster(Scratch::shape("two-site-witness").with_changes_while_apart())
+            .await?
     else {
         return Ok(());
     };
