@@ -10,18 +10,20 @@ use std::collections::BTreeSet;
 use active_manager::disks;
 use dag_types::{DatabaseId, Generation};
 use history::op::Token;
+use mailbox::Operation;
+use mailbox::command::CreateMailbox;
 
-use crate::lost_site::{Played, Scene, Side, delivery};
-use crate::run::setup;
+use crate::lost_site::delivery;
+use crate::run::{insist, setup};
 use crate::scene::{Missing, calm, play};
 use crate::server::{Reply, Request};
-use crate::shape::{LAST_DATABASE, WITNESS, copies_of, site};
+use crate::shape::{LAST_DATABASE, site};
 use crate::stale::ask;
+use crate::work::{address, mailbox_id};
 use crate::world::World;
 
 const MAILBOX: u64 = 20;
-/// The group has dropped a lost voter by then.
-const SETTLED_MS: u64 = 30_000;
+const LIMIT_MS: u64 = 120_000;
 
 impl World {
     /// Call it once the notes of all nodes have been gathered.
@@ -66,32 +68,35 @@ impl World {
     }
 }
 
-/// A database with two copies loses the witness and then its passive copy, and gets mail.
+/// A database with two copies and no witness loses its active copy, continues on the other one, and gets mail.
 pub fn last_disk(seed: u64) -> Vec<String> {
     let mut schedule = calm(seed);
     schedule.weather.pair = true;
-    play(&schedule, |world| lose_all_but_one(Scene::new(world, &mut Played::default())))
+    schedule.weather.has_no_witness = true;
+    play(&schedule, lose_one_of_two)
 }
 
-fn lose_all_but_one(mut scene: Scene<'_>) -> Result<(), Missing> {
+fn lose_one_of_two(world: &mut World) -> Result<(), Missing> {
     let database = DatabaseId(LAST_DATABASE);
-    if !setup(scene.world) {
-        return Err("the cluster does not come up");
+    setup(world).then_some(()).ok_or("the cluster does not come up")?;
+    world.advance(5_000);
+    let lost = world.serving(database).ok_or("nobody serves")?;
+    world.stop(lost, true);
+    let mailbox = mailbox_id(database, MAILBOX);
+    let write = |operation: Operation, id: &str| Request::Write {
+        database,
+        request_id: id.into(),
+        operation: Box::new(operation),
+    };
+    world.until(LIMIT_MS, |world| world.serving(database).is_some());
+    let creation = CreateMailbox::new(mailbox, vec![address(mailbox)]).into();
+    let mut creation = insist(world, write(creation, "mailbox"));
+    if !world.until(LIMIT_MS, |_| creation.try_is_done()) {
+        return Err("the last copy accepts no other change either");
     }
-    let copies = copies_of(database, &scene.world.schedule.weather);
-    scene.make_mailboxes(&Side::of(site(copies[0]), false), MAILBOX);
-    let world = scene.world;
-    let active = world.serving(database).ok_or("nobody serves")?;
-    for node in [WITNESS].into_iter().chain(copies).filter(|node| *node != active) {
-        world.stop(node, true);
-        world.advance(SETTLED_MS);
-    }
-    if world.serving(database) != Some(active) {
-        return Err("the last copy does not serve");
-    }
-    let operation = Box::new(delivery(database, MAILBOX, "alone").into());
-    match ask(world, active, Request::Write { database, request_id: "alone".into(), operation }) {
-        Some(Reply::Written(_)) => Err("one disk has acknowledged"),
+    let last = world.serving(database).ok_or("nobody serves")?;
+    match ask(world, last, write(delivery(database, MAILBOX, "alone").into(), "alone")) {
+        Some(Reply::Written(_)) => Err("the last copy has acknowledged new mail"),
         _ => Ok(()),
     }
 }

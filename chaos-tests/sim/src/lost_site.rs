@@ -64,6 +64,14 @@ pub struct Played {
     pub operations: Vec<String>,
 }
 
+impl Played {
+    /// Whether the lost site has carried out such an operation alone.
+    pub fn has_lost(&self, step: &str) -> bool {
+        let start = format!("Lost: {step} ");
+        self.operations.iter().any(|line| line.starts_with(&start) && line.ends_with("done"))
+    }
+}
+
 /// Plays the run of a seed.
 pub fn run(seed: u64) -> Played {
     run_with(seed, false, false)

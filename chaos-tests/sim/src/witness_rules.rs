@@ -2,7 +2,7 @@
 //!
 //! | rule | what is broken |
 //! | --- | --- |
-//! | W1 | it votes and lacks a body that no majority of servers has had on disk |
+//! | W1 | it votes with several servers, and lacks a body that no majority of servers has had on disk |
 //! | W2 | it serves |
 //! | W3 | it hands over to a copy that lacks entries |
 
@@ -75,7 +75,9 @@ impl World {
         let voters = status.members.iter().filter(|member| member.voter);
         let holders =
             voters.clone().filter(|it| !it.log_only && self.has_had(it.replica, index)).count();
-        if !status.joint && witness.is_voter(status.replica) && holders <= voters.count() / 2 {
+        // Beside a lone server, it cannot help to elect another, and is the second disk only for later entries.
+        let can_elect = voters.clone().count() > 2 && witness.is_voter(status.replica);
+        if !status.joint && can_elect && holders <= voters.count() / 2 {
             self.find_first(format!(
                 "W1: database {}: the witness lacks entry {index}, and {holders} voters have it",
                 status.database

@@ -45,6 +45,14 @@ fn every_planted_fault_breaks_its_scene() {
         }
     }
 
+    // The merge must cope with the purges that a DAG below version 5 permits in one site.
+    Mutant::plant(Some(Mutant::ChangesWhileApart));
+    let played = [1, 2, 3, 72].map(sim::parted_sites::run);
+    Mutant::plant(None);
+    println!("ChangesWhileApart: {played:#?}");
+    assert!(played.iter().all(|run| run.findings.is_empty()));
+    assert!(played.iter().any(|run| run.has_lost("Purge")));
+
     // Only odd seeds choose the site that did not jump when it was activated.
     Mutant::plant(Some(Mutant::ChosenBranchStaysBelow));
     let found = sim::lost_site::fork(1);

@@ -367,11 +367,10 @@ fn no_merge_of_parted_sites_gives_mail_to_another_person_or_drops_it() {
         println!("sim sites --owners --seed {seed}: {run:#?}");
         assert!(run.findings.is_empty());
     }
-    for step in ["AddUser", "Swap", "Purge", "Hold", "Grant", "Append", "Move", "Expunge"] {
-        let is_done =
-            |line: &String| line.starts_with(&format!("Lost: {step} ")) && line.ends_with("done");
-        assert!(played.iter().flat_map(|run| &run.operations).any(is_done), "{step}");
+    for step in ["AddUser", "Swap", "Hold", "Grant", "Append", "Move", "Expunge"] {
+        assert!(played.iter().any(|run| run.has_lost(step)), "{step}");
     }
+    assert!(!played.iter().any(|run| run.has_lost("Purge")), "one site has purged alone");
     assert!(played.iter().any(|run| run.missing > 0), "nothing had to come back");
 }
 

@@ -220,6 +220,7 @@ fn is_served(listener: &str, method: &Method) -> bool {
     // Gateways reach only the clients' listener.
     let is_of_machines = method.path.starts_with("/holdfast.admin.v1.MachineService/");
     (listener == "clients" && is_of_machines)
+        || (listener == "admin" && method.name() == "Relay")
         || packages.iter().any(|package| method.path.starts_with(package))
 }
 

@@ -91,7 +91,7 @@ impl Merge<'_> {
                 }
                 match many.messages.len() {
                     0 => return Ok(()),
-                    left if left < count => command.request_id = derived_id(&command.request_id),
+                    left if left < count => command.request_id = self.node.new_id(),
                     _ => {}
                 }
             }
@@ -152,11 +152,6 @@ fn emails_of(view: &View<'_>, mailbox: MailboxId) -> Result<Emails, ReadFault> {
     }
 }
 
-/// The ID of a request that differs from the one in the log.
-fn derived_id(request_id: &str) -> String {
-    blake3::hash(request_id.as_bytes()).to_string()
-}
-
 /// Returns how many of the command's messages the database lacks afterwards.
 async fn store_again(
     anywhere: &Anywhere,
@@ -164,15 +159,22 @@ async fn store_again(
     mut command: Command,
 ) -> Result<u64, Problem> {
     let mut outcome = anywhere.repeat(database, &command, by()).await?.0;
-    if let Outcome::Rejected(rejection) = &outcome
-        && matches!(rejection.reason(), Reason::FolderNotFound | Reason::UidValidityChanged)
-        && let Some(
-            Operation::Append(Append { folder, expected_uid_validity, .. })
-            | Operation::AppendMany(AppendMany { folder, expected_uid_validity, .. }),
-        ) = &mut command.operation
-    {
-        (*folder, *expected_uid_validity) = (INBOX, 0);
-        command.request_id = derived_id(&command.request_id);
+    // A request ID keeps its rejection, although the cause may have been removed since.
+    for _ in 0..2 {
+        let (
+            Outcome::Rejected(rejection),
+            Some(
+                Operation::Append(Append { folder, expected_uid_validity, .. })
+                | Operation::AppendMany(AppendMany { folder, expected_uid_validity, .. }),
+            ),
+        ) = (&outcome, &mut command.operation)
+        else {
+            break;
+        };
+        if matches!(rejection.reason(), Reason::FolderNotFound | Reason::UidValidityChanged) {
+            (*folder, *expected_uid_validity) = (INBOX, 0);
+        }
+        command.request_id = anywhere.node().new_id();
         outcome = anywhere.repeat(database, &command, by()).await?.0;
     }
     let rejections = match outcome {

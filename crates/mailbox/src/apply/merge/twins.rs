@@ -82,7 +82,9 @@ impl Branch {
                 let counter = self.key(&email.blake3, 0);
                 let count = transaction.get::<MergedRecord>(&counter)?.unwrap_or_default().id + 1;
                 transaction.put(&counter, &row(count));
-                transaction.put(&self.key(&email.blake3, count), &row(*id));
+                let numbered = self.key(&email.blake3, count);
+                transaction.get::<MergedRecord>(&numbered)?;
+                transaction.put(&numbered, &row(*id));
             }
         }
     }
