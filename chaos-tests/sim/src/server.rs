@@ -172,7 +172,7 @@ impl Server {
         };
         let token = token(at)?;
         if matches!(answer, Answer::Appended { .. }) {
-            lock(&self.stored_mail).push(token.clone());
+            lock(&self.stored_mail).push(token);
         }
         Ok(Reply::Answered(answer, token))
     }

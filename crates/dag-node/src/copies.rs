@@ -25,6 +25,7 @@ pub mod examination;
 pub mod held;
 pub mod indexer;
 pub mod leave;
+pub mod log_offers;
 pub mod lost_tail;
 pub mod marks;
 pub mod presence;

@@ -9,7 +9,7 @@ use crate::cluster::version;
 use crate::cluster::{ClusterNode, absences, drift, duplicates, gate, jump, time, timing};
 use crate::copies::snapshots::{self};
 use crate::copies::{
-    CopyNode, compare, driver, erasure, indexer, lost_tail, marks, presence, rebuild, repair,
+    CopyNode, compare, driver, erasure, indexer, log_offers, marks, presence, rebuild, repair,
     scrub, seeds, space, tidy,
 };
 use crate::mailboxes::default_retention;
@@ -64,7 +64,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(indexer::run(copies()));
     node.spawn_blocking(merge::run(mailboxes()));
     node.spawn_blocking(seeds::old_copies::run(copies()));
-    node.spawn_blocking(lost_tail::run(copies()));
+    node.spawn_blocking(log_offers::run(copies()));
     node.spawn_blocking(scrub::run(copies()));
     node.spawn_blocking(snapshots::keeper::run(copies()));
     node.spawn_blocking(tidy::run(copies()));

@@ -38,8 +38,6 @@ use crate::copies::CopyNode;
 use crate::copies::seeds::giver;
 use mounts::Mounts;
 
-/// Who takes the snapshot of a copy that holds what the others lost.
-pub const KEEPER: &str = "turned-back disk";
 /// Who takes the snapshot of a copy whose database was restored elsewhere.
 const FENCE: &str = "fence";
 /// After each mebibyte that is read in the background the disk is left to others for so long.

@@ -33,7 +33,8 @@ use tokio::time::Instant;
 use crate::cluster::Member;
 use crate::cluster::access::Caller;
 use crate::copies::CopyNode;
-use crate::copies::snapshots::{KEEPER, Wish};
+use crate::copies::lost_tail::KEEPER;
+use crate::copies::snapshots::Wish;
 use crate::store::acknowledged::WHOLE_GROUP;
 use crate::store::machine::machine;
 
@@ -105,7 +106,7 @@ fn lacks(node: &CopyNode, database: DatabaseId, entry: LogId) -> bool {
 }
 
 /// Keeps the mail of a copy whose leader lacks entries that were agreed to, before it is built anew: a
-/// protected snapshot. It stays for `dagctl mail restore` unless [`super::lost_tail`] can merge all of that mail.
+/// protected snapshot. It stays for `dagctl mail restore` unless [`super::log_offers`] can merge all of that mail.
 pub fn keep_mail(node: &Arc<CopyNode>, status: &GroupStatus) {
     let database = status.database;
     if status.holds_more.is_none()

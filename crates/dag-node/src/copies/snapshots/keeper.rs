@@ -10,10 +10,11 @@ use dag_types::{CopyStatus, DatabaseId, Millis};
 use seeding::snapshot::{Kept, Shelf, SnapshotId};
 use seeding::trash;
 
-use super::{FENCE, KEEPER, Wish, fenced, floor, runs};
+use super::{FENCE, Wish, fenced, floor, runs};
 use crate::cluster::access::Caller;
 use crate::cluster::reports::STALE;
 use crate::copies::CopyNode;
+use crate::copies::lost_tail::KEEPER;
 
 /// Between two rounds.
 const INTERVAL: Duration = Duration::from_secs(5);

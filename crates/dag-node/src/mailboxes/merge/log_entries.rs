@@ -1,4 +1,4 @@
-//! Stores the mail in entries that only a replaced log has; see [`crate::copies::lost_tail`].
+//! Stores the mail in entries that only a replaced log has; see [`crate::copies::log_offers`].
 //!
 //! Their commands are proposed again. The database recognises a delivery by its ID. An append is recognised here by
 //! its body and date, because a request ID expires sooner, and does not survive the merge of an old copy. Other changes
