@@ -18,7 +18,7 @@ use crate::faults::UnderWay;
 use crate::heal::{heal, standing};
 use crate::nemesis::{self, FAULTS_MIN, Fault, Planned};
 use crate::operator::{Asked, What};
-use crate::run::insist;
+use crate::run::{Waiting, insist};
 use crate::schedule::{Schedule, Weather};
 use crate::server::Request;
 use crate::shape::{
@@ -54,6 +54,8 @@ pub enum Loss {
     WitnessFills(u64),
     /// A database is told to survive a node, and a site again when these nodes were just cut off.
     VotersChange(Vec<u64>),
+    /// The same for the second site, before the control leader can know that it is cut off.
+    VotersChangeAtOnce,
 }
 
 /// Draws such a schedule from a seed.
@@ -172,7 +174,8 @@ impl Player<'_> {
                 self.world.until(SETTLE_MS, |world| world.gate_is_open(1) && world.gate_is_open(2));
             }
             Loss::WitnessFills(node) => self.fill_witness(node)?,
-            Loss::VotersChange(ref away) => return self.change_voters(away),
+            Loss::VotersChange(ref away) => return self.change_voters(away, true),
+            Loss::VotersChangeAtOnce => return self.change_voters(&[3, 4], false),
         }
         self.acknowledge(mailbox_databases())?;
         self.world.advance(5_000);
@@ -210,7 +213,7 @@ impl Player<'_> {
         Ok(())
     }
 
-    fn change_voters(&mut self, away: &[u64]) -> Result<(), String> {
+    fn change_voters(&mut self, away: &[u64], awaits_response: bool) -> Result<(), String> {
         self.activate_in_first_site()?;
         self.set_survive(api::Survive::Node)?;
         self.settle()?;
@@ -221,7 +224,13 @@ impl Player<'_> {
             self.settle()?;
         }
         away.iter().for_each(|&node| self.begin(Fault::Isolate { node, clients: false }));
-        self.acknowledge([FOUR])?;
+        if awaits_response {
+            self.acknowledge([FOUR])?;
+        } else {
+            // The entry is committed at once, but its response waits for the other site.
+            self.probe(FOUR);
+            self.world.advance(200);
+        }
         self.set_survive(api::Survive::Site)?;
         self.world.advance(5_000);
         self.acknowledge([FOUR])
@@ -266,11 +275,7 @@ impl Player<'_> {
         databases: impl IntoIterator<Item = DatabaseId>,
     ) -> Result<(), String> {
         for database in databases {
-            let mailbox = mailbox_id(database, 9);
-            let operation = Box::new(CreateMailbox::new(mailbox, vec![address(mailbox)]).into());
-            let request_id = format!("probe-{}", self.world.now_ms);
-            let mut waiting =
-                insist(self.world, Request::Write { database, request_id, operation });
+            let mut waiting = self.probe(database);
             if !self.world.until(GAP_MS, |_| waiting.try_is_done()) {
                 return Err(format!(
                     "database {database} takes nothing: {}",
@@ -279,6 +284,13 @@ impl Player<'_> {
             }
         }
         Ok(())
+    }
+
+    fn probe(&self, database: DatabaseId) -> Waiting {
+        let mailbox = mailbox_id(database, 9);
+        let operation = Box::new(CreateMailbox::new(mailbox, vec![address(mailbox)]).into());
+        let request_id = format!("probe-{}", self.world.now_ms);
+        insist(self.world, Request::Write { database, request_id, operation })
     }
 
     fn wait(&mut self, or_else: &str, holds: impl Fn(&ControlState) -> bool) -> Result<(), String> {

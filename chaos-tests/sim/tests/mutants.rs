@@ -66,7 +66,7 @@ fn every_planted_fault_breaks_its_scene() {
         (Mutant::WitnessServes, Loss::InTurn(1), "W2"),
         (Mutant::HandOverToShorter, Loss::SitesInTurn, "W3"),
         (Mutant::EmptyStateSent, Loss::SitesInTurn, "M9"),
-        (Mutant::VoteBeforeLevel, Loss::VotersChange(vec![3, 4]), "W1"),
+        (Mutant::VoteBeforeLevel, Loss::VotersChangeAtOnce, "W1"),
     ] {
         Mutant::plant(Some(mutant));
         let seed = (1..=8)
