@@ -592,6 +592,9 @@ pub struct Sweep {
     /// Delivery ids stay for another while: an old copy may still bring their messages.
     #[prost(bool, tag = "3")]
     pub keeps_delivery_ids: bool,
+    /// Deleted mailboxes stay for another while: the other site may have restored one. From version 13 on.
+    #[prost(bool, tag = "4")]
+    pub keeps_mailboxes: bool,
 }
 
 impl Command {

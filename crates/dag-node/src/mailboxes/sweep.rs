@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use active_manager::both_sites;
 use dag_api::{Problem, Reason};
 use mailbox::command::Sweep;
 use mailbox::keys::{self, table};
@@ -16,6 +17,7 @@ use prost::Message as _;
 use replication::Group;
 use tokio::time::Instant;
 
+use crate::cluster::reports::STALE;
 use crate::copies::erasure::next_content_due;
 use crate::mailboxes::MailboxNode;
 use crate::request::status;
@@ -74,9 +76,14 @@ async fn sweep(node: &MailboxNode, group: &Group) {
 async fn sweep_once(node: &MailboxNode, group: &Group) -> Option<bool> {
     node.check_holds(group.spec().database).ok()?;
     let (before_ms, stamp) = (node.expiry_horizon().0, node.confirmed_stamp()?);
-    let keeps_delivery_ids = node.control().is_some_and(|state| state.awaits_merge());
-    let sweep = Sweep { before_ms, limit: SWEEP_ROWS.max as u32, keeps_delivery_ids };
-    let command = Command::new("", stamp, sweep.into()).encode_to_bytes();
+    let state = node.control()?;
+    let sweep = Sweep {
+        before_ms,
+        limit: SWEEP_ROWS.max as u32,
+        keeps_delivery_ids: state.awaits_merge(),
+        keeps_mailboxes: !both_sites::are_together(&state, &node.cluster_reports(STALE)).passed,
+    };
+    let command = node.by_current_rules(Command::new("", stamp, sweep.into())).encode_to_bytes();
     let swept = group.propose(command, Instant::now() + STEP).await.ok()?;
     match Response::decode_from(swept.reply).ok()?.outcome? {
         Outcome::Swept(swept) => Some(swept.more),

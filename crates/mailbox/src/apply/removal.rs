@@ -27,6 +27,8 @@ use crate::view::MailboxView;
 
 /// Rows that one purge may remove: as many as a sweep.
 const PURGED_AT_ONCE: usize = limits::SWEEP_ROWS.max as usize;
+/// By how much the removal of a deleted mailbox is postponed at a time.
+const POSTPONEMENT_MS: u64 = 60 * 60 * 1_000;
 
 /// Says when a mailbox that is being deleted goes for good. The caller writes its record.
 pub(super) fn schedule<V: MailboxView>(
@@ -92,6 +94,24 @@ pub(super) fn purge<V: MailboxView>(
     }
     let (rows, finished) = remove_rows(transaction, id, PURGED_AT_ONCE)?;
     Ok(MailboxPurged { rows: rows as u32, more: !finished })
+}
+
+/// Schedules a mailbox that is due for later. Returns false if this row of the due table is outdated.
+pub(super) fn postpone<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    id: MailboxId,
+    due_ms: u64,
+) -> Result<bool, Stop<V::Error>> {
+    let key = keys::mailbox(id);
+    let mailbox = transaction.get::<MailboxRecord>(&key)?;
+    let Some(mut mailbox) = mailbox.filter(|it| it.removal_ms == Some(due_ms)) else {
+        return Ok(false);
+    };
+    let later_ms = transaction.now_ms().saturating_add(POSTPONEMENT_MS);
+    unschedule(transaction, id, &mut mailbox);
+    schedule(transaction, id, &mut mailbox, later_ms);
+    transaction.update(&key, &mailbox);
+    Ok(true)
 }
 
 /// Goes on with a mailbox whose time is over; gives how many rows went, and whether all are gone.

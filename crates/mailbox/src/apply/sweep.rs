@@ -68,6 +68,9 @@ pub(super) fn sweep<V: MailboxView>(
         };
         let step = match what {
             Due::Delivery(..) if command.keeps_delivery_ids => postpone(transaction, &what)?,
+            Due::Mailbox(id) if command.keeps_mailboxes => {
+                Step { is_settled: removal::postpone(transaction, id, due_ms)?, ..ONE_ROW }
+            }
             _ => expire(transaction, (due_ms, what), until, budget, &mut swept)?,
         };
         budget -= step.rows.clamp(1, budget);

@@ -1,7 +1,8 @@
 //! Mailboxes that are deleted, come back, go for good, and change their addresses.
 
 use mailbox::command::{
-    ChangeAddresses, CloseDatabase, DeleteMailbox, PurgeMailbox, SettingsChange, UndeleteMailbox,
+    ChangeAddresses, CloseDatabase, DeleteMailbox, PurgeMailbox, SettingsChange, Sweep,
+    UndeleteMailbox,
 };
 use mailbox::keys::{self, table};
 use mailbox::response::{DeliverCode, Outcome, Reason};
@@ -79,6 +80,23 @@ fn a_deleted_mailbox_answers_nothing_and_comes_back_as_it_was() {
     world.now_ms += 100 * DAY;
     world.sweep_all();
     assert_eq!(world.uids(ANNA, INBOX), [1, 4, 5, 6], "it is not due any more");
+    world.check_digest();
+}
+
+#[test]
+fn a_deleted_mailbox_outlasts_its_time_while_sweeps_keep_it() {
+    let mut world = lived_in();
+    delete(&mut world, ANNA);
+    for days in [30, 100] {
+        world.now_ms += days * DAY;
+        world.run(Sweep { keeps_mailboxes: true, ..sweep(u64::MAX, 1_000) });
+    }
+    let mut restored = world.clone();
+    assert!(matches!(restored.run(UndeleteMailbox::new(id(ANNA))), Outcome::Done(_)));
+    assert_eq!(restored.uids(ANNA, INBOX), [1, 4, 5, 6]);
+    world.now_ms += DAY;
+    world.sweep_all();
+    assert_eq!(rows_of(&world, ANNA), 0);
     world.check_digest();
 }
 

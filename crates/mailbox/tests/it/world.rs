@@ -122,7 +122,7 @@ pub fn delete_mailbox(name: &str) -> DeleteMailbox {
 }
 
 pub fn sweep(before_ms: u64, limit: u32) -> Sweep {
-    Sweep { before_ms, limit, keeps_delivery_ids: false }
+    Sweep { before_ms, limit, ..Sweep::default() }
 }
 
 pub fn ranges(uids: &[(u32, u32)]) -> Vec<UidRange> {
