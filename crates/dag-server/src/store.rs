@@ -1,12 +1,13 @@
 //! Opening a node's store on a real disk: its log thread, its flusher, RocksDB.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use dag_node::store::{Store, StoreError, StoreParts, start_root, system};
 use dag_types::Millis;
 use storage::disk::{Disk, GuardedDisk, RealDisk};
 use storage::flusher::{FlushRules, Flusher};
+use storage::identity::RootFault;
 use storage::log::EntryCache;
 use storage::resources::{open_files_per_copy, raise_open_files};
 use storage::state::rocks::{SharedResources, StateBudget};
@@ -17,12 +18,22 @@ use crate::settings::Settings;
 
 /// Copies that open files are reckoned for; with more of them, files are opened more often.
 const COPIES_RECKONED: u64 = 128;
+/// A killed process keeps its lock until the kernel has finished its writes.
+const LOCK_WAIT: Duration = Duration::from_secs(5);
 
 /// Opens a node's root, or formats an empty folder, and counts this start.
 pub fn open(settings: &Settings) -> Result<Store, StoreError> {
     let disk: Arc<dyn Disk> = Arc::new(GuardedDisk::new(Arc::new(RealDisk::default())));
     let random = || uuid::Uuid::new_v4().as_u128();
-    let root = start_root(disk.clone(), &settings.root, settings.node(), random)?;
+    let lock_deadline = Instant::now() + LOCK_WAIT;
+    let root = loop {
+        match start_root(disk.clone(), &settings.root, settings.node(), random) {
+            Err(StoreError::Root(RootFault::InUse { .. })) if Instant::now() < lock_deadline => {
+                std::thread::sleep(LOCK_WAIT / 100);
+            }
+            started => break started?,
+        }
+    };
     let began = Instant::now();
     let clock = move || Millis(began.elapsed().as_millis() as u64);
     let volume = Volume::start(disk, VolumeOptions::default(), Arc::new(clock))

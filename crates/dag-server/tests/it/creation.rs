@@ -103,6 +103,20 @@ async fn two_processes_never_run_on_one_root() {
 }
 
 #[tokio::test]
+async fn a_start_waits_for_the_lock_of_a_process_that_is_ending() {
+    let mut nodes = Nodes::up("single-node", &[]).await;
+    nodes.cluster.kill("n1").unwrap();
+    let lock = std::fs::File::open(nodes.cluster.node("n1").unwrap().folder.join("LOCK")).unwrap();
+    lock.lock().unwrap();
+    std::thread::spawn(move || {
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        drop(lock);
+    });
+    nodes.start(&["n1".into()]).await;
+    nodes.get_node("n1").await;
+}
+
+#[tokio::test]
 async fn another_nodes_root_is_refused() {
     let mut nodes = Nodes::up("single-node", &[]).await;
     nodes.cluster.kill("n1").unwrap();
