@@ -142,6 +142,27 @@ async fn the_witness_keeps_mail_that_a_quota_rejects() -> anyhow::Result<()> {
     ask::wait_for(&cluster, "its end", CALM, |it| !has_warning(it, "LOG_NOT_MERGED")).map(drop)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_witness_gives_up_the_mail_of_a_purged_mailbox() -> anyhow::Result<()> {
+    let mut cluster = lone_survivor().await?;
+    reform(&mut cluster, true).await?;
+    cluster.restart(&["b1".into()]).await?;
+    wait_for_messages(&cluster, 2).await?;
+    cluster.dagctl(["mailbox", "delete", ANN])?;
+    wait::for_success(CALM, || cluster.dagctl(["mailbox", "purge", ANN, "--apply"]))?;
+    cluster.restart(&["w".into()]).await?;
+    let log = cluster.node("w")?.log.clone();
+    let offer = wait::for_success(CALM, || {
+        let text = std::fs::read_to_string(&log)?;
+        text.lines()
+            .find(|it| it.contains("offered a replaced"))
+            .map(String::from)
+            .context("an offer")
+    })?;
+    ensure!(offer.contains("missing=0"), "{offer}");
+    Ok(())
+}
+
 /// The damage covers the end of the log, so it passes for a write that the crash has torn.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_log_waits_for_the_witness_that_has_its_end() -> anyhow::Result<()> {

@@ -11,8 +11,10 @@ use bytes::Bytes;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, MailboxId};
+use directory::stamps;
 use mailbox::command::{Append, AppendMany, Content};
 use mailbox::records::EmailRecord;
+use mailbox::response::Rejection;
 use mailbox::view::MailboxView as _;
 use mailbox::{Command, Operation, Outcome, Reason, keys, query};
 use prost::Message as _;
@@ -152,7 +154,7 @@ fn emails_of(view: &View<'_>, mailbox: MailboxId) -> Result<Emails, ReadFault> {
     }
 }
 
-/// Returns how many of the command's messages the database lacks afterwards.
+/// Returns how many of the command's messages the database lacks afterwards. Those of a purged mailbox do not count.
 async fn store_again(
     anywhere: &Anywhere,
     database: DatabaseId,
@@ -177,11 +179,17 @@ async fn store_again(
         command.request_id = anywhere.node().new_id();
         outcome = anywhere.repeat(database, &command, by()).await?.0;
     }
-    let rejections = match outcome {
+    let mut rejections = match outcome {
         Outcome::Rejected(rejection) => vec![rejection],
         Outcome::Delivered(it) => it.results.into_iter().filter_map(|it| it.rejection).collect(),
         _ => Vec::new(),
     };
+    let directory = anywhere.node().group(DatabaseId::DIRECTORY)?.view();
+    let was_purged = |rejection: &Rejection| {
+        let id = rejection.subject.parse::<MailboxId>();
+        id.is_ok_and(|id| stamps::of(&View(&*directory), &id.0).is_ok_and(|it| it.was_purged()))
+    };
+    rejections.retain(|it| !was_purged(it));
     for rejection in &rejections {
         tracing::warn!(db = %database, ?rejection, "a message of a replaced log is not stored");
     }
