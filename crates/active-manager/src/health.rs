@@ -228,7 +228,7 @@ codes! {
         ClientsRelayed = "CLIENTS_RELAYED",
             "repair the network or the firewall between the gateways and the client port of NODE";
         LogNotMerged = "LOG_NOT_MERGED",
-            "raise the quota or restore the mailbox, and the merge is repeated within a minute; to \
+            "raise the quota, or undo the change of the mailbox, and the merge is repeated within a minute; to \
              give these messages up, run `dagctl node replace NODE`";
     }
 }

@@ -9,7 +9,7 @@ use active_manager::witness::layout::witness_node;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::lost_tail::parting;
-use dag_types::{DatabaseId, LogId};
+use dag_types::{DatabaseId, Generation, LogId};
 use storage::log::{CopyLog, LogEntry};
 use tokio::time::Instant;
 
@@ -39,7 +39,7 @@ pub async fn run(node: Arc<CopyNode>) {
             let Some(generation) = state.database(copy.database).map(|it| it.generation()) else {
                 continue;
             };
-            match node.stopping.run_until_cancelled(offer(&node, copy)).await {
+            match node.stopping.run_until_cancelled(offer(&node, copy, generation)).await {
                 Some(Ok(missing)) => {
                     let offer = Offer { generation, at: Instant::now(), missing };
                     node.lost_tails.lock().offers.insert(copy.replica, offer);
@@ -69,7 +69,11 @@ async fn create_keys(node: &CopyNode, state: &ControlState) {
 }
 
 /// Returns the number of messages that only this log still has. A server's snapshot has them too.
-async fn offer(node: &Arc<CopyNode>, copy: &CopyFolder) -> Result<u64, Problem> {
+async fn offer(
+    node: &Arc<CopyNode>,
+    copy: &CopyFolder,
+    serving: Generation,
+) -> Result<u64, Problem> {
     let db = copy.database;
     let terms =
         Vec::from_iter(send(node, db, Vec::new()).await?.terms.into_iter().map(LogId::from));
@@ -81,7 +85,8 @@ async fn offer(node: &Arc<CopyNode>, copy: &CopyFolder) -> Result<u64, Problem> 
         }
         Err(fault) => {
             tracing::warn!(%db, %fault, "a replaced log cannot be read");
-            return Ok(0);
+            // Without a reform, the servers have all that a failed log had.
+            return Ok(u64::from(node.is_witness() && copy.generation < serving));
         }
     };
     if let Some(id) = snapshot_of(node, copy).filter(|_| outcome.is_complete) {
@@ -107,7 +112,9 @@ async fn send_tail(
     let bounds = log.bounds();
     let first = bounds.purged.map_or(0, |at| at.index + 1);
     let end = bounds.last.map_or(0, |at| at.index + 1);
-    let parted = parting(terms, bounds.purged, |index| log.id_at(index));
+    // An erasure can leave the active copy without any entry.
+    let parted =
+        parting(terms, bounds.purged, |index| log.id_at(index)).or(terms.is_empty().then_some(0));
     // If the active copy's log no longer reaches back to where they part, that can be anywhere.
     let is_exact = |index: &u64| terms.first().is_some_and(|it| it.index < *index);
     let start = parted.map_or(end, |index| if is_exact(&index) { index.max(first) } else { first });

@@ -150,6 +150,8 @@ async fn the_witness_gives_up_the_mail_of_a_purged_mailbox() -> anyhow::Result<(
     wait_for_messages(&cluster, 2).await?;
     cluster.dagctl(["mailbox", "delete", ANN])?;
     wait::for_success(CALM, || cluster.dagctl(["mailbox", "purge", ANN, "--apply"]))?;
+    // This empties the active copy's log, and then fails for the absent witness.
+    drop(cluster.dagctl(["db", "erase", "--apply"]));
     cluster.restart(&["w".into()]).await?;
     let log = cluster.node("w")?.log.clone();
     let offer = wait::for_success(CALM, || {

@@ -14,7 +14,6 @@ use dag_types::{DatabaseId, MailboxId};
 use directory::stamps;
 use mailbox::command::{Append, AppendMany, Content};
 use mailbox::records::EmailRecord;
-use mailbox::response::Rejection;
 use mailbox::view::MailboxView as _;
 use mailbox::{Command, Operation, Outcome, Reason, keys, query};
 use prost::Message as _;
@@ -185,11 +184,13 @@ async fn store_again(
         _ => Vec::new(),
     };
     let directory = anywhere.node().group(DatabaseId::DIRECTORY)?.view();
-    let was_purged = |rejection: &Rejection| {
-        let id = rejection.subject.parse::<MailboxId>();
-        id.is_ok_and(|id| stamps::of(&View(&*directory), &id.0).is_ok_and(|it| it.was_purged()))
+    let directory = View(&*directory);
+    // The stamp of a purge survives a restore from the backup.
+    let is_purged = |id: MailboxId| {
+        stamps::of(&directory, &id.0).is_ok_and(|it| it.was_purged())
+            && matches!(directory::query::by_id(&directory, id), Ok(None))
     };
-    rejections.retain(|it| !was_purged(it));
+    rejections.retain(|it| !it.subject.parse().is_ok_and(is_purged));
     for rejection in &rejections {
         tracing::warn!(db = %database, ?rejection, "a message of a replaced log is not stored");
     }
