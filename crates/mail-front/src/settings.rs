@@ -425,7 +425,13 @@ impl Settings {
         let nodes =
             dag.get("nodes").and_then(|it| it.as_array()).context("dag.toml lists no nodes")?;
         let here = |port| Some((Ipv4Addr::LOCALHOST, port).into());
+        let tls = folder.join("tls");
         Ok(Self {
+            nodes_tls: tls.join("operator.pem").exists().then(|| NodesTls {
+                authority: tls.join("authority.pem"),
+                certificate: tls.join("operator.pem"),
+                key: tls.join("operator.key"),
+            }),
             nodes: nodes
                 .iter()
                 .filter_map(|node| Some(node.get("clients")?.as_str()?.to_owned()))
