@@ -47,7 +47,7 @@ struct Step {
     measure: Measure,
 }
 
-const STEPS: [Step; 17] = [
+const STEPS: [Step; 18] = [
     step("rows", "growth", 6.0, |run| Box::pin(rows::growth(run))),
     step("rows", "provider", 5.0, |run| Box::pin(rows::provider(run))),
     step("bytes", "written", 2.0, |run| Box::pin(bytes::written(run))),
@@ -59,6 +59,7 @@ const STEPS: [Step; 17] = [
     step("distance", "catch-up", 5.0, |run| Box::pin(distance::catch_up(run))),
     step("distance", "changes", 0.5, |run| Box::pin(distance::changes(run))),
     step("distance", "two-sites", 2.0, |run| Box::pin(two_sites::cost(run))),
+    step("failover", "site-failover", 24.0, |run| Box::pin(two_sites::failover(run))),
     step("day", "day", 3.0, |run| Box::pin(day::measure(run))),
     step("idle", "idle", 1.0, |run| Box::pin(idle::measure(run))),
     step("merge", "merge", 3.0, |run| Box::pin(merge::measure(run))),

@@ -1,19 +1,23 @@
-//! What the wait for the other site costs.
+//! What the wait for the other site costs, and how long that site takes to serve.
 
 use std::time::{Duration, Instant};
 
 use certificates::authority::Authority;
+use local_cluster::mail::Pool;
 
 use super::distance::{ROUND_TRIP, Sites};
+use super::fill::Filler;
 use super::{Ratio, Run, turns};
 use crate::arena::Layout;
 use crate::front::Gateway;
 use crate::front_client::{Wire, dial};
+use crate::hundred::write_all;
 use crate::load::{self, Supply, Way, Window};
 use crate::statistics::millis;
 
 const CLIENTS: usize = 64;
 const LOAD_TIME: Duration = Duration::from_secs(5);
+const MESSAGE_BYTES: usize = 100_000;
 
 /// The active site's connections to the other site and to the witness are delayed.
 pub(super) async fn cost(run: &mut Run<'_>) -> anyhow::Result<()> {
@@ -67,4 +71,24 @@ async fn latency(run: &mut Run<'_>, sites: &Sites) -> anyhow::Result<()> {
         run.ratio(Ratio::of_rounds(&name, "ms", [added, round_trips])?.target(required, aim))?;
     }
     Ok(())
+}
+
+/// The active site is killed, and nobody types a command.
+pub(super) async fn failover(run: &mut Run<'_>) -> anyhow::Result<()> {
+    let pool = Pool::new(256, MESSAGE_BYTES);
+    let mut seconds = [Vec::new(), Vec::new()];
+    for round in 0..run.rounds(5) {
+        for place in turns(round, 2) {
+            let layout = Layout::new("two-site-witness", 1, 16)?;
+            let mut sites = Sites::of(run.folder, layout, &["a1", "a2"]).await?;
+            let messages = run.scaled([50_000, 500][place]);
+            Filler::new(&sites.arena, 16)?.deliver(0..messages, |id| pool.mail(id)).await?;
+            sites.peers.set_round_trip(ROUND_TRIP);
+            sites.wait_healthy().await?;
+            sites.arena.cluster.kill_all(&["a1", "a2"].map(str::to_owned))?;
+            seconds[place].push(write_all(&sites.arena, 0).await?);
+        }
+    }
+    let name = "From the loss of the active site to the next delivery: 5 GB / 50 MB";
+    run.ratio(Ratio::of_rounds(name, "s", seconds)?)
 }
