@@ -8,8 +8,8 @@
 //!
 //! What keeps a repetition from doubling anything:
 //!
-//! * what is in the folder already is left out: by its email id, else by content and date, because
-//!   what was brought back before has a new email id;
+//! * what is in the folder already is left out: by its email id, else by its content, because
+//!   what was brought back or uploaded again has a new email id;
 //! * each message has a request id made of its source, its place there, and the folder it goes
 //!   to. An append whose answer was lost, or that a killed command left on its way, is found again
 //!   by it. Where that request was carried out long ago and the message is gone since, the next
@@ -466,7 +466,7 @@ pub fn content(message: &MessageMeta) -> Content {
 
 /// The email ids of the messages that are in the mailbox and have not been matched yet, by their content.
 #[derive(Debug, Default)]
-struct Present(HashMap<Content, Vec<String>>);
+struct Present(BTreeMap<Content, Vec<String>>);
 
 impl Present {
     fn new(messages: &[MessageMeta]) -> Self {
@@ -486,7 +486,7 @@ impl Present {
     }
 
     /// Those of these messages that are not there. Each message there counts for one, so two equal ones need two,
-    /// and it counts for the one with its own email id before any other.
+    /// and it counts first for the one with its own email id, and then for one with its date.
     fn missing(&mut self, mut wanted: Vec<MessageMeta>) -> Vec<MessageMeta> {
         wanted.retain(|message| {
             let Some(ids) = self.0.get_mut(&content(message)) else { return true };
@@ -494,6 +494,15 @@ impl Present {
             own.map(|at| ids.swap_remove(at)).is_none()
         });
         wanted.retain(|message| self.0.get_mut(&content(message)).and_then(Vec::pop).is_none());
+        // A client can upload a message again with another date.
+        wanted.retain(|MessageMeta { blake3, .. }| {
+            let any_date = (blake3.clone(), None)..=(blake3.clone(), Some((i64::MAX, i32::MAX)));
+            let twin = self.0.extract_if(any_date, |_, _| true).find(|(_, ids)| !ids.is_empty());
+            let Some((key, mut ids)) = twin else { return true };
+            ids.pop();
+            self.0.insert(key, ids);
+            false
+        });
         wanted
     }
 }
@@ -673,7 +682,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_by_id_or_by_content_and_date_is_left_out_and_each_counts_once() {
+    fn what_is_there_by_id_or_by_content_is_left_out_and_each_counts_once() {
         let wanted = [message("m-1", 1, 10), message("m-2", 2, 20), message("m-3", 2, 20)];
         assert_eq!(left(&wanted, &[]), ["m-1", "m-2", "m-3"]);
         assert_eq!(left(&wanted, &[message("m-1", 1, 10)]), ["m-2", "m-3"]);
@@ -685,7 +694,9 @@ mod tests {
         let other = [message("m-1", 7, 30)];
         assert_eq!(left(&wanted, &other), ["m-1", "m-2", "m-3"], "its id was given out twice");
         let later = [message("m-9", 2, 21)];
-        assert_eq!(left(&wanted, &later), ["m-1", "m-2", "m-3"], "another date is another one");
+        assert_eq!(left(&wanted, &later), ["m-1", "m-3"], "uploaded again with another date");
+        let dated = [message("m-1", 2, 10), message("m-2", 2, 21)];
+        assert_eq!(left(&dated, &later), ["m-1"], "the same date matches first");
     }
 
     #[test]

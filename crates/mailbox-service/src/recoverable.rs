@@ -8,7 +8,7 @@ use dag_node::store::machine::{ReadFault, View};
 use dag_types::Role;
 use mailbox::Outcome;
 use mailbox::command::{PurgeItems, RestoreItems, id_bytes};
-use mailbox::query::{self, Item, Page, Whereabouts};
+use mailbox::query::{self, Item, Page};
 use tokio::time::Instant;
 
 use super::audit::object;
@@ -29,7 +29,11 @@ impl MailboxServer {
         let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             owned_mailbox(view, place, &actor)?;
             let Page { items, next } = query::list_items(&view, place.mailbox, after, size)?;
-            let items = items.into_iter().map(|item| api_item(view, place, item, reads_mail));
+            let present = query::items_in_mailbox(&view, place.mailbox, &items)?;
+            let items = items.into_iter().map(|item| {
+                let in_mailbox = present.contains(&item.id);
+                api_item(view, place, item, reads_mail, in_mailbox)
+            });
             Ok(Page { items: items.collect::<Result<_, ReadFault>>()?, next })
         });
         let Seen { value, token, staleness } = read.await?;
@@ -120,12 +124,12 @@ fn api_item(
     place: Place,
     item: Item,
     reads_mail: bool,
+    in_mailbox: bool,
 ) -> Result<api::RecoverableItem, ReadFault> {
     let email = query::get_email(&view, place.mailbox, item.email_id)?.filter(|_| reads_mail);
-    let whereabouts = query::whereabouts(&view, place.mailbox, item.email_id)?;
     Ok(api::RecoverableItem {
         envelope: email.as_ref().and_then(parse::envelope),
-        in_mailbox: matches!(whereabouts, Whereabouts::Stored(_)),
+        in_mailbox,
         item_id: item.id,
         email_id: email_id(place.mailbox, item.email_id),
         folder_id: folder_id(item.folder),

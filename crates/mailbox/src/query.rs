@@ -38,7 +38,7 @@ pub use folders::{
     FolderChange, FolderChanges, folder_changes_since, folder_with_use, list_rights,
     list_subscribed_names, rights_of, rights_table,
 };
-pub use items::{Item, get_item, list_items};
+pub use items::{Item, get_item, items_in_mailbox, list_items};
 pub use manifest::manifest_rows;
 pub(crate) use merge::LOST_EMAIL;
 pub use merge::{MergeCount, OldMailbox, count_received, history, is_sealed};

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use dag_api::limits::SINGLE_FRAME_BYTES_MAX;
-use dag_client::v1::{AppendBatchItem, AppendBatchRequest, AppendPart, AppendParts, Appended};
-use dag_client::v1::{Filing, FlagOperation, Folder, StoreFlagsRequest, UidSet};
+use dag_client::v1::{AppendBatchItem, AppendBatchRequest, AppendBatchResponse, AppendPart};
+use dag_client::v1::{
+    AppendParts, Appended, Filing, FlagOperation, Folder, StoreFlagsRequest, UidSet,
+};
 use dag_client::{AppendSeveral, Client, Timestamp};
 use dag_types::MailboxId;
 use imap_state::Ranges;
@@ -70,7 +72,7 @@ impl<'a> Session<'a> {
         content: &Bytes,
     ) -> Result {
         let (client, mailbox) = (self.changer(&account)?, account.place.mailbox);
-        let first = append_atomically(&client, mailbox, &folder, messages, content.clone()).await?;
+        let first = append_atomically(&client, mailbox, &folder, messages, content, None).await?;
         self.news = first.news.map(Box::new);
         let uids = Ranges::new([(first.uid, first.uid + (messages.len() as u32 - 1))]);
         // RFC 4315 3: the UIDs are only for those who may read the folder.
@@ -131,8 +133,10 @@ pub async fn append_atomically(
     mailbox: MailboxId,
     folder: &Folder,
     messages: &[Message],
-    content: Bytes,
-) -> Result<Appended> {
+    content: &Bytes,
+    request_id: Option<String>,
+) -> std::result::Result<Appended, dag_client::Error> {
+    let content = content.clone();
     let (folder_id, expected_uid_validity) = (folder.folder_id.clone(), folder.uid_validity);
     if let [message] = messages {
         let message = dag_client::Append {
@@ -142,9 +146,9 @@ pub async fn append_atomically(
             system_flags: message.flags.system,
             keywords: message.flags.keywords.clone(),
             internal_date: internal_date(message),
-            request_id: None,
+            request_id,
         };
-        return Ok(client.append(mailbox, message).await?);
+        return client.append(mailbox, message).await;
     }
     // Only this call accepts a folder's path, and returns the news of the selected folder.
     if content.len() <= SINGLE_FRAME_BYTES_MAX {
@@ -156,11 +160,16 @@ pub async fn append_atomically(
             uid: 0,
         };
         let messages = messages.iter().map(item).collect();
-        let request =
-            AppendBatchRequest { folder_id, expected_uid_validity, messages, ..Default::default() };
-        let done = client.append_batch(mailbox, request).await?;
-        let (uid_validity, uid, news) = (done.uid_validity, done.first_uid, done.news);
-        return Ok(Appended { uid_validity, uid, news, ..Appended::default() });
+        let request = AppendBatchRequest {
+            folder_id,
+            expected_uid_validity,
+            messages,
+            request_id: request_id.unwrap_or_default(),
+            ..Default::default()
+        };
+        let AppendBatchResponse { uid_validity, first_uid: uid, news, replayed, .. } =
+            client.append_batch(mailbox, request).await?;
+        return Ok(Appended { uid_validity, uid, news, replayed, ..Appended::default() });
     }
     let part = |message: &Message| AppendPart {
         internal_date: internal_date(message),
@@ -169,8 +178,8 @@ pub async fn append_atomically(
         keywords: message.flags.keywords.clone(),
     };
     let parts = AppendParts { folder_id, messages: messages.iter().map(part).collect() };
-    let append = AppendSeveral { parts, content, expected_uid_validity, request_id: None };
-    Ok(client.append_several(mailbox, append).await?)
+    let append = AppendSeveral { parts, content, expected_uid_validity, request_id };
+    client.append_several(mailbox, append).await
 }
 
 /// The store knows no time before 1970, and takes its very beginning for none.

@@ -10,6 +10,7 @@ use super::command::{Set, Store};
 use super::failure::{Failure, Result};
 use super::namespace::needs_lookup;
 use super::session::Session;
+use super::transfer::Transfer;
 use crate::account::{Account, ranges, uid_set};
 
 pub const BATCH: usize = 1_000;
@@ -160,7 +161,8 @@ impl<'a> Session<'a> {
                     target = target.union(&ranges(&it.target));
                 })
             } else {
-                self.copy_across(batch.clone(), (&account, &to), (&mut source, &mut target)).await
+                let places = (&mut source, &mut target);
+                self.copy_across(Transfer::Copy, batch.clone(), (&account, &to), places).await
             };
             let copied = copied.and_then(|()| {
                 (set.by_uid || batch.difference(&source).is_empty()).then_some(()).ok_or_else(
@@ -203,7 +205,8 @@ impl<'a> Session<'a> {
                 let now = self.account.sync(from, from.highest_modseq).await?.folder;
                 self.account.demand(&now.unwrap_or_default(), "te")?;
                 let places = (&mut source, &mut target);
-                let copied = self.copy_across(batch.clone(), (&account, &to), places).await;
+                let copied =
+                    self.copy_across(Transfer::Move, batch.clone(), (&account, &to), places).await;
                 self.has_changed |= !source.is_empty();
                 let stored = batch.intersection(&source);
                 self.remove(&self.account.clone(), from, &stored, false).await?;

@@ -1,16 +1,19 @@
 //! Recoverable items: what was expunged and can be restored.
 
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::{MailboxId, Millis};
 
-use super::{Message, Page, read};
+use super::{Message, Page, Whereabouts, read, whereabouts};
 use crate::keys::{self, table};
 use crate::records::{EmailRecord, ItemRecord, MailboxRecord};
 use crate::transaction::decode;
 use crate::view::MailboxView;
+
+const EMAILS_PER_SCAN: usize = 1_000;
 
 /// An expunged message that can be restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +61,65 @@ pub fn list_items<V: MailboxView>(
     }
     let next = if full { items.last().map(|item| item.id) } else { None };
     Ok(Page { items, next })
+}
+
+/// The IDs of those items whose message is in a folder: as a copy, or stored again since its expunge, as by a restore.
+pub fn items_in_mailbox<V: MailboxView>(
+    view: &V,
+    mailbox: MailboxId,
+    items: &[Item],
+) -> Result<BTreeSet<u64>, V::Error> {
+    let is_stored =
+        |email| whereabouts(view, mailbox, email).map(|it| matches!(it, Whereabouts::Stored(_)));
+    let Some(since) = items.iter().map(|item| item.deleted).min() else {
+        return Ok(BTreeSet::new());
+    };
+    let mut absent: BTreeSet<&Bytes> = items.iter().map(|item| &item.blake3).collect();
+    let mut next = first_email_since(view, mailbox, since)?;
+    while let emails @ [.., (last, _)] = &emails_from(view, mailbox, next, EMAILS_PER_SCAN)?[..] {
+        for (id, email) in emails {
+            if absent.contains(&email.blake3) && is_stored(*id)? {
+                absent.remove(&email.blake3);
+            }
+        }
+        next = last + 1;
+    }
+    let mut found = BTreeSet::new();
+    for item in items {
+        if !absent.contains(&item.blake3) || is_stored(item.email_id)? {
+            found.insert(item.id);
+        }
+    }
+    Ok(found)
+}
+
+/// Bisects, because a mailbox numbers its emails in the order of their arrival.
+fn first_email_since<V: MailboxView>(
+    view: &V,
+    mailbox: MailboxId,
+    since: Millis,
+) -> Result<u64, V::Error> {
+    let record: MailboxRecord = read(view, &keys::mailbox(mailbox))?.unwrap_or_default();
+    let (mut low, mut high) = (0, record.last_email + 1);
+    while low < high {
+        let middle = low.midpoint(high);
+        match emails_from(view, mailbox, middle, 1)?.first() {
+            Some((id, email)) if email.received_ms < since.0 => low = id + 1,
+            _ => high = middle,
+        }
+    }
+    Ok(low)
+}
+
+fn emails_from<V: MailboxView>(
+    view: &V,
+    mailbox: MailboxId,
+    first: u64,
+    limit: usize,
+) -> Result<Vec<(u64, EmailRecord)>, V::Error> {
+    let end = keys::end_of(&keys::of_mailbox(table::EMAIL, mailbox));
+    let rows = view.scan(&keys::email(mailbox, first), &end, limit)?;
+    rows.iter().map(|(key, value)| Ok((keys::last_u64(key), decode(key, value)?))).collect()
 }
 
 /// A recoverable item: the folder that it left, and the message as it was there. `saved` is the time of its expunge.

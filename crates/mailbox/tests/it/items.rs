@@ -51,6 +51,25 @@ fn a_restored_message_has_a_new_uid_its_flags_and_the_same_email_id() {
 }
 
 #[test]
+fn an_item_counts_as_present_while_a_message_that_was_stored_again_is_in_a_folder() {
+    let present = |world: &World| {
+        let page = query::list_items(&world.view, id(ANNA), None, 1_000).expect("readable");
+        Vec::from_iter(query::items_in_mailbox(&world.view, id(ANNA), &page.items).expect("read"))
+    };
+    let mut world = with_retention();
+    world.fill_inbox(9);
+    world.append(append(ANNA, INBOX, "3"));
+    world.now_ms += DAY;
+    world.run(expunge(ANNA, &[(1, 3)]));
+    assert_eq!(present(&world), [], "an older twin is another message");
+    world.now_ms += DAY;
+    let again = world.append(append(ANNA, INBOX, "2")).uid;
+    assert_eq!(present(&world), [2]);
+    world.run(expunge(ANNA, &[(again, again)]));
+    assert_eq!(present(&world), []);
+}
+
+#[test]
 fn an_item_goes_when_its_time_is_over_and_not_before() {
     let mut world = with_retention();
     world.fill_inbox(1);

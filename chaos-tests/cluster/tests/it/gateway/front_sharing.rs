@@ -122,6 +122,29 @@ async fn messages_cross_databases_and_an_owner_may_move_or_go() -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_repetition_of_an_interrupted_move_leaves_one_copy() -> anyhow::Result<()> {
+    let front = team("single-node", "DB1 DB2", "").await?;
+    let (mut ann, mut bob, cluster) = (front.login("ann")?, front.login("bob")?, &front.cluster);
+    ann.ok("SETACL INBOX bob lrswite")?;
+    for _ in 0..3 {
+        bob.ok("APPEND INBOX {5+}\r\nsmall")?;
+    }
+    bob.ok("SELECT INBOX")?;
+    // The copies are stored, and then the expunge is rejected.
+    insist(cluster, "mailbox set-quota bob@example.org --hold true --recoverable 1")?;
+    for uids in ["1:2", "1:2", "3"] {
+        bob.expect(&format!("UID MOVE {uids} {INBOX}"), "NO [OVERQUOTA]")?;
+    }
+    ann.expect("SELECT INBOX", "* 3 EXISTS")?;
+    ann.ok("STORE 3 +FLAGS (\\Deleted)").and(ann.ok("EXPUNGE"))?;
+    insist(cluster, "mailbox set-quota bob@example.org --recoverable 0")?;
+    bob.expect(&format!("UID MOVE 1:2 {INBOX}"), " 1:2 1:2] moved")?;
+    bob.expect(&format!("UID MOVE 3 {INBOX}"), " 3 4] moved")?;
+    ann.expect("STATUS INBOX (MESSAGES)", "(MESSAGES 3)")?;
+    bob.expect("STATUS INBOX (MESSAGES)", "(MESSAGES 0)")
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_owners_outage_fails_neither_the_login_nor_list() -> anyhow::Result<()> {
     let cluster = setup::with_databases(Scratch::shape("three-node"), "DB1 --copies n3").await?;
     insist(&cluster, "db create DB2 --copies n1,n2")?;
