@@ -38,8 +38,8 @@ use super::{
 };
 use crate::command::{
     CommonPast, Content, Expunge, FlagAction, LOST_MESSAGES_ARE_SPARED, MergeEmail, MergeExpunge,
-    OldPlacement, OldRequest, PROPERTIES_MERGE, ReadHistories, StoreFlags, Transfer, UidRange,
-    id_bytes,
+    OldPlacement, OldRequest, PROPERTIES_MERGE, RESCUES_MOVE, ReadHistories, StoreFlags, Transfer,
+    UidRange, id_bytes,
 };
 use crate::flags::DELETED;
 use crate::keys::{self, Due, IdHash, table};
@@ -388,7 +388,8 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
     }
 
     /// Ends a conflict. A copy is a message of its own, and a client may have deleted its source because it exists. For
-    /// the same reason, a message that was moved returns if it has been discarded here at its former place.
+    /// the same reason, a message that was moved returns if it has been discarded here at its former place. One
+    /// that was discarded before the branches parted leaves that place.
     fn keep_filed(
         &mut self,
         old: &MergeEmail,
@@ -417,10 +418,15 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         if here.is_empty() {
             return self.bring(old, copies);
         }
+        let is_rescued = |message: &MessageRecord| {
+            is_move && message.flags & DELETED == 0 && message.created_modseq <= old.common.modseq
+        };
+        let rescued = here.iter().find(|(_, message)| is_rescued(message)).map(|(at, _)| *at);
+        let rescued = rescued.filter(|_| self.transaction.version >= RESCUES_MOVE);
         for mut copy in copies {
             copy.folder = self.live_or_recovered(copy.folder)?;
             if here.iter().all(|(at, _)| at.folder != copy.folder) {
-                let uid = self.place(known.id, None, copy.folder)?;
+                let uid = self.place(known.id, rescued, copy.folder)?;
                 self.set_flags(uid, &copy)?;
             }
         }

@@ -240,6 +240,24 @@ fn a_lost_copy_returns_although_its_source_had_left_the_folder_of_its_delivery()
 }
 
 #[test]
+fn a_lost_move_out_of_the_trash_leaves_no_message_there_although_it_was_flagged() {
+    const TRASH: u32 = ARCHIVE + 1;
+    let (mut dallas, _) = parted();
+    let special_use = special_use::TRASH;
+    act(&mut dallas, CreateFolder { special_use, ..create_folder(ANNA, 0, "Trash") });
+    act(&mut dallas, MoveMessages { transfer: transfer(&[(1, 1)], TRASH) });
+    let mut serving = dallas.clone();
+    lose(&mut serving, 7);
+    let rescue = Transfer { folder: TRASH, ..transfer(&[(1, 1)], ARCHIVE) };
+    act(&mut dallas, MoveMessages { transfer: rescue });
+    act(&mut serving, StoreFlags { folder: TRASH, ..flag(1, SEEN) });
+    for _ in 0..2 {
+        merge_by(&dallas, &mut serving, COMMAND_VERSION);
+        assert_eq!([ARCHIVE, TRASH].map(|folder| serving.uids(ANNA, folder).len()), [1, 0]);
+    }
+}
+
+#[test]
 fn a_lost_move_returns_a_message_that_was_discarded_at_its_former_place() {
     const TRASH: u32 = ARCHIVE + 1;
     let (mut dallas, _) = parted();
