@@ -124,6 +124,9 @@ pub struct Welcome {
     /// For a console, whose certificate for browsers is in `mail`.
     #[prost(string, tag = "11")]
     pub probe_password: String,
+    /// For a server: the encoded shared files that would otherwise restart its gateway once they arrive.
+    #[prost(bytes = "vec", repeated, tag = "12")]
+    pub shared_files: Vec<Vec<u8>>,
 }
 
 impl Welcome {

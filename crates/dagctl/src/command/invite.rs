@@ -210,6 +210,9 @@ pub async fn run(
     if address.is_loopback() && !machine.ip().is_loopback() {
         return Err(args.invalid().why(format!("{} cannot reach {address}", machine.address)));
     }
+    if machine.kind() == Kind::Server && !args.renew {
+        signer.shared_files = monitoring::encoded_files(&place)?;
+    }
     signer.mail = match args.mail.read()? {
         None if machine.kind() == Kind::Server && !args.renew => own_mail(&place, &saved, &signer)?,
         given => given,

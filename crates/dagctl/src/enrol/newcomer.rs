@@ -1,12 +1,14 @@
 //! The steps of `dagctl join`. Each is recorded before the next begins, so the same command resumes.
 
+use anyhow::Context as _;
 use certificates::authority::generate_key;
-use dag_api::admin::v1::NodeState;
+use dag_api::admin::v1::{NodeState, SharedFile};
 use enrolment::admission::Receipt;
 use enrolment::layout::{Kind, Port, Purpose, Terms};
 use enrolment::message::{PublicKeys, Request, Response, Welcome};
 use enrolment::refusal::Refusal;
 use enrolment::token::Token;
+use prost::Message as _;
 
 use super::inspection::{check_system, check_token};
 use super::installation::{Installation, PrivateKeys, TERMS};
@@ -15,6 +17,7 @@ use super::wire::{Connection, pin_of};
 use super::{date, random, refused};
 use crate::admin::get_node;
 use crate::failure::{Failure, Result};
+use crate::upkeep::shared::Store;
 use crate::way::Way;
 
 /// Holds the [`Attempt`] of a join that has not finished.
@@ -119,6 +122,10 @@ pub async fn join(
     let services = place.lock_services().await?;
     if !attempt.is_installed {
         installation.write()?;
+        for encoded in &welcome.shared_files {
+            let file = SharedFile::decode(&encoded[..]).context("Cannot read a shared file.")?;
+            Store::of(place).accept(file).await?;
+        }
     }
     installation.activate(attempt.is_installed).await?;
     attempt.is_installed = true;

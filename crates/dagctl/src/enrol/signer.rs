@@ -108,6 +108,8 @@ pub struct Signer {
     pub mail: Option<Issued>,
     /// For a console.
     pub probe_password: String,
+    /// For a new server; see [`Welcome::shared_files`].
+    pub shared_files: Vec<Vec<u8>>,
     validity: Duration,
 }
 
@@ -119,6 +121,7 @@ impl Signer {
             clients_authority: Authority::read(directory, CLIENTS_AUTHORITY)?,
             mail: None,
             probe_password: String::new(),
+            shared_files: Vec::new(),
             validity,
         };
         if signer.end()? <= SystemTime::now() {
@@ -143,6 +146,7 @@ impl Signer {
         let mut welcome = Welcome {
             authority: authority.pem().into(),
             clients_authority: clients_authority.pem().into(),
+            shared_files: self.shared_files.clone(),
             ..Welcome::default()
         };
         if machine.is_node() {

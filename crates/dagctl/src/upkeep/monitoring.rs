@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use dag_api::admin::v1::{Member, SharedFile};
 use enrolment::layout::{Kind, Machine, Port};
+use prost::Message as _;
 
 use super::shared::{self, Store};
 use crate::admin::Admin;
@@ -41,6 +42,12 @@ pub async fn admit(place: &Place, console: IpAddr, admin: &Admin) -> Result<Stri
     store.put(CONSOLES, false, consoles.into_iter().collect::<String>().into()).await?;
     shared::spread(place, admin).await?;
     Ok(password)
+}
+
+/// The files of [`admit`] that this machine has, in the order in which they take effect.
+pub fn encoded_files(place: &Place) -> Result<Vec<Vec<u8>>> {
+    let encoded = |name| Ok(Store::of(place).get(name)?.map(|file| file.encode_to_vec()));
+    [PASSWORD, CONSOLES].into_iter().filter_map(|name| encoded(name).transpose()).collect()
 }
 
 /// Makes a shared file take effect on this machine.

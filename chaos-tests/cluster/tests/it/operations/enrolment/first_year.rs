@@ -78,6 +78,22 @@ async fn a_site_is_added_and_removed_and_the_first_gateway_follows() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_joins_admits_the_console_from_its_first_start() -> Result<()> {
+    let fleet = Fleet::new()?;
+    fleet.run("n1", "init example.org --server n1={n1} --with-ca")?;
+    fleet.invite("n1", "console --console --address {w}", "w")?;
+    let mut invite = fleet.start("n1", "invite n2 --server --address {n2}", "")?;
+    fleet.run("n2", &format!("join {}", invite.token("n2")?))?;
+    invite.succeeds()?;
+    let root = fleet.root("n2");
+    eventually(|| Ok(fs::metadata(root.join("etc/holdfast/enrolment/shared/consoles.state"))?))?;
+    ensure!(fs::read_to_string(root.join("etc/holdfast/front.toml"))?.contains("probe_password"));
+    let log = fs::read_to_string(root.join("var/log/holdfast/holdfast-front.log"))?;
+    ensure!(log.matches(" listening").count() == 1, "{log}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn certificates_renew_unless_blocked_and_the_backup_restores_through_init() -> Result<()> {
     let fleet = Fleet::new()?;
     let mut init =
