@@ -4,10 +4,18 @@
 //! the first while its node was away. Forming the group again would reuse its first term for different entries. A
 //! majority of the voters must therefore confirm that their logs are empty too.
 
+use alloc::format;
+
 use dag_types::{CopyStatus, NodeId};
 
-use crate::control::{DatabaseRecord, ReplicaRecord};
+use crate::check::Check;
+use crate::control::{ControlState, DatabaseRecord, ReplicaRecord};
 use crate::report::Reports;
+
+/// The name of [`first_node_runs`].
+pub const FIRST_NODE: &str = "first-node";
+/// How long the nodes of a new DAG can take to hear of each other.
+pub const FIRST_CONTACT_MS: u64 = 3_000;
 
 /// What the other members' reports allow an empty first copy to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +35,17 @@ enum LogState {
     Written,
     Opening,
     Unavailable,
+}
+
+/// Only its first copy can form a new database, so that copy's node has to run.
+pub fn first_node_runs(state: &ControlState, reports: &Reports, first: NodeId) -> Check {
+    let report = reports.node(first);
+    let is_away = report.is_some_and(|it| !it.reachable && it.last_heard.0 > FIRST_CONTACT_MS);
+    let value = format!("the first copy is on {}", state.name_of(first));
+    let check = Check::new(FIRST_NODE, !is_away, value, "a running node").advice(
+        "name a running node first, or use `--skip first-node` to have it mounted when that node returns",
+    );
+    Check { skippable: true, ..check }
 }
 
 /// Decides for the empty copy on the node `own`.

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use active_manager::founding::FIRST_CONTACT_MS;
 use dag_api::admin::v1::{CreateDatabaseRequest, Database, GetStatusResponse, Survive};
 
 use crate::admin::{Admin, Client};
@@ -40,7 +41,8 @@ pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<G
 
 /// Whether a node has been silent for longer than the nodes of a new DAG take to hear of each other.
 pub fn is_away(status: &GetStatusResponse, node: u64) -> bool {
-    let mut silent = status.nodes.iter().filter(|it| !it.reachable && it.last_heard_ms > 3_000);
+    let mut silent =
+        status.nodes.iter().filter(|it| !it.reachable && it.last_heard_ms > FIRST_CONTACT_MS);
     silent.any(|it| it.node.as_ref().is_some_and(|it| it.node_id == node))
 }
 

@@ -3,14 +3,15 @@
 //! A database is removed in two steps: it is closed in its own log, where nothing can come between, and then
 //! forgotten by the control group. A stop in between leaves a closed database, which a repetition removes.
 
-use active_manager::both_sites;
-use active_manager::check::Check;
 use active_manager::control::command::RemoveDatabase;
-use active_manager::control::{ControlState, CreateDatabase, DatabaseRecord, Order, Outcome};
+use active_manager::control::{
+    ControlState, CreateDatabase, DatabaseRecord, Order, Outcome, check_new_database,
+};
 use active_manager::old_copy::has_no_current_copy;
 use active_manager::reform::cannot_serve;
 use active_manager::report::CopyReport;
 use active_manager::restore::{COPIES_READABLE, copies_readable};
+use active_manager::{both_sites, founding};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::cluster::reports::STALE;
@@ -37,12 +38,6 @@ impl Leader {
         if request.survive != 0 {
             check_choice(request.survive())?;
         }
-        if !request.copy_nodes.is_empty() && !request.holding {
-            let nodes = request.copy_nodes.iter().copied().map(NodeId);
-            let check = both_sites::has_copies(&self.confirm(deadline).await?.state, nodes);
-            let skipped = request.skip.iter().any(|name| name == check.name);
-            refuse(&[Check { skipped, ..check }], &request.name)?;
-        }
         let order = CreateDatabase {
             holding: request.holding,
             canary: false,
@@ -53,6 +48,20 @@ impl Leader {
             nodes: request.copy_nodes,
             site: String::new(),
         };
+        let state = self.confirm(deadline).await?.state;
+        let mut checks = Vec::new();
+        if !order.nodes.is_empty() && !order.holding {
+            checks.push(both_sites::has_copies(&state, order.nodes.iter().copied().map(NodeId)));
+        }
+        // The control group gives its own rejections, and recognises a repeated request.
+        if let Ok(placed) = check_new_database(&state, &order) {
+            let reports = self.node.cluster_reports(STALE);
+            checks.push(founding::first_node_runs(&state, &reports, placed.copies[0].node));
+        }
+        for check in &mut checks {
+            check.skipped = request.skip.iter().any(|name| name == check.name);
+        }
+        refuse(&checks, &order.name)?;
         let order = Order::CreateDatabase(order);
         let answer = self.propose(&request.request_id, order, &caller, deadline).await?;
         self.await_other_site().await?;

@@ -474,7 +474,8 @@ fn create_database<V: StateView>(
     Ok(Verdict::Done(Outcome::DatabaseCreated(created)))
 }
 
-fn check_new_database(
+/// Where a new database's copies go, or why it cannot be created.
+pub fn check_new_database(
     state: &ControlState,
     order: &CreateDatabase,
 ) -> Result<Placement, Rejection> {

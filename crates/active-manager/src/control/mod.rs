@@ -59,7 +59,7 @@ pub(crate) use apply::seed::{place_voters, without};
 pub(crate) use apply::site::settled;
 pub use apply::site::{needs_settling, voters};
 pub use apply::takeover::{FormControl, form_control};
-pub use apply::{apply, digest};
+pub use apply::{apply, check_new_database, digest};
 pub use command::{Command, CreateDag, CreateDatabase, Order, RegisterBoot};
 pub use definition::{Definition, FoundingReplica};
 pub use merge::{Conflicts, KeptCopy, LossRecord, MergeRecord, MergeResult};

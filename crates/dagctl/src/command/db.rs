@@ -18,6 +18,8 @@ pub mod verify;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use active_manager::both_sites::BOTH_SITES;
+use active_manager::founding::FIRST_NODE;
 use dag_admin::databases::{await_mounted, creation, creation_warning, is_away, votes_alone};
 use dag_admin::plan::{dry_run, is_unanswered, unreachable_warning};
 use dag_admin::view::databases::{DatabaseLine, line};
@@ -56,8 +58,9 @@ pub enum Db {
         /// site has only one server, otherwise node]
         #[arg(long, value_name = "FAILURE", value_enum, ignore_case = true)]
         survive: Option<Survive>,
-        /// Skip this check. With both-sites, the copies may all be in one of two sites
-        #[arg(long, value_name = "CHECK", value_parser = [active_manager::both_sites::BOTH_SITES])]
+        /// Skip this check. With both-sites, the copies may all be in one of two sites. With
+        /// first-node, the first copy's node may be down, and the database is mounted when it returns
+        #[arg(long, value_name = "CHECK", value_parser = [BOTH_SITES, FIRST_NODE])]
         skip: Vec<String>,
         #[command(flatten)]
         how: ChangeArgs,
@@ -286,8 +289,9 @@ async fn placement(
     let mut servers = status.nodes.iter().filter(|it| !it.witness).flat_map(|it| &it.node);
     let mut nodes = places(copies, status)?;
     if nodes.is_empty() && servers.any(|it| is_away(status, it.node_id)) {
-        let request = Request::CreateDatabase(creation(name, &[], None, admin));
-        match dry_run(vec![request], admin).await {
+        let mut request = creation(name, &[], None, admin);
+        request.skip.push(FIRST_NODE.into());
+        match dry_run(vec![Request::CreateDatabase(request)], admin).await {
             Ok(planned) => nodes.extend(planned.into_iter().flat_map(|it| it.copy_nodes)),
             Err(failure) if is_unanswered(&failure) => {
                 return Err(Failure { what: format!("Cannot place database {name}."), ..failure });

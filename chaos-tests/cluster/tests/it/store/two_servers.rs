@@ -206,7 +206,9 @@ async fn a_database_that_is_created_on_one_server_says_so() -> anyhow::Result<()
     cluster.kill_all(&["n2".into()])?;
     ask::wait_for(&cluster, "n2 is missed", CALM, |it| has_warning(it, "NODE_UNREACHABLE"))?;
     ensure!(ask::plan(&cluster, CREATE)?.to_string().contains(WARNING));
-    let reversed = ask::plan(&cluster, "db create DB1 --copies n2,n1")?.to_string();
+    ask::exits_with(&cluster, "db create DB1 --copies n2,n1", 4, "name a running node first")?;
+    let reversed =
+        ask::plan(&cluster, "db create DB1 --copies n2,n1 --skip first-node")?.to_string();
     ensure!(reversed.contains("not mounted until its first node, n2,"), "{reversed}");
     ask::exits_with(&cluster, CREATE, 0, WARNING)?;
     // By load, n2 would now come first.
