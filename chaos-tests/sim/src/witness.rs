@@ -52,6 +52,8 @@ pub enum Loss {
     Site(u64),
     /// The witness's disk fills while this node is away.
     WitnessFills(u64),
+    /// The witness is the second disk of a lone server while this node is away, and then its log fails.
+    SecondDiskFails(u64),
     /// A database is told to survive a node, and a site again when these nodes were just cut off.
     VotersChange(Vec<u64>),
     /// The same for the second site, before the control leader can know that it is cut off.
@@ -141,6 +143,10 @@ pub fn play(world: &mut World, under_way: &mut UnderWay) -> bool {
     })
 }
 
+fn voters_of_pair(state: &ControlState) -> usize {
+    state.database(PAIR).map_or(0, |it| it.voters().count())
+}
+
 struct Player<'a> {
     world: &'a mut World,
     under_way: &'a mut UnderWay,
@@ -173,7 +179,19 @@ impl Player<'_> {
                 [1, 2, WITNESS].into_iter().for_each(|node| self.world.start(node));
                 self.world.until(SETTLE_MS, |world| world.gate_is_open(1) && world.gate_is_open(2));
             }
-            Loss::WitnessFills(node) => self.fill_witness(node)?,
+            Loss::WitnessFills(node) => {
+                self.fill_witness(node)?;
+                self.begin(Fault::DiskFull { node: WITNESS });
+            }
+            Loss::SecondDiskFails(node) => {
+                self.fill_witness(node)?;
+                self.world.nodes[&WITNESS].disk.sim().set_capacity(u64::MAX);
+                self.wait("the witness stays without a vote", |state| voters_of_pair(state) == 2)?;
+                self.world.advance(5_000);
+                self.begin(Fault::DiskFull { node: WITNESS });
+                self.probe(PAIR);
+                self.wait("the database is not reformed", |state| voters_of_pair(state) == 1)?;
+            }
             Loss::VotersChange(ref away) => return self.change_voters(away, true),
             Loss::VotersChangeAtOnce => return self.change_voters(&[3, 4], false),
         }
@@ -202,15 +220,23 @@ impl Player<'_> {
     fn fill_witness(&mut self, away: u64) -> Result<(), String> {
         self.begin(Fault::Crash { node: away });
         self.acknowledge(mailbox_databases())?;
-        let disk = self.world.nodes[&WITNESS].disk.sim();
-        disk.set_capacity(disk.used_bytes() + (900 << 10));
         self.world.harmed.insert(WITNESS);
-        self.wait("the witness keeps its vote", |state| {
-            state.database(PAIR).is_some_and(|it| it.voters().count() == 1)
-        })?;
-        self.world.advance(5_000);
-        self.begin(Fault::DiskFull { node: WITNESS });
-        Ok(())
+        // The witness would vote again in the room that its own log leaves, so something else takes that.
+        let mut capacity = u64::MAX;
+        let mut fill = |world: &World| {
+            let disk = world.nodes[&WITNESS].disk.sim();
+            capacity = capacity.min(disk.used_bytes() + (900 << 10));
+            disk.set_capacity(capacity);
+        };
+        let has_no_vote = self.world.until(SETTLE_MS, |world| {
+            fill(world);
+            world.control().is_some_and(|state| voters_of_pair(&state) == 1)
+        });
+        self.world.until(5_000, |world| {
+            fill(world);
+            false
+        });
+        has_no_vote.then_some(()).ok_or_else(|| "the witness keeps its vote".to_owned())
     }
 
     fn change_voters(&mut self, away: &[u64], awaits_response: bool) -> Result<(), String> {

@@ -404,3 +404,10 @@ fn with_a_witness_that_votes_no_single_loss_stops_mail() {
         assert!(found.is_empty());
     }
 }
+
+#[test]
+fn a_lone_server_continues_when_the_witness_fails_as_its_second_disk() {
+    panics::keep();
+    let schedule = sim::witness::of_losses(1, vec![sim::witness::Loss::SecondDiskFails(1)]);
+    assert_eq!(run(&schedule, false).words(), [""; 0]);
+}

@@ -28,7 +28,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs until the node is stopped. Blocks its thread at times.
 pub async fn run(node: Arc<CopyNode>) {
-    while node.pause(CHECK_INTERVAL).await {
+    let mut served = node.served.subscribe();
+    let mut next_check = async || tokio::time::timeout(CHECK_INTERVAL, served.changed()).await;
+    while node.stopping.run_until_cancelled(next_check()).await.is_some() {
         let Some(state) = node.control() else { continue };
         node.stopping.run_until_cancelled(create_keys(&node, &state)).await;
         let waiting = std::mem::take(&mut node.lost_tails.lock().waiting);
@@ -51,7 +53,8 @@ pub async fn run(node: Arc<CopyNode>) {
     }
 }
 
-/// A witness's log may be needed when only an old copy is left, so every copy gets its key in advance.
+/// A witness's log may be needed when only an old copy is left, so every copy gets its key as soon as the database
+/// is mounted.
 async fn create_keys(node: &CopyNode, state: &ControlState) {
     if witness_node(&state.nodes).is_none() {
         return;
