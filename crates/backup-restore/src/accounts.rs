@@ -2,7 +2,7 @@
 //!
 //! They are restored through the provisioner's calls, apart from the former owners of addresses, and nothing that exists is replaced.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use backup::Point;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use dag_client::v1::{
     AccountChange, AppPassword, DomainChange, Effect, Expectation, Forward, ForwardChange,
     ItemResult, SetOperatorScriptRequest, TextList,
 };
-use dag_types::DatabaseId;
+use dag_types::{DatabaseId, MailboxId};
 use directory::accounts::release::ReleaseRecord;
 use directory::accounts::scripts::ScriptRecord;
 use directory::accounts::{AccountRecord, DomainRecord, ForwardRecord};
@@ -38,6 +38,7 @@ pub struct SavedAccounts {
     forwards: BTreeMap<Bytes, ForwardRecord>,
     releases: BTreeMap<Bytes, ReleaseRecord>,
     scripts: BTreeMap<Bytes, ScriptRecord>,
+    updated: BTreeSet<MailboxId>,
 }
 
 impl SavedAccounts {
@@ -114,25 +115,34 @@ impl SavedAccounts {
         mailboxes.filter(|mailbox| self.account(mailbox).is_some()).count() as u64
     }
 
-    /// A warning for each of these mailboxes whose login was changed or withdrawn by the time of `later`.
-    pub fn outdated<'a>(
-        &self,
-        later: &Self,
-        mailboxes: impl Iterator<Item = &'a Saved>,
-    ) -> Vec<String> {
-        let is_outdated = |mailbox: &&Saved| {
-            let login = |account| AccountChange { source_hash: None, ..change(mailbox, account) };
-            self.account(mailbox)
-                .is_some_and(|it| Some(login(it)) != later.account(mailbox).map(login))
-        };
-        let warning = |mailbox: &Saved| {
+    /// Replaces the accounts with those of a later point, so that no old password or withdrawn access returns. A
+    /// mailbox that was purged by then has lost its account for that reason alone, and keeps the earlier one.
+    pub(crate) fn update_to(&mut self, point: &Point) -> Result {
+        let mut later: BTreeMap<Bytes, AccountRecord> = table(point, Table::Accounts)?;
+        for id in point.directory.values().map(|record| record.id()) {
+            let (Some(own), Some(newer)) =
+                (self.accounts.get_mut(&id.0[..]), later.remove(&id.0[..]))
+            else {
+                continue;
+            };
+            if *own != newer {
+                *own = newer;
+                self.updated.insert(id);
+            }
+        }
+        Ok(())
+    }
+
+    /// A note for each of these mailboxes whose account [`Self::update_to`] has replaced.
+    pub(crate) fn updated<'a>(&self, mailboxes: impl Iterator<Item = &'a Saved>) -> Vec<String> {
+        let note = |mailbox: &Saved| {
             format!(
-                "the account {} was changed or removed after this point; its earlier passwords and \
-                 rights apply again",
+                "the account {} was changed or removed after this point, and stays as the latest \
+                 point has it",
                 mailbox.name()
             )
         };
-        mailboxes.filter(is_outdated).map(warning).collect()
+        mailboxes.filter(|it| self.updated.contains(&it.id)).map(note).collect()
     }
 
     /// Restores the domains, the accounts of these mailboxes, and then these forwards. The directory must list the

@@ -43,7 +43,7 @@ impl LaterChanges {
                     let live = point.directory.values().filter(|it| it.is_live());
                     let addresses = live.flat_map(|it| it.texts()).map(str::to_owned);
                     missing.extend(added(source, addresses, &later));
-                    accounts = source.accounts.outdated(&later, source.restorable());
+                    accounts = source.accounts.updated(source.restorable());
                 }
                 Err(why) => missing.push(format!(
                     "the addresses and accounts that were changed since are unknown: {why}"

@@ -66,6 +66,13 @@ impl Record {
         let mut checks: Vec<_> = resumed.iter().map(|mark| same_point(mark.point, point)).collect();
         let mut source = Source::read(&repository, &marks, point).await?;
         source.expect_all(&request.options.first)?;
+        if let Some(latest) = repository.latest().filter(|it| it.number > point) {
+            let read = repository.point(latest.number).await.map_err(|error| error.to_string());
+            let updated = read.and_then(|it| source.accounts.update_to(&it).map_err(|it| it.what));
+            source.warnings.extend(updated.err().map(|why| {
+                format!("old passwords and disabled accounts may return, because the latest point is unreadable: {why}")
+            }));
+        }
         let unreadable =
             marks.unreadable.iter().map(|error| format!("a mark is unreadable: {error}"));
         source.warnings.extend(unreadable);

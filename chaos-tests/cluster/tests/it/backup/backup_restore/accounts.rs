@@ -35,8 +35,9 @@ async fn accounts_return_with_the_dag_and_with_purged_mailboxes() -> anyhow::Res
     }
     backup.once()?;
     let at = latest_point(&backup, &old)?;
-    let saved = shown(&old)?;
     ask::json(&old, &format!("user disable {BOB}"))?;
+    users::run(&old, &format!("user passwd {ANN}"), "changed again\n", 0, "")?;
+    let saved = shown(&old)?;
     ask::json(&old, &format!("forward add later@example.org {BOB}"))?;
     backup.once()?;
     drop(old);
@@ -44,8 +45,8 @@ async fn accounts_return_with_the_dag_and_with_purged_mailboxes() -> anyhow::Res
     let new = Scratch::shape("single-node").up().await?;
     let report = restore(&backup, &new, &format!("dag restore --at {at}"))?;
     let warnings = report["warnings"].as_array().context("a list")?;
-    ensure!(report["accounts"] == 4 && warnings.len() == 3, "{report:#}");
-    let expected = ["later@example.org to", "stays deferred", "bob@example.org was changed"];
+    ensure!(report["accounts"] == 4 && warnings.len() == 4, "{report:#}");
+    let expected = ["later@example.org to", "stays deferred", "was changed", "was changed"];
     ensure!(
         warnings.iter().zip(expected).all(|(it, text)| it.to_string().contains(text)),
         "{report:#}"
@@ -71,18 +72,19 @@ async fn accounts_return_with_the_dag_and_with_purged_mailboxes() -> anyhow::Res
     ask::json(&new, &format!("mailbox undelete {CAT}"))?;
     ensure!(admits(&mail, CAT, "of cat").await?);
     users::run(&new, "user sync -", &file, 0, "3 unchanged")?;
-    ensure!(admits(&mail, ANN, "changed since").await?);
+    ensure!(admits(&mail, ANN, "changed again").await? && !admits(&mail, BOB, "of bob").await?);
 
     users::run(&new, &format!("user passwd {CAT}"), "newer than the backup\n", 0, "")?;
     for (address, password, command) in [
-        (ANN, "changed since", "mailbox restore ann@example.org"),
+        (ANN, "changed again", "mailbox restore ann@example.org"),
         (BOB, "of bob", "db restore DB2 --to DB2"),
     ] {
         ask::json(&new, &format!("mailbox delete {address}"))?;
         ask::json(&new, &format!("mailbox purge {address} --apply"))?;
         ensure!(!admits(&mail, address, password).await?);
         let report = restore(&backup, &new, &format!("{command} --from-backup --at {at}"))?;
-        ensure!(report["accounts"] == 1 && admits(&mail, address, password).await?, "{report:#}");
+        ensure!(report["accounts"] == 1, "{report:#}");
+        ensure!(admits(&mail, address, password).await? == (address != BOB), "Bob stays disabled");
     }
     ensure!(admits(&mail, CAT, "newer than the backup").await?);
     Ok(())
