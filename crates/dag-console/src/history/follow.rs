@@ -18,6 +18,7 @@ use crate::lock;
 use crate::state::calendar;
 use crate::state::history::events::Event;
 use crate::watch::Link;
+use crate::words;
 
 /// How often the node whose status is shown is asked, and how often the others are.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
@@ -31,7 +32,7 @@ const RETAINED: u32 = 10_000;
 /// A verdict that lasts less long does not go on the timeline.
 const SETTLED_MS: u64 = 1_000;
 /// The same for a verdict that is no worse than the last, so that a flapping one is a single entry.
-const IMPROVED_MS: u64 = 60_000;
+const IMPROVED_MS: u64 = 15_000;
 
 /// How far the log of one node has been read.
 #[derive(Debug, Default)]
@@ -163,13 +164,27 @@ struct Changes {
     recorded: Option<Situation>,
     /// Another situation, and since when it has lasted.
     pending: Option<(Situation, u64)>,
+    /// When the recorded interruption of service began, and its latest cause.
+    interruption: Option<(u64, String)>,
 }
 
 impl Changes {
     fn see(&mut self, verdict: &Verdict, now_ms: u64) -> Option<Event> {
         let cause = verdict.causes.first().filter(|_| verdict.state != State::Well);
         let situation = (verdict.state, cause.map(|it| it.code.to_string()).unwrap_or_default());
-        let pending = self.pending.take().filter(|(pending, _)| *pending == situation);
+        let is_served = |state| matches!(state, State::Well | State::AtRisk);
+        let is_interrupted = matches!(verdict.state, State::Issue | State::Outage);
+        if let Some(((_, known), cause)) = self.interruption.as_mut().zip(cause)
+            && is_interrupted
+        {
+            known.clone_from(&cause.summary);
+        }
+        // An interruption ends when service returns, even if the verdict keeps changing afterwards.
+        let has_ended = |state| self.interruption.is_some() && is_served(state);
+        let continues = |pending: &Situation| {
+            *pending == situation || (has_ended(pending.0) && has_ended(verdict.state))
+        };
+        let pending = self.pending.take().filter(|(pending, _)| continues(pending));
         if self.recorded.as_ref() == Some(&situation) {
             return None;
         }
@@ -184,7 +199,23 @@ impl Changes {
             return None;
         }
         self.recorded = Some(situation);
-        Some(Event::observed(verdict, since_ms))
+        let mut summary = verdict.summary.clone();
+        if is_interrupted {
+            self.interruption.get_or_insert((since_ms, String::new()));
+            // The time so far would read as its length.
+            if let Some((what, rest)) = verdict.summary.split_once(" for ") {
+                summary = what.to_owned() + rest.find(": ").map_or("", |at| &rest[at..]);
+            }
+        } else if let Some((began_ms, cause)) =
+            self.interruption.take_if(|_| is_served(verdict.state))
+        {
+            summary += &format!(
+                "; the interruption lasted {}",
+                words::span(since_ms.saturating_sub(began_ms))
+            );
+            summary.extend((!cause.is_empty()).then(|| format!(": {cause}")));
+        }
+        Some(Event::observed(&Verdict { summary, ..verdict.clone() }, since_ms))
     }
 }
 
@@ -256,6 +287,44 @@ mod tests {
         let mut changes = Changes::default();
         let at = |second: u64| if second < 290 && second % 20 < 10 { &outage } else { &well };
         let events: Vec<_> = (0..400).filter_map(|it| changes.see(at(it), it * 1_000)).collect();
-        assert_eq!(events, [Event::observed(&outage, 0), Event::observed(&well, 290_000)]);
+        assert_eq!(events, [Event::observed(&outage, 0), ended(&well, 290_000, 290_000)]);
+    }
+
+    fn ended(verdict: &Verdict, time_ms: u64, lasted_ms: u64) -> Event {
+        let summary =
+            format!("{}; the interruption lasted {}", verdict.summary, words::span(lasted_ms));
+        Event::observed(&Verdict { summary, ..verdict.clone() }, time_ms)
+    }
+
+    #[test]
+    fn each_outage_is_entered_with_its_length() {
+        let verdict = |state, summary: &str| Verdict {
+            state,
+            summary: summary.into(),
+            ..Verdict::of(&Survey::default())
+        };
+        let (well, at_risk) = (verdict(State::Well, "served"), verdict(State::AtRisk, "served"));
+        let outage = verdict(State::Outage, "no service from DB1 for 4.3 s: a1 is unreachable");
+        let at = |second: u64| match second {
+            0..15 | 60..80 => &outage,
+            15..20 | 50..55 => &at_risk,
+            _ => &well,
+        };
+        let mut changes = Changes::default();
+        let events: Vec<_> = (0..100).filter_map(|it| changes.see(at(it), it * 1_000)).collect();
+        let began = |time_ms| {
+            Event::observed(
+                &verdict(State::Outage, "no service from DB1: a1 is unreachable"),
+                time_ms,
+            )
+        };
+        let expected = [
+            began(0),
+            ended(&well, 15_000, 15_000),
+            Event::observed(&at_risk, 50_000),
+            began(60_000),
+            ended(&well, 80_000, 20_000),
+        ];
+        assert_eq!(events, expected);
     }
 }
