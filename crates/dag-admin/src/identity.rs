@@ -32,13 +32,19 @@ pub async fn who_am_i(admin: &Admin) -> Result<WhoAmIResponse> {
         .next("with a front-end certificate, specify a node's `listen.clients` address in --nodes"))
 }
 
-/// Adds what to do if a role was missing because the caller presented a node's certificate.
+/// Adds what to do if a role was missing because the caller presented the certificate of a node or a backup agent.
 pub async fn explain(failure: Failure, admin: &Admin) -> Failure {
     if !failure.is(Reason::RoleMissing) {
         return failure;
     }
-    let is_node = |it: WhoAmIResponse| it.roles.iter().any(|role| role == Role::Node.name());
-    if !who_am_i(admin).await.is_ok_and(is_node) {
+    let roles = who_am_i(admin).await.map(|it| it.roles).unwrap_or_default();
+    if roles == [Role::Backup.name()] {
+        return failure.why("this is the backup agent's certificate, which may only read").next(
+            "give this machine an operator's certificate: on a server, run `dagctl invite NAME \
+             --operator --address THIS-MACHINE`",
+        );
+    }
+    if roles.iter().all(|role| role != Role::Node.name()) {
         return failure;
     }
     failure.why("this is a node's certificate, not an operator's").next(

@@ -155,7 +155,9 @@ impl SettingsArgs {
             let failure = cannot_use("open the backup")(error);
             match self.path().exists() {
                 true => failure,
-                false => failure.next("dagctl backup init --help    (or: --backup-settings FILE)"),
+                false => failure
+                    .why("if there is a backup, run this on its agent's machine, which has the key")
+                    .next("dagctl backup init --help    (or: --backup-settings FILE)"),
             }
         })
     }

@@ -94,6 +94,33 @@ async fn a_server_that_joins_admits_the_console_from_its_first_start() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_production_guide_ends_with_restores_on_the_backups_machine() -> Result<()> {
+    let fleet = Fleet::new()?;
+    fleet.run("n1", "init example.org --server n1={n1} --with-ca")?;
+    fleet.add_ann_and_deliver("n1", "n1")?;
+    fleet.invite("n1", "vault --backup --address {n3}", "n3")?;
+    fleet.run("n3", "backup init repository --spare-key spare.key")?;
+    eventually(|| fleet.run("n3", &format!("backup drill {ANN}")))?;
+    let message = format!("mail restore {ANN} --from-backup --folder INBOX --to Restored");
+    fleet.refuses("n1", &message, "on its agent's machine")?;
+    fleet.refuses("n3", &message, "dagctl invite NAME --operator")?;
+
+    fleet.invite("n1", "restorer --operator --address {n3}", "n3")?;
+    fleet.run("n3", &message)?;
+    let restored = fleet.json("n3", &format!("mail list {ANN} --folder Restored"))?;
+    ensure!(restored.as_array().is_some_and(|it| it.len() == 1), "{restored}");
+    let at = jiff::Timestamp::now();
+    fleet.run("n3", &format!("mailbox delete {ANN}"))?;
+    fleet.run("n3", &format!("mailbox purge {ANN} --apply"))?;
+    fleet.run("n3", &format!("mailbox restore {ANN} --from-backup --at {at} --apply"))?;
+    ensure!(
+        fleet.json("n3", &format!("mail list {ANN}"))?.as_array().is_some_and(|it| it.len() == 1)
+    );
+    // The agent keeps its own certificate.
+    eventually(|| fleet.run("n3", "backup status")).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn certificates_renew_unless_blocked_and_the_backup_restores_through_init() -> Result<()> {
     let fleet = Fleet::new()?;
     let mut init =
