@@ -9,8 +9,7 @@ use dag_types::{
     StoreId,
 };
 
-use crate::control::{ActivationPolicy, ControlState};
-use crate::site::SITES;
+use crate::control::{ActivationPolicy, ControlState, OperationKind};
 
 /// How far the copy on a node may strive for leadership, while the node's gate is open. `leads`: it
 /// leads already, and keeps what it has; `led`: other mailbox databases that are led on the node.
@@ -25,8 +24,7 @@ pub fn candidacy(
 ) -> Candidacy {
     let Some(state) = control else { return Candidacy::Freely };
     let allowed = allowed(state, node, database);
-    let is_limited =
-        !leads && is_full(control, node, led) && !may_exceed_limit(state, node, database);
+    let is_limited = !leads && is_full(control, node, led) && !is_recovering(state);
     // A copy that may not serve can still have the longest log, and must then pass it on.
     if is_limited || !has_serving_version(control) {
         allowed.min(Candidacy::ForOthers)
@@ -40,12 +38,10 @@ pub fn has_serving_version(control: Option<&ControlState>) -> bool {
     control.is_some_and(|state| state.dag.version() >= DagVersion::SERVING)
 }
 
-/// A site activation starts each database on its most complete copy, and builds the others only once that serves.
-/// It therefore cannot spread the databases, and the limits count for the site as a whole.
-fn may_exceed_limit(state: &ControlState, node: NodeId, database: DatabaseId) -> bool {
-    state.database(database).is_some_and(|record| record.reforming != 0)
-        && state.running().any(|operation| operation.object == SITES)
-        && shortage(state, state.site_of(node)).is_none()
+/// A recovery starts each database on its most complete copy, and builds the others only once that serves. It
+/// therefore cannot spread the databases, and overrides the limits.
+fn is_recovering(state: &ControlState) -> bool {
+    state.running().any(|operation| operation.kind() == OperationKind::ActivateSite)
 }
 
 /// The sum of a site's limits and the number of databases, if the limits do not cover them.

@@ -72,11 +72,9 @@ codes! {
             "no action is needed while the node catches up; an isolated node adopts the current \
              lineage once it is reachable";
         ControlMajorityLost = "CONTROL_MAJORITY_LOST",
-            "restore the control voters; if they are lost, run `dagctl dag recover --plan`, or \
-             `dagctl site activate SITE --plan` for another site";
+            "restore the control voters; if they are lost, run `dagctl recover --plan`";
         DatabaseMajorityLost = "DATABASE_MAJORITY_LOST",
-            "bring back the nodes that hold its other copies; otherwise use the source that loses \
-             least, which `dagctl status` names";
+            "bring back the nodes that hold its other copies; otherwise run `dagctl recover --plan`";
         DatabaseOneFromStopping = "DATABASE_ONE_FROM_STOPPING",
             "restore the other copies before another node goes down";
         NotOnPreferredCopy = "NOT_ON_PREFERRED_COPY",
@@ -113,7 +111,7 @@ codes! {
             "start or replace the site's nodes; the site then rejoins automatically, and `dagctl \
              site status` shows its progress";
         Forked = "FORKED",
-            "choose the site that should serve with `dagctl site activate SITE --plan`; the other \
+            "choose the site that should serve with `dagctl recover --site SITE --plan`; the other \
              site's mail is then merged into it";
         WitnessLogFailed = "WITNESS_LOG_FAILED",
             "no action is needed: the witness starts a new log once its disk has space and the \

@@ -21,15 +21,11 @@ pub fn lost_majority(state: &ControlState, reports: &Reports) -> Option<Check> {
     let nodes = state.nodes.iter().map(NodeRecord::id);
     let silent: Vec<NodeId> = nodes.filter(|node| !reports.reaches(*node)).collect();
     let silent = names(state, &silent);
-    let responds = |site: &str| state.data_nodes(site).any(|node| reports.reaches(node));
-    let other = state.sites.iter().find(|site| responds(&site.name));
-    let command = match other.filter(|_| !responds(&state.dag.primary_site)) {
-        Some(site) => format!("dagctl site activate {} --plan", site.name),
-        None => format!("dagctl dag recover --lost {} --plan", silent.replace(' ', "")),
-    };
+    let command = crate::recovery::command(state, reports);
+    let then = command.map(|it| format!("; if they are lost, run `{it}`")).unwrap_or_default();
     let value = format!("{live} of {} control voters reachable", voters.len());
     let check = Check::new("control-majority", false, value, format!("{}", voters.len() / 2 + 1));
-    Some(check.advice(format!("restore {silent}; if they are lost, run `{command}`")))
+    Some(check.advice(format!("restore {silent}{then}")))
 }
 
 #[cfg(test)]
@@ -45,7 +41,7 @@ mod tests {
             lost_majority(&scene.control, &scene.reports).map(|check| check.advice)
         };
         assert_eq!(advice(&[1, 2]), None);
-        assert!(advice(&[1, 2, 5]).unwrap().contains("`dagctl site activate B --plan`"));
-        assert!(advice(&[2, 3, 5]).unwrap().contains("`dagctl dag recover --lost "));
+        assert!(advice(&[1, 2, 5]).unwrap().contains("`dagctl recover --lost A,n5 --plan`"));
+        assert!(advice(&[2, 3, 5]).unwrap().contains("`dagctl recover --lost "));
     }
 }

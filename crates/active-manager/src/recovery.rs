@@ -1,5 +1,16 @@
-//! Recovery from the permanent loss of most nodes: the command that helps, and who votes until the lost nodes are
-//! replaced. [`crate::takeover`] decides whether the recovery may proceed.
+//! The way from an outage back to service. The status, the plan and the operation all follow it.
+//!
+//! ```text
+//!  site, command   with which site the DAG continues, and which nodes an operator has to declare lost
+//!  plan            for each database, the source that loses least
+//!  step            the next step of each database, within what the plan has stated
+//! ```
+//! This file also says who votes until lost nodes are replaced. [`crate::takeover`] decides whether the control group
+//! may be formed anew.
+
+pub mod plan;
+mod restriction;
+pub mod step;
 
 use alloc::format;
 use alloc::string::String;
@@ -7,104 +18,56 @@ use alloc::vec::Vec;
 
 use dag_types::{DatabaseId, NodeId};
 
-use crate::control::{ActivationPolicy, ControlState, voters};
+pub use self::restriction::{Restriction, overrides, restrictions};
+pub(crate) use self::restriction::{restrictions_on, restrictions_with_limit};
+use crate::control::{ControlState, voters};
 use crate::placement::{self, Dag};
-use crate::reform::{survivors, to_resume};
 use crate::report::{GateReport, Reports};
-use crate::site::{Activation, Fate};
+use crate::site::{silent_sites, site_answers};
 use crate::takeover::{has_half, lost_argument, to_be_named};
 use crate::tolerance;
 
-/// The site with which [`command`] continues.
-pub(crate) fn next_site<'s>(state: &'s ControlState, reports: &Reports) -> Option<&'s String> {
+/// The site with which a recovery continues; none where no data node answers.
+pub fn site<'s>(state: &'s ControlState, reports: &Reports) -> Option<&'s String> {
     let primary = &state.dag.primary_site;
     let live = |site: &str| state.data_nodes(site).filter(|node| reports.reaches(*node)).count();
+    let has_control = !is_needed(state, reports);
+    let can_serve = |site: &str| {
+        has_control && state.is_started(site) && site_answers(state, reports, site).passed
+    };
     let sites = state.sites.iter().map(|site| &site.name).filter(|site| live(site) > 0);
-    sites.max_by_key(|site| (*site == primary, state.is_started(site), live(site)))
+    sites.max_by_key(|site| (can_serve(site), *site == primary, state.is_started(site), live(site)))
+}
+
+/// The nodes that an operator has to declare lost, because their silence does not prove that they have stopped.
+pub(crate) fn to_declare_lost(state: &ControlState, reports: &Reports, site: &str) -> Vec<NodeId> {
+    if is_needed(state, reports) || reports.is_forked() {
+        return to_be_named(state, reports, site);
+    }
+    let silent = silent_sites(state, reports, site);
+    let nodes = silent.iter().flat_map(|site| state.data_nodes(site));
+    nodes.filter(|_| !has_open_gate(reports)).collect()
 }
 
 /// The command that plans to continue with the nodes that answer; none where no data node does.
 pub fn command(state: &ControlState, reports: &Reports) -> Option<String> {
-    let site = next_site(state, reports)?;
-    let verb = if *site == state.dag.primary_site {
-        "dagctl dag recover".into()
-    } else {
-        format!("dagctl site activate {site}")
-    };
-    Some(match lost_argument(state, &to_be_named(state, reports, site)) {
-        lost if lost.is_empty() => format!("{verb} --plan"),
-        lost => format!("{verb} --lost {lost} --plan"),
+    let lost = to_declare_lost(state, reports, site(state, reports)?);
+    Some(match lost_argument(state, &lost) {
+        lost if lost.is_empty() => "dagctl recover --plan".into(),
+        lost => format!("dagctl recover --lost {lost} --plan"),
     })
+}
+
+pub(crate) fn has_open_gate(reports: &Reports) -> bool {
+    reports.nodes.iter().any(|node| node.reachable && matches!(node.gate, GateReport::Open(_)))
 }
 
 /// Whether the nodes that answer cannot serve by themselves. Nodes of a newer lineage have gone on already.
 pub(crate) fn is_needed(state: &ControlState, reports: &Reports) -> bool {
     let has_majority = tolerance::of_control(state, reports).is_none_or(|it| it.can_lose.is_some());
-    let mut answering = reports.nodes.iter().filter(|node| node.reachable);
-    let serves = answering.any(|node| matches!(node.gate, GateReport::Open(_)));
-    let opens_gates = serves || has_half(state, reports, &state.dag.primary_site);
+    let opens_gates = has_open_gate(reports) || has_half(state, reports, &state.dag.primary_site);
     let is_behind = reports.nodes.iter().any(|it| it.apart == Some(dag_types::Kinship::Newer));
     !(is_behind || (has_majority && opens_gates))
-}
-
-/// Something that an operator has imposed on a copy.
-pub(crate) struct Restriction {
-    /// For people.
-    pub what: String,
-    /// The command that lifts it.
-    pub command: String,
-}
-
-/// The drain or block of a copy's node, and the suspension of the copy.
-pub(crate) fn restrictions_on(
-    state: &ControlState,
-    database: DatabaseId,
-    node: NodeId,
-) -> Vec<Restriction> {
-    let mut found = Vec::new();
-    let mut add = |what, command| found.push(Restriction { what, command });
-    let (name, policy) = (state.name_of(node), state.node_policy(node));
-    if policy.maintenance.is_some() {
-        add(format!("{name} is drained"), format!("dagctl node undrain {name}"));
-    } else if policy.policy == ActivationPolicy::Blocked as i32 {
-        add(format!("{name} is blocked"), format!("dagctl node allow {name}"));
-    }
-    let copy = state.copy_policy(database, node);
-    if let Some(record) = state.database(database)
-        && (copy.suspended || copy.activation_suspended)
-    {
-        let command = format!("dagctl copy resume {}@{name}", record.name);
-        add(format!("the copy on {name} is suspended"), command);
-    }
-    found
-}
-
-/// The commands that lift what an operator has imposed on the copies that a recovery or an activation needs. They need
-/// the control group, so they cannot run before a recovery that reforms it.
-pub fn restrictions(state: &ControlState, reports: &Reports, plan: &Activation) -> Vec<String> {
-    let mut commands = Vec::new();
-    for planned in &plan.databases {
-        let Some(database) = state.database(planned.database) else { continue };
-        let to_resume = to_resume(state, reports, database, &survivors(reports, database));
-        let is_needed = |node: &NodeId| match planned.fate {
-            Fate::GoesOn(from, ..) => from == *node || to_resume.contains(node),
-            Fate::Waits => reports.reaches(*node),
-            _ => false,
-        };
-        for node in database.replicas.iter().map(|copy| copy.node()).filter(is_needed) {
-            let found = restrictions_on(state, planned.database, node);
-            commands.extend(found.into_iter().map(|restriction| restriction.command));
-        }
-    }
-    commands.sort();
-    commands.dedup();
-    commands
-}
-
-/// The steps of a plan that wait for those commands.
-pub fn waiting_steps(state: &ControlState, reports: &Reports, plan: &Activation) -> Vec<String> {
-    let commands = restrictions(state, reports, plan).into_iter();
-    commands.map(|it| format!("wait until you run `{it}` in another terminal")).collect()
 }
 
 /// The nodes that may get a vote in the control group when a node joins or leaves.

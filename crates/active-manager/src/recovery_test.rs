@@ -6,7 +6,8 @@ use dag_types::{DagVersion, LogId, ReadableVersions};
 use super::*;
 use crate::control::command::{ActivateSite, ConfirmLink};
 use crate::control::{
-    Command, CopyPolicy, FormControl, LineageLink, NodePolicy, OpeningRecord, Order, form_control,
+    ActivationPolicy, Command, CopyPolicy, FormControl, LineageLink, NodePolicy, OpeningRecord,
+    Order, form_control,
 };
 use crate::health::advice::Adviser;
 use crate::health::{Code, findings};
@@ -115,9 +116,9 @@ fn a_lost_node_can_be_removed_and_the_survivor_cannot() {
 #[test]
 fn status_advises_the_command_that_works_and_no_other() {
     for (shape, lost, wanted) in [
-        ("A1 A2 A3", &[1, 2][..], "dagctl dag recover --lost "),
-        ("A1 A2 A3 A4 A5 A6 A7", &[4, 5, 6, 7], "dagctl dag recover --lost "),
-        ("A1 A2 B3 B4", &[1, 2], "dagctl site activate B --lost A --plan"),
+        ("A1 A2 A3", &[1, 2][..], "dagctl recover --lost "),
+        ("A1 A2 A3 A4 A5 A6 A7", &[4, 5, 6, 7], "dagctl recover --lost "),
+        ("A1 A2 B3 B4", &[1, 2], "dagctl recover --lost A --plan"),
     ] {
         let scene = without(shape, lost);
         let (state, reports) = (&scene.control, &scene.reports);
@@ -142,8 +143,10 @@ fn a_plan_names_the_commands_that_let_a_restricted_survivor_serve() {
     scene.control.node_policies = vec![blocked(1), blocked(3)];
     let suspended = CopyPolicy { database: 16, node: 3, suspended: true, ..Default::default() };
     scene.control.copy_policies = vec![suspended];
+    scene.copy("DB1", 3).status = dag_types::CopyStatus::Suspended;
     let found = plan(&scene.control, &scene.reports, &[], ("A", &ids(&[1, 2])));
-    let commands = restrictions(&scene.control, &scene.reports, &found);
+    let lifted = restrictions(&scene.control, &scene.reports, &found);
+    let commands: Vec<String> = lifted.into_iter().map(|it| it.command).collect();
     assert_eq!(commands, ["dagctl copy resume DB1@n3", "dagctl node allow n3"]);
 }
 

@@ -21,22 +21,28 @@ use dag_types::{DatabaseId, Millis, NodeId};
 use crate::check::Check;
 use crate::control::rehearsal::{Level, is_rehearsed_activation};
 use crate::control::{ControlState, DatabaseRecord, LossRecord, NodeRecord, Survive, voters};
-use crate::movement::is_settled;
+use crate::eligibility::shortage;
+use crate::movement::{Target, is_settled};
 use crate::old_copy;
 use crate::placement;
 use crate::raising;
 use crate::recovery;
 use crate::reform::{
-    Verdict, has_majority, names, plan_reform, seconds, spared_site, survivors, whole_until,
+    Reform, Verdict, has_majority, names, plan_reform, seconds, spared_site, survivors, suspended,
+    whole_until,
 };
 use crate::rehearsal;
-use crate::report::{GateReport, NodeReport, Reports};
+use crate::rehearsal::journey::{is_moved, move_problem};
+use crate::report::{NodeReport, Reports};
+use crate::restore::SnapshotPlace;
 use crate::salvage::failed_copies;
 use crate::seed;
 use crate::witness::{has_level_majority, layout};
 
 /// What operations about sites are about: one of them at a time.
 pub const SITES: &str = "the sites";
+/// The check that every database can move to the site.
+pub(crate) const CAN_MOVE: &str = "databases-can-move";
 /// How much mail an automatic failover may leave missing in addition to the takeover wait.
 const FAILOVER_LAG: Millis = Millis(5_000);
 /// Nodes ask each other once a second, so a node may have been reachable for this long after its last answer.
@@ -59,6 +65,12 @@ pub enum Fate {
     /// No current copy is left, and it goes on from a node's copy of an earlier generation. The time is as in
     /// [`Self::GoesOn`].
     FromOldCopy(NodeId, Option<Millis>),
+    /// It goes on from what is readable of a node's failed copy.
+    Salvaged(NodeId),
+    /// It goes on from a snapshot that was taken at this Unix time.
+    FromSnapshot(SnapshotPlace, Millis),
+    /// `dagctl` restores its mailboxes into another database, from a backup that is complete until this Unix time.
+    FromBackup(Option<Millis>),
     /// No copy of it is left here: it waits for the lost nodes.
     Waits,
 }
@@ -66,7 +78,27 @@ pub enum Fate {
 impl Fate {
     /// Whether acknowledged mail may be missing afterwards, which an operator has to accept.
     pub fn may_lack_mail(&self) -> bool {
-        matches!(self, Self::GoesOn(_, Verdict::Unknown, _) | Self::FromOldCopy(..) | Self::Waits)
+        !matches!(self, Self::Serves(_) | Self::Moves(_) | Self::GoesOn(_, Verdict::Zero, _))
+    }
+
+    /// The node on which a database that is down starts to serve.
+    pub fn source_node(&self) -> Option<NodeId> {
+        match *self {
+            Self::GoesOn(node, ..) | Self::FromOldCopy(node, _) | Self::Salvaged(node) => {
+                Some(node)
+            }
+            Self::FromSnapshot(place, _) => Some(place.node),
+            Self::Serves(_) | Self::Moves(_) | Self::FromBackup(_) | Self::Waits => None,
+        }
+    }
+
+    /// The Unix time before which nothing is missing, if something may be and that time is known.
+    pub fn whole_until(&self) -> Option<Millis> {
+        match *self {
+            Self::GoesOn(.., time) | Self::FromOldCopy(_, time) | Self::FromBackup(time) => time,
+            Self::FromSnapshot(_, taken) => Some(taken),
+            Self::Serves(_) | Self::Moves(_) | Self::Salvaged(_) | Self::Waits => None,
+        }
     }
 }
 
@@ -87,6 +119,34 @@ pub struct Planned {
     pub earlier: Vec<LossRecord>,
     /// The reachable nodes whose failed copies may have mail that would be missing. They are merged once it serves.
     pub failed_copies: Vec<NodeId>,
+    /// The plan of its salvage, if that is its fate.
+    pub salvage: Option<Reform>,
+}
+
+impl Planned {
+    pub(crate) fn new(
+        state: &ControlState,
+        reports: &Reports,
+        database: &DatabaseRecord,
+        fate: Fate,
+    ) -> Self {
+        let uses_copy = matches!(fate, Fate::GoesOn(..) | Fate::FromOldCopy(..) | Fate::Waits);
+        let failed = failed_copies(state, reports, database);
+        let failed = failed.filter(|_| uses_copy && fate.may_lack_mail());
+        let source = fate.source_node().filter(|_| fate.may_lack_mail());
+        Self {
+            database: database.id(),
+            name: database.name.clone(),
+            failed_copies: failed.map(|copy| copy.node).collect(),
+            is_paired: matches!(fate, Fate::GoesOn(_, Verdict::Zero, _))
+                && state.is_paired(database.id()),
+            accepts_one_disk: source
+                .is_some_and(|node| crate::disks::finds_no_second(state, reports, database, node)),
+            fate,
+            earlier: state.open_losses(database.id()),
+            salvage: None,
+        }
+    }
 }
 
 /// What the activation of a site takes, and what comes of it.
@@ -112,7 +172,9 @@ pub fn plan_activation(
     named: &[NodeId],
 ) -> Activation {
     let lost = silent_sites(state, reports, site);
-    let databases = plan_databases(state, reports, site, true);
+    let databases = plan_databases(state, reports, (site, &lost), true);
+    // A rehearsal would move everything again, unless a real activation ends it.
+    let is_rehearsed = rehearsal::running(state).is_some_and(|it| it.level() == Level::Full);
     let mut checks = alloc::vec![seed::control_majority(reports)];
     checks.push(site_started(state, site));
     checks.push(site_answers(state, reports, site));
@@ -133,47 +195,58 @@ pub fn plan_activation(
         }
         _ => false,
     };
-    // A rehearsal would move everything again, unless a real activation ends it.
-    let is_rehearsed = rehearsal::running(state).is_some_and(|it| it.level() == Level::Full);
     let is_so = lost.is_empty()
         && !is_rehearsed
         && state.dag.primary_site == site
         && databases.iter().all(at_home);
+    if lost.is_empty() && !is_rehearsed && !is_so {
+        checks.push(can_move(state, reports, site, &databases));
+    }
     let token = token(state, site, &lost, &databases);
     Activation { checks, lost, databases, is_so, token }
 }
 
-/// `fenced` is as in [`fate`].
+/// `lost` are the sites that are given up, and `fenced` is as in [`fate`].
 pub(crate) fn plan_databases(
     state: &ControlState,
     reports: &Reports,
-    site: &str,
+    sites: (&str, &[String]),
     fenced: bool,
 ) -> Vec<Planned> {
-    let planned = |database: &DatabaseRecord| {
-        let fate = fate(state, reports, database, site, fenced);
-        let failed = failed_copies(state, reports, database).filter(|_| fate.may_lack_mail());
-        Planned {
-            database: database.id(),
-            name: database.name.clone(),
-            failed_copies: failed.map(|copy| copy.node).collect(),
-            is_paired: matches!(fate, Fate::GoesOn(_, Verdict::Zero, _))
-                && state.is_paired(database.id()),
-            accepts_one_disk: match fate {
-                Fate::GoesOn(node, Verdict::Unknown, _) | Fate::FromOldCopy(node, _) => {
-                    crate::disks::finds_no_second(state, reports, database, node)
-                }
-                _ => false,
-            },
-            fate,
-            earlier: state.open_losses(database.id()),
-        }
+    let planned = |it| Planned::new(state, reports, it, fate(state, reports, it, sites, fenced));
+    state.databases.iter().filter(|it| is_moved(it)).map(planned).collect()
+}
+
+/// The check that the moves of a planned activation would pass theirs.
+fn can_move(state: &ControlState, reports: &Reports, site: &str, databases: &[Planned]) -> Check {
+    let problem = |planned: &Planned| {
+        let database = state.database(planned.database).filter(|it| !state.is_fenced(it.id()))?;
+        let why = match planned.fate {
+            Fate::Moves(_) => {
+                move_problem(state, reports, database, Target::Site(site.into()), false)?
+            }
+            Fate::Waits => "it has no active copy".into(),
+            _ => return None,
+        };
+        Some(format!("{}: {why}", planned.name))
     };
-    state.databases.iter().filter(|it| rehearsal::journey::is_moved(it)).map(planned).collect()
+    let lacks_room = shortage(state, site)
+        .map(|(room, all)| format!("the limits of its nodes allow {room} of {all} databases"));
+    let found = lacks_room.or_else(|| databases.iter().find_map(problem));
+    let passed = found.is_none();
+    Check::new(CAN_MOVE, passed, found.unwrap_or_else(|| "all".into()), "every database").advice(
+        format!(
+            "`dagctl db move DB --to-site {site} --plan` shows what keeps a database from moving"
+        ),
+    )
 }
 
 /// A node that was heard a moment ago and does not answer is neither there nor lost.
-fn settled(state: &ControlState, (reports, asked): (&Reports, Millis), site: &str) -> Check {
+pub(crate) fn settled(
+    state: &ControlState,
+    (reports, asked): (&Reports, Millis),
+    site: &str,
+) -> Check {
     let other = |node: &&NodeRecord| !node.witness && node.site != site;
     let others = state.nodes.iter().filter(other).filter_map(|node| reports.node(node.id()));
     let unsure = others.filter(|node| node.reachable && node.last_heard > asked);
@@ -233,12 +306,14 @@ pub fn serving(reports: &Reports, database: &DatabaseRecord) -> Option<NodeId> {
     (silent == 0 || 2 * silent < voters.len()).then_some(node)
 }
 
+/// What becomes of a database when `site` continues without the `lost` sites. Plans and their execution both ask this.
+///
 /// `fenced`: the control group's majority is here, so the lost nodes cannot have gone on by themselves.
 pub(crate) fn fate(
     state: &ControlState,
     reports: &Reports,
     database: &DatabaseRecord,
-    site: &str,
+    (site, lost): (&str, &[String]),
     fenced: bool,
 ) -> Fate {
     match serving(reports, database) {
@@ -246,21 +321,27 @@ pub(crate) fn fate(
         Some(node) => return Fate::Moves(node),
         None => {}
     }
-    let left = survivors(reports, database);
+    let can_serve = |node: NodeId| {
+        let own = state.site_of(node);
+        own == site || (state.is_started(own) && lost.iter().all(|lost| lost != own))
+    };
+    let mut left = survivors(reports, database);
+    let can_elect = has_majority(reports, database, &left);
+    left.retain(|copy| can_elect || can_serve(copy.node));
     let found = plan_reform(state, reports, database, &left, Some(Millis(0)));
     let is_silent = |site| state.data_nodes(site).all(|node| !reports.reaches(node));
     let is_spared = spared_site(state, database, &left).is_some_and(is_silent);
     match found.best {
         None => match old_copy::last_resort(state, reports, database) {
             Some((node, old)) => Fate::FromOldCopy(node, old_copy::whole_until(state, &old)),
-            None => Fate::Waits,
+            None => (suspended(state, reports, database).iter().map(|copy| copy.node()))
+                .find(|node| can_serve(*node))
+                .map_or(Fate::Waits, |node| Fate::GoesOn(node, Verdict::Unknown, None)),
         },
         Some(best) if !fenced => {
             Fate::GoesOn(best.node, Verdict::Unknown, whole_until(&left, &best))
         }
-        Some(best) if is_spared || has_majority(reports, database, &left) => {
-            Fate::GoesOn(best.node, Verdict::Zero, None)
-        }
+        Some(best) if is_spared || can_elect => Fate::GoesOn(best.node, Verdict::Zero, None),
         Some(best) => Fate::GoesOn(best.node, found.verdict, found.missing_after),
     }
 }
@@ -337,8 +418,7 @@ fn surely_lost(
     lost: &[String],
     named: &[NodeId],
 ) -> Check {
-    let open = |gate: &GateReport| matches!(gate, GateReport::Open(_));
-    let open = reports.nodes.iter().any(|node| node.reachable && open(&node.gate));
+    let open = recovery::has_open_gate(reports);
     let said =
         lost.iter().flat_map(|site| state.data_nodes(site)).all(|node| named.contains(&node));
     let list = lost.join(", ");
@@ -393,8 +473,12 @@ pub(crate) fn token(
             Fate::GoesOn(node, Verdict::Unknown, Some(_)) => (node.0, 3),
             Fate::FromOldCopy(node, None) => (node.0, 4),
             Fate::FromOldCopy(node, Some(_)) => (node.0, 5),
-            _ => (0, 0),
+            Fate::Salvaged(node) => (node.0, 6),
+            Fate::FromSnapshot(place, _) => (place.snapshot as u64, 7),
+            Fate::FromBackup(time) => (time.is_some().into(), 8),
+            Fate::Serves(_) | Fate::Moves(_) | Fate::GoesOn(_, Verdict::Zero, _) => (0, 0),
         };
+        hasher.update(planned.salvage.as_ref().map_or("", |it| &it.token).as_bytes());
         hasher.update(&planned.database.0.to_be_bytes()).update(&copy.to_be_bytes());
         hasher.update(&[missing, u8::from(planned.accepts_one_disk)]);
     }
@@ -509,9 +593,8 @@ pub(crate) fn failover_after(
             && database.is_some_and(|it| !has_majority(reports, it, &survivors(reports, it)))
     };
     // An operator who has blocked or drained the other site does not want it to serve.
-    let is_wanted = ground != Ground::Lossless
-        || (found.databases.iter().any(is_stranded)
-            && recovery::restrictions(state, reports, &found).is_empty());
+    let is_wanted = (ground != Ground::Lossless || found.databases.iter().any(is_stranded))
+        && recovery::restrictions(state, reports, &found).is_empty();
     (due && is_wanted).then(|| Failover {
         site: site.clone(),
         witness,

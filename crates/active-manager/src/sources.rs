@@ -25,6 +25,7 @@ use crate::health::backups::backup_age_limit_ms;
 use crate::health::clocks::span;
 use crate::reform::{self, Survivor, Verdict, names};
 use crate::report::{Reports, SalvageSummary};
+use crate::restore::SnapshotPlace;
 use crate::{old_copy, restore, salvage};
 
 /// A copy notes only every few seconds that it is up to date, and the copies of a database do not fail at one moment.
@@ -95,6 +96,8 @@ pub struct Recovery {
     pub words: String,
     /// The next command, ready to run. It plans the recovery, or creates the database that the recovery needs.
     pub command: Option<String>,
+    /// The snapshot, if the database itself can continue from it.
+    pub snapshot: Option<SnapshotPlace>,
 }
 
 /// The ways to recover a database, beginning with the one that loses least. A fenced database has none.
@@ -189,7 +192,7 @@ impl Case<'_> {
             Loss::Unknown => format!("{what}, which may lose mail"),
             Loss::Unmeasured => format!("{what}, because its loss is unknown until then"),
         };
-        Recovery { source, loss, words, command }
+        Recovery { source, loss, words, command, snapshot: None }
     }
 
     /// A source that is complete until this time was keeping up when the database stopped.
@@ -287,7 +290,8 @@ impl Case<'_> {
         Some(match restore::holder(self.state, self.database, node).passed {
             true => {
                 let command = format!("dagctl db restore {name} {from} --plan");
-                self.recovery(Source::Snapshot, &what, loss, Some(command))
+                let snapshot = Some(SnapshotPlace { node, snapshot });
+                Recovery { snapshot, ..self.recovery(Source::Snapshot, &what, loss, Some(command)) }
             }
             false => self.restore_elsewhere(Source::Snapshot, &what, loss, &from),
         })
@@ -329,7 +333,7 @@ impl Case<'_> {
             // A damaged log cannot prove where it ended, so the loss stays unknown.
             let words = "salvage the failed copies, in which the plan found no loss".into();
             let (source, loss) = (Source::Salvage, Loss::Unknown);
-            return Some((rank, Recovery { source, loss, words, command }));
+            return Some((rank, Recovery { source, loss, words, command, snapshot: None }));
         }
         let (what, loss) = match rank {
             Rank::Unmeasured => {

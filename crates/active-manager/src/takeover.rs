@@ -126,7 +126,7 @@ pub fn plan(
     (site, named): (&str, &[NodeId]),
 ) -> Activation {
     let lost = lost_sites(state, reports, site);
-    let databases = site::plan_databases(state, reports, site, false);
+    let databases = site::plan_databases(state, reports, (site, &lost), false);
     let checks = alloc::vec![
         has_survivor(state, reports, site),
         site::named_are_silent(state, reports, named),

@@ -407,9 +407,10 @@ impl DagAdminService for AdminService {
         request: Request<api::PlanSiteActivationRequest>,
     ) -> Result<Response<api::PlanSiteActivationResponse>, Status> {
         let caller = Caller::of(&request);
-        let api::ActivateSiteRequest { site, lost, .. } = present(request.into_inner().request)?;
+        let api::ActivateSiteRequest { site, lost, recover, .. } =
+            present(request.into_inner().request)?;
         let request =
-            api::ActivateSiteRequest { site, lost, plan_only: true, ..Default::default() };
+            api::ActivateSiteRequest { site, lost, recover, plan_only: true, ..Default::default() };
         let plan = self.leader.activate_site(request, caller).await?;
         Ok(Response::new(api::PlanSiteActivationResponse { plan: Some(plan) }))
     }

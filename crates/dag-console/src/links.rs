@@ -5,6 +5,7 @@ pub const DRAIN: &str = "/plan/drain";
 pub const UNDRAIN: &str = "/plan/undrain";
 pub const RESEED: &str = "/plan/reseed";
 pub const ACTIVATION: &str = "/plan/activation";
+pub const RECOVERY: &str = "/plan/recovery";
 
 /// Pairs with an empty value are left out.
 pub fn with_query(path: &str, pairs: &[(&str, impl AsRef<str>)]) -> String {

@@ -74,6 +74,8 @@ pub fn table() -> Vec<Route> {
         Route::post("/plan/reseed", "StartSeed", crate::changes::apply),
         Route::get("/plan/activation", "PlanSiteActivation", crate::changes::plan),
         Route::post("/plan/activation", "ActivateSite", crate::changes::apply),
+        Route::get("/plan/recovery", "PlanSiteActivation", crate::changes::plan),
+        Route::post("/plan/recovery", "ActivateSite", crate::changes::apply),
         Route::get("/operations", "ListOperations", crate::operations::list),
         Route::get("/operations/{number}", "ListOperations", crate::operations::one),
         Route::post("/operations/{number}/cancel", "CancelOperation", crate::operations::cancel),

@@ -261,7 +261,7 @@ fn ended(operation: &str, state: &ControlState) -> Option<(&'static str, Plan)> 
     let plan = Plan::of(known).filter(|_| known.state() == OperationState::Done)?;
     let event = match plan {
         Plan::Move(_) => "database-moved",
-        Plan::Activate(_) => "site-activated",
+        Plan::Activate(ref it) if !it.keeps_sites() => "site-activated",
         Plan::StartSite(_) => "site-returned",
         _ => return None,
     };

@@ -160,6 +160,7 @@ fn reform() -> Reform {
         from_old_copy: false,
         accepts_one_disk: false,
         is_urgent: false,
+        last: (0, 0),
     }
 }
 

@@ -93,6 +93,9 @@ pub struct Reform {
     /// An operator has accepted new mail on one disk, until there is a second.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_one_disk: bool,
+    /// The term and the index at which the log on `node` ended when it was planned.
+    #[serde(default)]
+    pub last: (u64, u64),
 }
 
 /// A step of it.
@@ -132,6 +135,7 @@ impl Reform {
             verifies: false,
             is_urgent: false,
             accepts_one_disk: found.accepts_one_disk,
+            last: found.best.as_ref().map_or((0, 0), |best| (best.last.term, best.last.index)),
         }
     }
 
@@ -447,7 +451,10 @@ impl Leader {
         for copy in reform::suspended(&lead.state, &reports, database) {
             self.hold_suspended(at, database, copy.node()).await?;
         }
-        if planned.lossless && found.verdict != Verdict::Zero {
+        let is_as_good = |copy: &Survivor| {
+            copy.node.0 == planned.node || (copy.last.term, copy.last.index) >= planned.last
+        };
+        if found.verdict != Verdict::Zero && (planned.lossless || !left.iter().any(is_as_good)) {
             let text = format!("the DAG has changed since the plan was created: {}", found.reason);
             return Err(StepError::failed(text));
         }
@@ -739,7 +746,7 @@ fn show(found: &reform::Reform, plan: &Reform) -> api::ReformDatabaseResponse {
     }
 }
 
-pub(super) fn show_verdict(verdict: &Verdict) -> api::LossVerdict {
+fn show_verdict(verdict: &Verdict) -> api::LossVerdict {
     match verdict {
         Verdict::Zero => api::LossVerdict::Zero,
         Verdict::Unknown => api::LossVerdict::Unknown,

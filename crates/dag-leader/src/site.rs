@@ -4,47 +4,43 @@
 //! ```text
 //!  the others answer:  every database moves ──► primary site ──► control voters
 //!  they are silent:    a new lineage without them ──► control voters ──► every database goes on here
+//!  only databases are down:  every database goes on (recovery.rs)
 //!  no majority here:   the control group anew (takeover.rs) ──► gates open ──► every database goes on ──► voters
 //! ```
 //! Giving a site up cannot be taken back: its nodes close their gates as soon as they hear of the lineage. The
 //! entry that does it begins the operation, so no other one stands in its way.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use active_manager::control::command::{ActivateSite, ConfirmLink};
 use active_manager::control::rehearsal::{is_rehearsed_activation, running_operation};
-use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState, Order};
+use active_manager::control::{ControlState, Operation, OperationState, Order};
 use active_manager::course::{Next, Row};
 use active_manager::movement::is_settled;
-use active_manager::reform::{self, Verdict, in_started_sites, survivors};
-use active_manager::rehearsal::journey::is_moved;
-use active_manager::report::Reports;
+use active_manager::recovery::{self, step::Consent};
 use active_manager::site::{
     Activation, Failover, Fate, Planned, SITES, control_voters, failover, may_gain_vote,
-    plan_activation, serving,
+    plan_activation,
 };
+use active_manager::sources::Source;
 use active_manager::takeover::is_confirmed;
-use active_manager::{old_copy, recovery};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::cluster::reports::STALE;
 use dag_node::node::sites::show_losses;
 use dag_node::request::named::{nodes_named, site_named};
-use dag_types::{ActivationId, CopyStatus, DatabaseId, Millis, NodeId};
+use dag_types::{ActivationId, DatabaseId, Millis, NodeId};
+use data_encoding::BASE64;
+use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::balance::ToSite;
-use super::operation::{Execution, StepError, StepResult, Steps, begun_by, part_of};
+use super::operation::{Execution, StepError, StepResult, Steps, begun_by};
 use super::orders::{Leadership, refuse, show_checks, unreadable};
-use super::reform::{ONE_DISK, Reform, show_verdict};
+use super::reform::ONE_DISK;
 use super::{CONTROL, Caller, Leader, Plan};
 
-/// How long databases may take to go on, beyond the takeover wait.
-const GO_ON: Duration = Duration::from_secs(90);
-/// For how long a database without any copy here is waited for, beyond the takeover wait: its node may answer.
-const COPY: Duration = Duration::from_secs(10);
 /// How long a link may take until this node has read it from its control log.
 const APPLIED: Duration = Duration::from_secs(10);
 /// How long the last moves of a rehearsal that has ended may take.
@@ -62,18 +58,15 @@ pub struct Activate {
     pub steps: Vec<ActivateStep>,
     /// Those that move, or go on here.
     pub databases: Vec<(u64, String)>,
-    /// The databases for which the operator has accepted a copy of an earlier generation.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub old_copies: Vec<u64>,
+    /// The losses and the overrides that its plan has stated: an encoded [`Consent`] in base64.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub consent: String,
     /// The token of its plan, by which a repetition of the command is recognised.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub token: String,
     /// The paired databases of which the plan has said that they lose nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paired: Vec<u64>,
-    /// The databases for which the operator has accepted new mail on one disk.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub one_disk: Vec<u64>,
 }
 
 /// A step of it.
@@ -94,7 +87,12 @@ pub enum ActivateStep {
 
 impl Activate {
     /// `forms`: the control group is formed anew.
-    pub(super) fn of(found: &Activation, site: &str, request: &str, forms: bool) -> Self {
+    pub(super) fn of(
+        found: &Activation,
+        consent: &Consent,
+        request: &api::ActivateSiteRequest,
+        forms: bool,
+    ) -> Self {
         use ActivateStep::{Confirm, Decide, GoOn, Move, Votes};
         let is_lost =
             |it: &Planned| it.is_paired || (it.fate.may_lack_mail() && it.fate != Fate::Waits);
@@ -102,22 +100,35 @@ impl Activate {
             // A change of the voters may take the lead from the former; mail does not wait for that.
             (true, _) => vec![Confirm, GoOn, Votes],
             (false, false) => vec![Votes, GoOn],
+            (false, true) if request.recover => vec![GoOn],
             (false, true) if found.databases.iter().any(is_lost) => vec![GoOn, Move, Decide, Votes],
             (false, true) => vec![Move, Decide, Votes],
         };
         // Without a loss those that stand here may still have their voters elsewhere.
         let goes = |it: &&Planned| steps.contains(&Move) || !matches!(it.fate, Fate::Serves(_));
         let databases = found.databases.iter().filter(goes);
-        let databases = databases.map(|it| (it.database.0, it.name.clone())).collect();
-        let (request, site, lost) = (request.to_owned(), site.to_owned(), found.lost.clone());
-        let old = found.databases.iter().filter(|it| matches!(it.fate, Fate::FromOldCopy(..)));
-        let old_copies = old.map(|it| it.database.0).collect();
-        let paired =
-            found.databases.iter().filter(|it| it.is_paired).map(|it| it.database.0).collect();
-        let token = found.token.clone();
-        let one_disk = found.databases.iter().filter(|it| it.accepts_one_disk);
-        let one_disk = one_disk.map(|it| it.database.0).collect();
-        Self { request, site, lost, steps, databases, old_copies, token, paired, one_disk }
+        let paired = found.databases.iter().filter(|it| it.is_paired);
+        Self {
+            request: request.request_id.clone(),
+            site: request.site.clone(),
+            lost: found.lost.clone(),
+            databases: databases.map(|it| (it.database.0, it.name.clone())).collect(),
+            steps,
+            consent: BASE64.encode(&consent.encode_to_vec()),
+            token: found.token.clone(),
+            paired: paired.map(|it| it.database.0).collect(),
+        }
+    }
+
+    /// An unreadable consent accepts nothing.
+    pub(super) fn consent(&self) -> Consent {
+        let encoded = BASE64.decode(self.consent.as_bytes()).unwrap_or_default();
+        Consent::decode(&encoded[..]).unwrap_or_default()
+    }
+
+    /// Whether it only recovers databases, and leaves the sites as they are.
+    pub(super) fn keeps_sites(&self) -> bool {
+        self.steps == [ActivateStep::GoOn]
     }
 
     /// For a site that has all databases already.
@@ -128,16 +139,15 @@ impl Activate {
             lost: Vec::new(),
             steps: vec![ActivateStep::Decide, ActivateStep::Votes],
             databases: Vec::new(),
-            old_copies: Vec::new(),
+            consent: String::new(),
             token: String::new(),
             paired: Vec::new(),
-            one_disk: Vec::new(),
         }
     }
 
     /// Whether it begins with a link of the lineage.
     pub(super) fn has_link(&self) -> bool {
-        !self.steps.contains(&ActivateStep::Decide)
+        !self.steps.contains(&ActivateStep::Decide) && !self.keeps_sites()
     }
 
     /// The order that appends that link.
@@ -157,7 +167,8 @@ impl Activate {
             self.lost.iter().map(|it| format!("declare {it} lost: its gates can no longer open"));
         let failed = found.checks.iter().filter(|check| !check.passed);
         let steps = self.steps.iter().map(|step| self.step_words(*step));
-        let consent = (!self.one_disk.is_empty()).then(|| ONE_DISK.to_owned());
+        let consent =
+            found.databases.iter().any(|it| it.accepts_one_disk).then(|| ONE_DISK.to_owned());
         api::ActivateSiteResponse {
             checks: show_checks(&found.checks),
             to_declare_lost: failed.flat_map(|check| check.to_declare_lost.clone()).collect(),
@@ -166,12 +177,14 @@ impl Activate {
             databases: found.databases.iter().map(show_database).collect(),
             token: found.token.clone(),
             was_so: found.is_so,
+            site: self.site.clone(),
             ..api::ActivateSiteResponse::default()
         }
     }
 
     pub(super) fn words(&self) -> String {
         match self.lost.as_slice() {
+            [] if self.keeps_sites() => "the databases that were down are recovered".into(),
             [] => format!("site {} is active", self.site),
             lost => {
                 format!("site {} is active and continues without {}", self.site, lost.join(", "))
@@ -186,11 +199,9 @@ impl Activate {
             ActivateStep::Decide => format!("make {site} the primary site"),
             ActivateStep::Confirm => format!("wait until {site} follows the new control group"),
             ActivateStep::Votes => format!("give {site} the majority of the control group"),
-            ActivateStep::GoOn if !self.old_copies.is_empty() => format!(
-                "recover {} databases in {site}, {} of them from old copies",
-                self.databases.len(),
-                self.old_copies.len()
-            ),
+            ActivateStep::GoOn if self.keeps_sites() => {
+                "recover the databases that are down".into()
+            }
             ActivateStep::GoOn => {
                 format!("recover {} databases in {site}", self.databases.len())
             }
@@ -291,13 +302,19 @@ impl Leader {
     /// Makes a site the one that serves, or says whether and how it would.
     pub async fn activate_site(
         &self,
-        request: api::ActivateSiteRequest,
+        mut request: api::ActivateSiteRequest,
         caller: Caller,
     ) -> Result<api::ActivateSiteResponse, Problem> {
         // A takeover changes everything that its own repetition would be judged by.
         let begun = self.node.control().and_then(|state| begun_by(&state, &request.request_id));
         if let Some(operation) = begun {
             return Ok(api::ActivateSiteResponse { operation, ..Default::default() });
+        }
+        if let Some(state) = self.node.control() {
+            request.site = match request.recover && request.site.is_empty() {
+                true => self.site_to_recover(&state).await?,
+                false => site_named(&state, &request.site)?,
+            };
         }
         match self.take_over(&request, &caller).await? {
             Some(response) => Ok(response),
@@ -317,33 +334,40 @@ impl Leader {
         let reports = self.node.ask_all(STALE).await;
         let asked = Millis(began.elapsed().as_millis() as u64);
         let found = plan_activation(&lead.state, (&reports, asked), &site, &named);
+        let found = match request.recover {
+            true => self.plan_recovery(&lead, (&reports, asked), (&site, found)).await,
+            false => found,
+        };
         // Typed by two people, it is one activation.
         let running = under_way(&lead.state, &site).filter(|_| found.lost.is_empty());
         let begun = begun_by(&lead.state, &request.request_id);
         // With nothing left to start, success would claim that this token's plan was carried out.
         let is_idle = begun.is_none() && (running.is_some() || found.is_so);
         if is_idle && !request.token.is_empty() && !repeats(&lead.state, &request.token) {
-            check_accepted(&found, &site, &request.token)?;
+            check_accepted(&found, &request)?;
         }
         if let Some(operation) = begun.or(running) {
-            return Ok(api::ActivateSiteResponse { operation, ..Default::default() });
+            return Ok(api::ActivateSiteResponse { operation, site, ..Default::default() });
         }
-        let plan = Activate::of(&found, &site, &request.request_id, false);
+        let plan =
+            Activate::of(&found, &Consent::to(&lead.state, &reports, &found), &request, false);
         let lost: Vec<NodeId> =
             found.lost.iter().flat_map(|it| lead.state.data_nodes(it)).collect();
         let wait = self.takeover_wait(&lead, &lost).filter(|_| !lost.is_empty());
         let wait_ms = wait.map_or(0, |wait| wait.0);
         let mut response = api::ActivateSiteResponse { wait_ms, ..plan.show(&found) };
-        response.steps.splice(..0, recovery::waiting_steps(&lead.state, &reports, &found));
+        response.steps.splice(..0, recovery::overrides(&lead.state, &reports, &found));
         if let Some(rehearsal) = running_operation(&lead.state).filter(|_| !found.is_so) {
             let number = rehearsal.operation;
             response.steps.insert(0, format!("end the rehearsal (operation {number}) where it is"));
         }
-        if request.plan_only || found.is_so {
+        let last = last_plan(&lead.state).filter(|it| request.recover && it.token == request.token);
+        let is_resumed = last.is_some_and(|it| it.consent().covers_rest(&found));
+        if request.plan_only || found.is_so || is_resumed {
             return Ok(response);
         }
         refuse(&found.checks, &site)?;
-        check_accepted(&found, &site, &request.token)?;
+        check_accepted(&found, &request)?;
         let operation = match plan.has_link() {
             true => self.give_up(&lead, &plan, &caller).await?,
             false => {
@@ -431,112 +455,6 @@ impl Leader {
         let wanted: Vec<u64> = wanted.iter().map(|node| node.0).collect();
         self.place_control_voters(at, &wanted).await
     }
-
-    /// Lets every database go on that serves nowhere, each by an operation of its own. One that has no copy here
-    /// waits, and the others do not wait for it. Succeeds only if every database serves.
-    async fn go_on(&self, at: &Execution, plan: &Activate) -> StepResult {
-        let wait = Duration::from_millis(self.node.member()?.lease_times().takeover_wait().0);
-        let (begin, mut tries) = (Instant::now(), BTreeMap::new());
-        loop {
-            let (lead, _) = self.record(at).await?;
-            let reports = self.node.cluster_reports(STALE);
-            // What a node said before it had the link, it said before its gate closed.
-            let is_current =
-                |node| reports.node(node).is_some_and(|it| it.lineage == lead.state.last_lineage());
-            let idle = |database: &&DatabaseRecord| {
-                is_moved(database) && !serving(&reports, database).is_some_and(is_current)
-            };
-            let idle: Vec<&DatabaseRecord> = lead.state.databases.iter().filter(idle).collect();
-            let mut copyless = Vec::new();
-            for database in &idle {
-                if !self.let_go_on(at, &lead, &reports, (database, plan), &mut tries).await? {
-                    copyless.push(database.name.as_str());
-                }
-            }
-            let served = lead.state.databases.iter().filter(|it| is_moved(it)).count() - idle.len();
-            if idle.is_empty() {
-                return Ok(format!("all {served} databases are serving"));
-            }
-            if copyless.len() == idle.len() && begin.elapsed() >= wait + COPY {
-                let list = copyless.join(", ");
-                return Err(StepError::failed(format!(
-                    "{served} databases are serving; these have no usable copy here and are not: \
-                     {list}; start a node that has a copy and activate the site again, or use the \
-                     source that `dagctl status` names"
-                )));
-            }
-            if begin.elapsed() >= wait + GO_ON {
-                let list: Vec<&str> = idle.iter().map(|database| database.name.as_str()).collect();
-                let mut text =
-                    format!("{served} databases are serving; these are not: {}", list.join(", "));
-                let site = &lead.state.dag.primary_site;
-                let left = plan_activation(&lead.state, (&reports, Millis(0)), site, &[]);
-                let commands = recovery::restrictions(&lead.state, &reports, &left).join("` and `");
-                if !commands.is_empty() {
-                    text.push_str(&format!("; run `{commands}`, and activate the site again"));
-                }
-                return Err(StepError::failed(text));
-            }
-            tokio::time::sleep(LOOK).await;
-        }
-    }
-
-    /// Begins to form a database anew where that is what it needs. Gives whether any copy of it is left.
-    async fn let_go_on(
-        &self,
-        at: &Execution,
-        lead: &Leadership,
-        reports: &Reports,
-        (database, activation): (&DatabaseRecord, &Activate),
-        tries: &mut BTreeMap<u64, u32>,
-    ) -> Result<bool, Problem> {
-        let may_use_old_copy = activation.old_copies.contains(&database.database);
-        let object = reform::object(database.database);
-        if lead.state.running().any(|known| known.object == object) {
-            return Ok(true);
-        }
-        let left = in_started_sites(&lead.state, survivors(reports, database));
-        let last_resort =
-            self.plan_last_resort(lead, reports, database).filter(|_| may_use_old_copy);
-        let from_old_copy = last_resort.is_some();
-        let found = match last_resort {
-            Some((found, _)) => found,
-            None => self.plan_reform(lead, reports, database, &left),
-        };
-        let is_started = |node| lead.state.is_started(lead.state.site_of(node));
-        let is_here = found.best.as_ref().is_some_and(|best| is_started(best.node));
-        // A copy that has failed since the plan may be the only one with the last changes. Nobody has accepted that.
-        let is_accepted =
-            found.verdict == Verdict::Zero || !activation.paired.contains(&database.database);
-        if found.is_possible() && is_here && is_accepted {
-            let number = tries.entry(database.database).or_insert(0);
-            *number += 1;
-            let request =
-                format!("{}-{}-{number}", part_of(at.operation, database.database), at.term);
-            let plan = Reform::of(&lead.state, database, &found, &request);
-            // A damaged copy fails and is not chosen again. No other obstacle to reading it may prolong the outage.
-            let verifies = *number as usize <= database.replicas.len();
-            let accepts_one_disk = activation.one_disk.contains(&database.database);
-            let plan = Plan::Reform(Reform {
-                from_old_copy,
-                verifies,
-                is_urgent: true,
-                accepts_one_disk,
-                ..plan
-            });
-            if let Err(problem) = self.start(&request, plan, at.term, at.caller.clone()).await {
-                tracing::debug!(problem = problem.message, "failed to reform a database");
-            }
-        }
-        let is_looking = old_copy::pending_on(&lead.state, reports, database).is_some();
-        // The other copies start again after a reform has rejected its source.
-        let mut nodes = database.replicas.iter().map(|copy| copy.node());
-        let is_starting = nodes.any(|node| {
-            let status = reports.copy(database.id(), node).map(|copy| copy.status);
-            is_started(node) && status == Some(CopyStatus::Initializing)
-        });
-        Ok(is_here || is_starting || (may_use_old_copy && is_looking))
-    }
 }
 
 /// The newest activation, whether it is over or not.
@@ -545,11 +463,16 @@ pub(super) fn last_activation(state: &ControlState) -> Option<u64> {
     state.operations.iter().rfind(activates).map(|known| known.operation)
 }
 
+fn last_plan(state: &ControlState) -> Option<Activate> {
+    state.operations.iter().rev().find_map(|known| match Plan::of(known)? {
+        Plan::Activate(planned) => Some(planned),
+        _ => None,
+    })
+}
+
 /// Whether the last activation began with the plan of this token.
 fn repeats(state: &ControlState, token: &str) -> bool {
-    let last = last_activation(state);
-    let last = state.operations.iter().find(|known| Some(known.operation) == last);
-    matches!(last.and_then(Plan::of), Some(Plan::Activate(planned)) if planned.token == token)
+    last_plan(state).is_some_and(|planned| planned.token == token)
 }
 
 /// The activation of a site that is under way.
@@ -561,26 +484,31 @@ fn under_way(state: &ControlState, site: &str) -> Option<u64> {
 }
 
 fn show_database(planned: &Planned) -> api::SiteDatabase {
-    let mut after = None;
-    let (fate, node, missing) = match &planned.fate {
-        Fate::Serves(node) => (api::SiteFate::Serves, node.0, api::LossVerdict::Zero),
-        Fate::Moves(node) => (api::SiteFate::Moves, node.0, api::LossVerdict::Zero),
-        Fate::GoesOn(node, verdict, missing_after) => {
-            after = *missing_after;
-            (api::SiteFate::GoesOn, node.0, show_verdict(verdict))
-        }
-        Fate::FromOldCopy(node, missing_after) => {
-            after = *missing_after;
-            (api::SiteFate::GoesOn, node.0, api::LossVerdict::Unknown)
-        }
-        Fate::Waits => (api::SiteFate::Waits, 0, api::LossVerdict::Unspecified),
+    let (fate, node) = match planned.fate {
+        Fate::Serves(node) => (api::SiteFate::Serves, Some(node)),
+        Fate::Moves(node) => (api::SiteFate::Moves, Some(node)),
+        Fate::Waits => (api::SiteFate::Waits, None),
+        ref fate => (api::SiteFate::GoesOn, fate.source_node()),
+    };
+    let missing = match planned.fate {
+        Fate::Waits => api::LossVerdict::Unspecified,
+        ref fate if fate.may_lack_mail() => api::LossVerdict::Unknown,
+        _ => api::LossVerdict::Zero,
+    };
+    let source = match planned.fate {
+        Fate::Salvaged(_) => Source::Salvage.name(),
+        Fate::FromSnapshot(..) => Source::Snapshot.name(),
+        Fate::FromBackup(_) => Source::Backup.name(),
+        _ => "",
     };
     api::SiteDatabase {
         name: planned.name.clone(),
         fate: fate.into(),
-        node_id: node,
+        node_id: node.map_or(0, |node| node.0),
         missing: missing.into(),
-        missing_after_ms: after.map_or(0, |after| after.0),
+        missing_after_ms: planned.fate.whole_until().map_or(0, |after| after.0),
+        source: source.to_owned(),
+        findings: planned.salvage.as_ref().map(|it| it.reason.clone()).unwrap_or_default(),
         earlier_losses: show_losses(&planned.name, &planned.earlier),
         from_old_copy: matches!(planned.fate, Fate::FromOldCopy(..)),
         failed_copy_nodes: planned.failed_copies.iter().map(|node| node.0).collect(),
@@ -588,9 +516,12 @@ fn show_database(planned: &Planned) -> api::SiteDatabase {
 }
 
 /// What may be missing is accepted by the token of the plan that stated it.
-pub(super) fn check_accepted(found: &Activation, site: &str, token: &str) -> Result<(), Problem> {
+pub(super) fn check_accepted(
+    found: &Activation,
+    request: &api::ActivateSiteRequest,
+) -> Result<(), Problem> {
     let unknown = found.databases.iter().filter(|planned| planned.fate.may_lack_mail()).count();
-    let (check, text) = match token {
+    let (check, text) = match request.token.as_str() {
         "" if unknown == 0 => return Ok(()),
         "" => (
             "loss-acknowledged",
@@ -600,7 +531,7 @@ pub(super) fn check_accepted(found: &Activation, site: &str, token: &str) -> Res
             ),
         ),
         token if token == found.token => return Ok(()),
-        _ => (
+        token => (
             "plan-token",
             format!(
                 "{token}, needed: the token of a current plan; the DAG has changed since the \
@@ -608,6 +539,9 @@ pub(super) fn check_accepted(found: &Activation, site: &str, token: &str) -> Res
             ),
         ),
     };
-    let next = format!("dagctl site activate {site} --plan");
+    let next = match request.recover {
+        true => "dagctl recover --plan".to_owned(),
+        false => format!("dagctl site activate {} --plan", request.site),
+    };
     Err(Problem::new(Reason::CheckFailed, format!("{check}: {text}")).check(check).next(next))
 }

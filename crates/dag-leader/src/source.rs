@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use active_manager::check::Check;
+use active_manager::control::DatabaseRecord;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::examine_source_response::Result as Finding;
 use dag_api::{Problem, Reason};
@@ -40,6 +41,18 @@ impl Examined {
             Self::Unusable(why) => (false, why.clone(), advice),
         };
         Check::new(CHECK, passed, value, "a readable source").advice(advice)
+    }
+
+    /// The failed check while the failed copies of a database are being read, or the result is not `reported` yet.
+    pub(super) fn unfinished(&self, database: &DatabaseRecord, reported: bool) -> Option<Check> {
+        let progress = match self {
+            Self::Pending(bytes) => format!("{} MiB so far", bytes >> 20),
+            Self::Unanswered(why) => why.clone(),
+            Self::Usable(_) if !reported => "the result is on its way".into(),
+            Self::Usable(_) | Self::Unusable(_) => return None,
+        };
+        let value = format!("the failed copies of {} are being read: {progress}", database.name);
+        Some(Check::new(BEING_READ, false, value, "their result").advice("run the command again"))
     }
 
     /// Lets a step go on only with a source that is usable.

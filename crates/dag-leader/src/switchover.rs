@@ -22,6 +22,7 @@ use dag_api::admin::v1 as api;
 use dag_api::admin::v1::take_step_request::What;
 use dag_api::{Problem, Reason};
 use dag_node::cluster::peer_calls::HEARING;
+use dag_node::cluster::steps::INTERRUPTED;
 use dag_node::request::named::{named, site_named};
 use dag_types::{DatabaseId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,8 @@ use super::operation::{Execution, StepResult, Steps, begun_by, list};
 use super::orders::{Leadership, peer_error, refuse, show_checks, unreadable};
 use super::{Caller, Leader, Plan};
 
+/// How often a move is begun if elections interrupt it.
+const ATTEMPTS: u32 = 3;
 /// How long the end of an operation is awaited that an equal request began.
 const REPLAYED: Duration = Duration::from_secs(10);
 /// How long a node may take to answer a step.
@@ -216,7 +219,53 @@ impl Leader {
     }
 
     /// The same for a part of a larger operation. A database that is already at the part's goal is not moved.
+    ///
+    /// A move that an election interrupts is planned again, as an operation of its own.
     pub(super) async fn move_towards(
+        &self,
+        goal: Option<&Goal>,
+        request: api::MoveDatabaseRequest,
+        caller: Caller,
+        deadline: Instant,
+    ) -> Result<api::MoveDatabaseResponse, Problem> {
+        let mut result = self.move_once(goal, request.clone(), caller.clone(), deadline).await;
+        for attempt in 2..=ATTEMPTS {
+            if !result.as_ref().is_err_and(|problem| problem.message.contains(INTERRUPTED)) {
+                break;
+            }
+            let state = self.confirm(Instant::now() + STEP).await?.state;
+            let database = named(&state, &request.database_name)?;
+            let Some(first) = begun_by(&state, &request.request_id) else { break };
+            let shown = show_ended(&state, database, first);
+            self.await_election(database).await;
+            let mut again = request.clone();
+            again.request_id = format!("{}-{attempt}", request.request_id);
+            again.token.clear();
+            again.skip.push("move-block-time".into());
+            let own = match request.to_site.as_str() {
+                "" => Goal::On(NodeId(shown.to_node)),
+                site => Goal::InSite(site_named(&state, site)?),
+            };
+            if goal.is_none() && request.to_site.is_empty() {
+                again.to_node = shown.to_node;
+            }
+            let moved =
+                self.move_once(goal.or(Some(&own)), again, caller.clone(), Instant::now() + STEP);
+            result = moved.await.map(|it| {
+                if it.moved { it } else { api::MoveDatabaseResponse { moved: true, ..shown } }
+            });
+        }
+        result
+    }
+
+    async fn await_election(&self, database: &DatabaseRecord) {
+        let end = Instant::now() + MOUNT;
+        while self.current_reports().await.active(database.id()).is_none() && Instant::now() < end {
+            tokio::time::sleep(HANDED_OVER / 10).await;
+        }
+    }
+
+    async fn move_once(
         &self,
         goal: Option<&Goal>,
         request: api::MoveDatabaseRequest,

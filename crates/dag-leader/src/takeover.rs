@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::control::{ControlState, FormControl, LineageLink};
-use active_manager::recovery;
+use active_manager::recovery::{self, step::Consent};
 use active_manager::reform::Survivor;
 use active_manager::report::Reports;
 use active_manager::site::named_are_silent;
@@ -125,7 +125,11 @@ impl Leader {
             return self.forward(former.node, request, caller).await.map(Some);
         }
         let found = takeover::plan(state, reports, participants, (&site, &named));
-        let plan = Activate::of(&found, &site, &request.request_id, true);
+        let found = match request.recover {
+            true => recovery::plan::without_control(state, reports, found),
+            false => found,
+        };
+        let plan = Activate::of(&found, &Consent::to(state, reports, &found), request, true);
         let mut response = plan.show(&found);
         let name = state.name_of(former.node);
         let mut first = vec![format!("reform the control group from the copy on {name}")];
@@ -133,7 +137,7 @@ impl Leader {
         first.extend(lost.iter().map(|node| {
             format!("declare {} lost until it returns or is replaced", state.name_of(*node))
         }));
-        first.extend(recovery::waiting_steps(state, reports, &found));
+        first.extend(recovery::overrides(state, reports, &found));
         response.steps.splice(..0, first);
         response.former_node = former.node.0;
         response.forked_nodes =
@@ -147,7 +151,7 @@ impl Leader {
             return Err(being_formed());
         }
         refuse(&found.checks, &site)?;
-        check_accepted(&found, &site, &request.token)?;
+        check_accepted(&found, request)?;
         response.operation = self.form(&survey, &plan, caller).await?;
         Ok(Some(response))
     }

@@ -26,7 +26,7 @@ groups:
           severity: critical
         annotations:
           summary: "A database is unavailable ({{ $labels.code }})"
-          description: "{{ $value }} database(s) are not mounted, have lost quorum or cannot complete writes. Run `dagctl status` to see which and why, and start any nodes that are down. If a whole site is unreachable, see docs/runbooks/active-site-lost.md."
+          description: "{{ $value }} database(s) are not mounted, have lost quorum or cannot complete writes. Run `dagctl status` to see which and why, and start any nodes that are down."
           runbook: docs/runbooks/database-down.md
 
       - alert: HoldfastSitesForked
@@ -36,8 +36,8 @@ groups:
           severity: critical
         annotations:
           summary: "Split brain: two sites were activated independently and both are serving mail"
-          description: "Choose the site that is to continue with `dagctl site activate SITE --plan`. The other site's mail is then merged into it."
-          runbook: docs/runbooks/active-site-lost.md
+          description: "Choose the site that is to continue with `dagctl recover --site SITE --plan`. The other site's mail is then merged into it."
+          runbook: docs/runbooks/site-returned.md
 
       - alert: HoldfastControlGroupDown
         expr: max by (code) (holdfast_health{code=~"NO_CONTROL_LEADER|CONTROL_MAJORITY_LOST|GATE_CLOSED"}) > 0
@@ -46,8 +46,8 @@ groups:
           severity: critical
         annotations:
           summary: "The control group is unavailable, or a node is not allowed to serve ({{ $labels.code }})"
-          description: "The control group has no leader or no quorum, or a node is cut off from it. Run `dagctl gate explain` to see which nodes are missing. If a whole site is unreachable, see docs/runbooks/active-site-lost.md."
-          runbook: docs/runbooks/majority-lost.md
+          description: "The control group has no leader or no quorum, or a node is cut off from it. Run `dagctl gate explain` to see which nodes are missing."
+          runbook: docs/runbooks/database-down.md
 
       - alert: HoldfastNodeLost
         expr: max by (code) (holdfast_health{code=~"NODE_UNREACHABLE|CONTROL_COPY_DOWN|COPY_DISCONNECTED|LINEAGE_DIFFERS"}) > 0

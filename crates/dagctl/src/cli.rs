@@ -70,6 +70,13 @@ pub enum Command {
     ///
     /// Exchange equivalent: Test-ReplicationHealth.
     Status(status::StatusArgs),
+    /// Bring every database back into service, with the least loss
+    ///
+    /// Shows for each database that is down the source that loses least, and what would be missing.
+    /// It covers lost nodes, sites and majorities, old and failed copies, snapshots and the backup,
+    /// and overrides drains and limits. A recovery that loses nothing starts at once; any other needs
+    /// the token of its plan. If it is interrupted, run it again to resume.
+    Recover(crate::command::recover::RecoverArgs),
     /// Open the web console
     ///
     /// Starts a personal console on this machine and prints a link to it. The console acts with

@@ -6,6 +6,7 @@ use dag_admin::identity;
 use crate::admin::Admin;
 use crate::cli::{Cli, Command};
 use crate::command::node::members;
+use crate::command::recover;
 use crate::command::{
     access, backup, baseline, cert, console, copies, dag, db, domain, events, forward, gate, init,
     invite, join, link, lint, local, mail, mailbox, node as nodes, notice, ops, postfix, report,
@@ -83,6 +84,9 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
         Command::Link(args) => link::run(args, &cli.target, deadline, form).await,
         Command::Node(command) => nodes::run(command, &admin()?, form).await,
         Command::Witness(command) => members::witness(command, &admin()?, form).await,
+        Command::Recover(args) => {
+            recover::run(args, recover::Scope::AnySite, &admin()?, form).await
+        }
         Command::Site(command) => site::run(command, &cli.target, &admin()?, form).await,
         Command::Copy(command) => nodes::run_copy(command, &admin()?, form).await,
         Command::Events(args) => events::run(&args, &admin()?, form).await,

@@ -19,10 +19,7 @@ pub const RECOVERY: &str = "\
 | A mailbox | `mailbox undelete` | `mailbox restore` |
 | One copy | It is rebuilt automatically. | `copy reseed` |
 | A machine | `invite --replace` | `node replace` |
-| A database's majority | Start the nodes. | `db reform`, which can lose mail |
-| All copies of a database | The source that `status` names first | `db restore`, or `db salvage` |
-| The active site | Wait, if it returns soon. | `site activate`, which can lose mail |
-| Most nodes | Start them. | `dag recover`, which can lose mail |
+| A database, the active site or most nodes | Start the nodes, if they return soon. | `recover`, which states what it may lose |
 | Everything | `dag restore` | |
 ";
 

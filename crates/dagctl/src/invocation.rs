@@ -17,7 +17,7 @@ pub const GROUPS: [(&str, &str); 7] = [
     ("Inspect", "status console copies gate events ops lint"),
     ("Users and mail", "user domain forward mailbox mail sieve"),
     ("Maintain", "db copy node witness site dag baseline"),
-    ("Back up and recover", "backup snapshot"),
+    ("Back up and recover", "recover backup snapshot"),
     ("Customers", "notice link report"),
     ("Set up", "init join invite postfix cert upkeep access completion"),
     ("Try", "demo local help"),
@@ -28,13 +28,14 @@ pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certifi
 
 /// Commands whose work grows with their input or with the data, even in a plan, and those that contact no node.
 /// An entry includes its subcommands.
-const BULK: [&str; 40] = [
+const BULK: [&str; 42] = [
     "backup",
     "cert",
     "cert install",
     "cert renew",
     "cert uninstall",
     "completion",
+    "dag recover",
     "dag restore",
     "db compress",
     "db erase",
@@ -44,6 +45,7 @@ const BULK: [&str; 40] = [
     "init",
     "invite",
     "join",
+    "recover",
     "local",
     "mail export",
     "mail fetch",
@@ -75,8 +77,7 @@ const BULK: [&str; 40] = [
 const LISTS: [(&str, &str); 2] = [("mailbox create", "addresses"), ("mailbox delete", "mailboxes")];
 
 /// Commands that work through databases or follow an operation, unless they only plan.
-const FOLLOWING: [&str; 24] = [
-    "dag recover",
+const FOLLOWING: [&str; 23] = [
     "dag timeouts",
     "db create",
     "db move",

@@ -40,6 +40,7 @@ pub mod paths;
 mod plain_grpc;
 mod power_cuts;
 pub mod rebuild;
+mod recover;
 pub mod reforming;
 pub mod reindex;
 pub mod released;

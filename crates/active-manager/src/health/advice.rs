@@ -3,20 +3,21 @@
 //! The advice of a [`Code`] assumes that the finding stands alone and that the control group works. It is replaced
 //! where a site or the majority is gone, because only a recovery helps then.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use dag_types::{Millis, NodeId};
 
-use super::{Code, Finding, restrictions};
-use crate::control::{ControlState, DatabaseRecord};
-use crate::recovery;
+use super::{Code, Finding};
+use crate::control::{ControlState, DatabaseRecord, OperationKind};
+use crate::recovery::{self, restrictions_with_limit};
 use crate::reform::names;
-use crate::report::{GateReport, Reports};
+use crate::report::Reports;
 use crate::restore::{COPIES_READABLE, unreadable};
 use crate::site;
-use crate::sources::{self, Source};
+use crate::sources::{self, Loss, Source};
 use crate::takeover::{self, lost_argument};
 
 /// The silence after which a node counts as unreachable.
@@ -58,26 +59,22 @@ pub struct Adviser<'a> {
     reports: &'a Reports,
     /// Set if the reachable nodes cannot serve by themselves.
     outage: Option<Advice>,
-    /// Several databases have lost their majority, and one reform of all would pass over no salvage.
-    reforms_all: bool,
+    /// It takes more than one command to lift the restrictions that keep databases down.
+    has_many_blocks: bool,
 }
 
 impl<'a> Adviser<'a> {
     /// `findings` are all findings for this state and these reports.
     pub fn new(state: &'a ControlState, reports: &'a Reports, findings: &[Finding]) -> Self {
         let lost = findings.iter().filter(|it| it.code == Code::DatabaseMajorityLost);
-        let lost = lost.filter_map(|it| state.database(it.database?));
-        let lost: Vec<_> = lost.filter(|it| !state.is_fenced(it.id())).collect();
-        let outage = outage_advice(state, reports, !lost.is_empty());
-        let is_salvaged_first = |database: &&DatabaseRecord| {
-            let ranked = sources::ranked(state, reports, database);
-            ranked
-                .iter()
-                .find(|it| it.command.is_some())
-                .is_some_and(|it| it.source == Source::Salvage)
-        };
-        let reforms_all = outage.is_none() && lost.len() > 1 && !lost.iter().any(is_salvaged_first);
-        Self { state, reports, outage, reforms_all }
+        let mut lost = lost.filter_map(|it| state.database(it.database?));
+        let lacks_majority = lost.any(|it| !state.is_fenced(it.id()));
+        let blocked = findings.iter().filter(|it| it.code == Code::ActivationBlocked);
+        let blocks = blocked
+            .filter_map(|it| Some(restrictions_with_limit(state, reports, it.database?, it.node?)));
+        let commands: BTreeSet<String> = blocks.flatten().map(|it| it.command).collect();
+        let outage = outage_advice(state, reports, lacks_majority);
+        Self { state, reports, outage, has_many_blocks: commands.len() > 1 }
     }
 
     /// What helps with one of the findings.
@@ -96,6 +93,8 @@ impl<'a> Adviser<'a> {
             Code::DatabaseMajorityLost => self.for_lost_majority(finding),
             Code::NodeUnreachable | Code::WitnessUnreachable => self.for_absence(finding),
             Code::ContentDiffers | Code::CopyStandsStill => self.for_copy_being_reseeded(finding),
+            Code::ActivationBlocked if self.has_many_blocks => recovery::command(state, reports)
+                .map(|command| Advice::run("to lift what is in the way, ", command)),
             Code::ActivationBlocked | Code::NoFailoverTarget => self.for_restriction(finding),
             Code::NotInPreferredSite => self.with_preferred_site(finding),
             Code::MessageLost => Some(self.for_lost_message()),
@@ -136,30 +135,27 @@ impl<'a> Adviser<'a> {
         if self.state.is_fenced(database.id()) {
             return Some(self.for_fenced(database));
         }
-        let mut ranked = sources::ranked(self.state, self.reports, database);
-        if let Some(copy) = ranked.iter_mut().find(|it| it.command.is_some())
-            && copy.source == Source::Copy
-            && self.reforms_all
-        {
-            copy.command = Some("dagctl db reform --all --plan".into());
+        let ranked = sources::ranked(self.state, self.reports, database);
+        let nodes = ranked.iter().find(|it| it.source == Source::Nodes);
+        let mut text = nodes.map(|it| format!("{}{WITHOUT_NODES}", it.words)).unwrap_or_default();
+        let Some(best) = ranked.iter().find(|it| it.command.is_some()) else {
+            let text = match nodes {
+                Some(nodes) => format!("{}; no other source is known", nodes.words),
+                None => "no source is known".into(),
+            };
+            return Some(Advice::words(format!("{text}; see docs/runbooks/database-lost.md")));
+        };
+        if best.source == Source::Snapshot && best.snapshot.is_none() {
+            return Some(Advice::run(&format!("{text}{}: ", best.words), best.command.clone()?));
         }
-        let command = ranked.iter().find_map(|it| it.command.clone());
-        let mut text = String::new();
-        for (at, recovery) in ranked.iter().enumerate() {
-            text.push_str(match at.checked_sub(1).map(|before| ranked[before].source) {
-                None => "",
-                Some(Source::Nodes) => WITHOUT_NODES,
-                Some(_) if recovery.command.is_none() => "; ",
-                Some(_) => "; otherwise, ",
-            });
-            text.push_str(&recovery.words);
-            text.extend(recovery.command.iter().map(|command| format!(": run `{command}`")));
-        }
-        if command.is_none() {
-            let joint = if text.is_empty() { "no" } else { "; no other" };
-            text.push_str(&format!("{joint} source is known; see docs/runbooks/database-down.md"));
-        }
-        Some(Advice { text, command, site_to_activate: None })
+        text += &match best.loss {
+            Loss::Unmeasured => "compare the failed copies with the other sources".into(),
+            _ if best.source == Source::Backup => {
+                "restore the backup, on its agent's machine".into()
+            }
+            _ => best.words.clone(),
+        };
+        Some(Advice::run(&format!("{text}: "), recovery::command(self.state, self.reports)?))
     }
 
     fn for_fenced(&self, database: &DatabaseRecord) -> Advice {
@@ -167,7 +163,7 @@ impl<'a> Adviser<'a> {
         let why = "it is fenced, because its mailboxes are restored into another database";
         if self.state.databases.iter().any(|it| it.holding) {
             return Advice::words(format!(
-                "{why}; if `dagctl db restore` was interrupted, repeat it, and then remove {name}"
+                "{why}; if that command was interrupted, repeat it, and then remove {name}"
             ));
         }
         let (once, remove) =
@@ -186,7 +182,7 @@ impl<'a> Adviser<'a> {
 
     fn for_restriction(&self, finding: &Finding) -> Option<Advice> {
         let found =
-            restrictions::on_copy(self.state, self.reports, finding.database?, finding.node?);
+            restrictions_with_limit(self.state, self.reports, finding.database?, finding.node?);
         let condition = match finding.code {
             Code::NoFailoverTarget => "to allow a failover, ",
             _ => "",
@@ -243,15 +239,15 @@ fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) 
         true => "start the unreachable nodes or repair their network".into(),
         false => sources::way_back(state, reports, &absent, |names| format!("start {names}")),
     } + ", which loses no mail";
-    let (site_to_activate, command) = match recovery::is_needed(state, reports) {
-        true => {
-            let site = recovery::next_site(state, reports);
-            let other = site.filter(|site| **site != state.dag.primary_site);
-            (other.cloned(), recovery::command(state, reports))
-        }
-        false => Some(site_activation(state, reports, lacks_majority)?).unzip(),
+    let site = recovery::site(state, reports);
+    let site_to_activate = if recovery::is_needed(state, reports) {
+        site.filter(|site| **site != state.dag.primary_site).cloned()
+    } else if let Some(running) = running_recovery(state).filter(|_| lacks_majority) {
+        return Some(running);
+    } else {
+        Some(site.filter(|site| waits_for_site(state, reports, site, lacks_majority))?.clone())
     };
-    Some(match command {
+    Some(match recovery::command(state, reports) {
         Some(command) => {
             // A site's mail is merged when it returns, so a failover need not wait for a loss to be permanent.
             let condition = match site_to_activate.is_some() {
@@ -285,24 +281,22 @@ fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) 
     })
 }
 
-/// The control group works, but databases or gates wait for a site of which no node responds. Returns the site to
-/// activate, and the command.
-fn site_activation(
+fn running_recovery(state: &ControlState) -> Option<Advice> {
+    let number = state.running().find(|it| it.kind() == OperationKind::ActivateSite)?.operation;
+    Some(Advice::run("a recovery is running; to follow it, ", format!("dagctl ops wait {number}")))
+}
+
+/// Whether the control group works, but databases or gates wait for another site, of which no node responds.
+fn waits_for_site(
     state: &ControlState,
     reports: &Reports,
+    site: &str,
     lacks_majority: bool,
-) -> Option<(String, String)> {
-    let sites = [&state.dag.primary_site].into_iter().chain(state.sites.iter().map(|it| &it.name));
-    let mut started = sites.filter(|site| state.is_started(site));
-    let site = started.find(|site| site::site_answers(state, reports, site).passed)?;
-    let lost = site::silent_sites(state, reports, site);
-    let mut reachable = reports.nodes.iter().filter(|node| node.reachable);
-    let command = match reachable.any(|node| matches!(node.gate, GateReport::Open(_))) {
-        _ if lost.is_empty() || reports.nodes.iter().any(|node| node.apart.is_some()) => None,
-        true => lacks_majority.then(|| format!("dagctl site activate {site} --plan")),
-        false => Some(format!("dagctl site activate {site} --lost {} --plan", lost.join(","))),
-    };
-    Some((site.clone(), command?))
+) -> bool {
+    !site::silent_sites(state, reports, site).is_empty()
+        && site::site_answers(state, reports, site).passed
+        && reports.nodes.iter().all(|node| node.apart.is_none())
+        && (lacks_majority || !recovery::has_open_gate(reports))
 }
 
 /// The sides of a fork are told apart by their sites or, with one site, by their nodes.
@@ -313,8 +307,8 @@ fn fork_advice(state: &ControlState, reports: &Reports) -> Option<String> {
         let mut others = state.sites.iter().map(|it| &it.name).filter(|other| *other != site);
         let other = others.find(|other| state.data_nodes(other).any(|node| apart(&node)))?;
         return Some(format!(
-            "to continue with {site}, run `dagctl site activate {site} --plan`; to continue with \
-             {other}, run `dagctl site activate {other} --plan`; the mail of the site that stops \
+            "to continue with {site}, run `dagctl recover --site {site} --plan`; to continue with \
+             {other}, run `dagctl recover --site {other} --plan`; the mail of the site that stops \
              is merged"
         ));
     }
@@ -322,7 +316,7 @@ fn fork_advice(state: &ControlState, reports: &Reports) -> Option<String> {
     let (keep_here, list) = (recovery::command(state, reports)?, names(state, &here));
     Some(format!(
         "to continue with {list}, run `{keep_here}`; to continue with the other side, run `dagctl \
-         dag recover --lost {} --plan`; the mail of the side that stops is merged",
+         recover --lost {} --plan`; the mail of the side that stops is merged",
         lost_argument(state, &here)
     ))
 }

@@ -53,10 +53,10 @@ fn no_activation_is_advised_if_the_databases_prefer_different_sites() {
 #[test]
 fn the_advised_command_fits_what_is_lost() {
     for (shape, lost, command) in [
-        ("A1 A2 B3 B4 C5w", &[1, 2][..], "dagctl site activate B --plan"),
-        ("A1 A2 B3 B4 C5w", &[1, 2, 5], "dagctl site activate B --lost A,n5 --plan"),
-        ("A1 A2 B3 B4 C5w", &[1, 3], "dagctl db reform --all --plan"),
-        ("A1 A2 A3", &[1, 2], "dagctl dag recover --lost n1,n2 --plan"),
+        ("A1 A2 B3 B4 C5w", &[1, 2][..], "dagctl recover --plan"),
+        ("A1 A2 B3 B4 C5w", &[1, 2, 5], "dagctl recover --lost A,n5 --plan"),
+        ("A1 A2 B3 B4 C5w", &[1, 3], "dagctl recover --plan"),
+        ("A1 A2 A3", &[1, 2], "dagctl recover --lost n1,n2 --plan"),
     ] {
         let mut scene = Scene::new(shape, &["DB1"]);
         lose(&mut scene, lost);
@@ -131,7 +131,7 @@ fn no_node_is_to_be_started_when_all_respond() {
     (1..=2).for_each(|node| scene.node(node).control_copy_runs = false);
     let advice = outage_advice(&scene.control, &scene.reports, false).unwrap();
     assert!(advice.text.starts_with("every node responds"), "{advice:?}");
-    assert_eq!(advice.command.unwrap(), "dagctl dag recover --plan");
+    assert_eq!(advice.command.unwrap(), "dagctl recover --plan");
 }
 
 #[test]

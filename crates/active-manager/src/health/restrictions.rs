@@ -4,12 +4,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::{CopyStatus, DatabaseId, NodeId};
+use dag_types::{CopyStatus, NodeId};
 
 use super::{Code, Finding};
 use crate::control::{ActivationPolicy, ControlState, DatabaseRecord};
-use crate::eligibility::is_full;
-use crate::recovery::{self, Restriction};
+use crate::recovery::restrictions_with_limit;
 use crate::report::Reports;
 use crate::tolerance::Tolerance;
 
@@ -22,35 +21,6 @@ pub(super) fn blocked_nodes(state: &ControlState) -> impl Iterator<Item = Findin
         let message = format!("{} is blocked, so no database fails over to it", node.name);
         super::about_node(Code::NodeBlocked, node.id(), message)
     })
-}
-
-/// Everything that an operator has imposed on a copy and that keeps it from becoming active.
-pub(super) fn on_copy(
-    state: &ControlState,
-    reports: &Reports,
-    database: DatabaseId,
-    node: NodeId,
-) -> Vec<Restriction> {
-    let mut found = recovery::restrictions_on(state, database, node);
-    let maximum = state.node_policy(node).maximum_active;
-    if maximum == 0 {
-        return found;
-    }
-    let served = reports.copies.iter().filter(|copy| {
-        (copy.node, copy.status) == (node, CopyStatus::Mounted)
-            && copy.database >= DatabaseId::FIRST_MAILBOX_DATABASE
-    });
-    if is_full(Some(state), node, served.count()) {
-        let held = state.databases.iter().filter(|it| it.is_mailbox_database());
-        let held = held.filter(|it| it.replica_on(node).is_some());
-        // The directory is not counted, but it is not activated on a full node either.
-        let (name, enough) = (state.name_of(node), held.count() + 1);
-        found.push(Restriction {
-            what: format!("{name} is at its limit of active databases ({maximum})"),
-            command: format!("dagctl node limit {name} --maximum-active {enough}"),
-        });
-    }
-    found
 }
 
 /// The finding's node is the one whose restrictions to lift.
@@ -88,8 +58,10 @@ pub(super) fn of_database(
             (Code::ActivationBlocked, consequence, others.filter(is_intact).collect())
         }
     };
-    let restricted: Vec<_> =
-        nodes.into_iter().map(|node| (node, on_copy(state, reports, id, node))).collect();
+    let restricted: Vec<_> = nodes
+        .into_iter()
+        .map(|node| (node, restrictions_with_limit(state, reports, id, node)))
+        .collect();
     let (easiest, fewest) = restricted.iter().min_by_key(|(_, found)| found.len())?;
     if fewest.is_empty() {
         return None;

@@ -45,7 +45,7 @@ pub fn skipped_checks(is_return: bool) -> Vec<String> {
 }
 
 /// Why a database cannot move, if it cannot.
-pub(super) fn move_problem(
+pub(crate) fn move_problem(
     state: &ControlState,
     reports: &Reports,
     database: &DatabaseRecord,

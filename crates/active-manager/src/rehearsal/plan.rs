@@ -123,7 +123,8 @@ pub fn not_standby(state: &ControlState, site: &str) -> Option<String> {
 /// The checks of `dagctl site activate`, which must not have to declare a site lost.
 fn activation(state: &ControlState, evidence: Evidence<'_>, site: &str) -> CheckRecord {
     let found = plan_activation(state, (evidence.reports, evidence.asked), site, &[]);
-    let failed = found.checks.iter().filter(|check| !check.passed);
+    // The moves have a check of their own.
+    let failed = found.checks.iter().filter(|it| !it.passed && it.name != crate::site::CAN_MOVE);
     let words = |check: &Check| format!("{}: {}", check.name, check.value);
     let lost = found.lost.iter().map(|lost| format!("{lost} is unreachable"));
     let problems: Vec<String> = lost.chain(failed.map(words)).collect();

@@ -1,4 +1,4 @@
-//! A site activation: a site becomes the one that serves, with or without the others.
+//! A site activation or a recovery: a site becomes the one that serves, or every database serves again.
 
 use std::time::{Duration, Instant};
 
@@ -22,6 +22,43 @@ use crate::view::sites::Missing;
 const LOOK: Duration = Duration::from_millis(500);
 /// The check that fails only for a moment.
 const SETTLED: &str = "sites-settled";
+/// The checks that a plan waits for.
+const PASSING: [&str; 3] = [SETTLED, "survivor-gate", "source-being-read"];
+
+/// What is asked for.
+#[derive(Debug, Clone, Copy)]
+pub struct Goal<'a> {
+    /// The nodes choose the site of a recovery that names none.
+    pub site: &'a str,
+    /// The sites and nodes that are declared lost.
+    pub lost: &'a [String],
+    /// Every database is to serve, wherever that is.
+    pub is_recovery: bool,
+}
+
+impl Goal<'_> {
+    /// The command that executes the plan with this token.
+    pub fn command(self, token: &str) -> String {
+        let lost = self.lost.join(",");
+        let options = [("lost", &*lost), ("apply", token)];
+        match self.is_recovery {
+            true => command(&["recover", "--site", self.site], options),
+            false => command(&["site", "activate", self.site], options),
+        }
+    }
+
+    fn request(self) -> ActivateSiteRequest {
+        let (site, lost) = (self.site.to_owned(), self.lost.to_vec());
+        ActivateSiteRequest { site, lost, recover: self.is_recovery, ..Default::default() }
+    }
+
+    fn failure(self) -> String {
+        match self.is_recovery {
+            true => "Cannot recover the DAG.".into(),
+            false => format!("Cannot activate {}.", self.site),
+        }
+    }
+}
 
 /// The plan or the result of an activation.
 #[derive(Debug, Serialize)]
@@ -35,6 +72,9 @@ pub struct Activated {
     /// Too few of the site's nodes respond, so the rest describes nothing that can happen.
     #[serde(skip)]
     pub is_unreachable: bool,
+    /// Its goal is only that every database serves.
+    #[serde(skip)]
+    pub is_recovery: bool,
     /// Silent sites that are given up.
     pub lost: Vec<String>,
     /// What becomes of each database.
@@ -72,9 +112,30 @@ pub struct DatabaseLine {
     pub from_old_copy: bool,
     /// The nodes whose failed copies may have mail that is missing.
     pub failed_copies: Vec<String>,
+    /// `salvage`, `snapshot` or `backup`; null for a copy.
+    pub source: Option<String>,
+    /// What a salvage loses, for people.
+    pub findings: Option<String>,
 }
 
 impl DatabaseLine {
+    /// What it continues from, for people.
+    pub fn origin(&self) -> String {
+        let node = self.node.as_deref().unwrap_or("-");
+        match self.source.as_deref() {
+            None if self.from_old_copy => format!("old copy on {node}"),
+            None => node.to_owned(),
+            Some("salvage") => format!("failed copy on {node}"),
+            Some("backup") => "backup".to_owned(),
+            Some(source) => format!("{source} on {node}"),
+        }
+    }
+
+    /// Whether the caller has to restore it from the backup.
+    pub fn needs_backup(&self) -> bool {
+        self.source.as_deref() == Some(Source::Backup.name())
+    }
+
     fn of(known: &SiteDatabase, names: &Names) -> Self {
         let fate = match known.fate() {
             SiteFate::Serves => "serves",
@@ -101,15 +162,18 @@ impl DatabaseLine {
             missing_earlier,
             from_old_copy,
             failed_copies: names.list(&known.failed_copy_nodes),
+            source: Some(known.source.clone()).filter(|it| !it.is_empty()),
+            findings: Some(known.findings.clone()).filter(|it| !it.is_empty()),
         }
     }
 }
 
 impl Activated {
     /// As a node tells it.
-    pub fn of(site: String, answer: &ActivateSiteResponse, names: &Names) -> Self {
+    pub fn of(goal: Goal<'_>, answer: &ActivateSiteResponse, names: &Names) -> Self {
         Self {
-            site,
+            site: goal.site.to_owned(),
+            is_recovery: goal.is_recovery,
             active: false,
             was_so: answer.was_so,
             is_unreachable: answer.checks.iter().any(|it| it.name == "site-answers" && !it.passed),
@@ -139,7 +203,9 @@ impl Activated {
                 .any(|it| it.database == name && matches!(it.fate, "moves" | "goes on"))
         };
         let alone = status.databases.iter().filter(|it| would_vote_alone(status, it, &self.site));
-        self.single_voter = alone.map(|it| it.name.clone()).filter(|it| arrives(it)).collect();
+        let changes_sites = !self.is_recovery || !self.lost.is_empty();
+        let alone = alone.map(|it| it.name.clone());
+        self.single_voter = alone.filter(|it| changes_sites && arrives(it)).collect();
         self
     }
 
@@ -185,12 +251,24 @@ impl Activated {
         });
         let unsalvaged = failed(true).map(|copies| {
             format!(
-                "Only failed copies are left of {copies}. They are kept, and `dagctl status` then \
-                 compares a salvage with the other sources."
+                "Only failed copies are left of {copies}. They are kept, and `dagctl recover --plan` \
+                 then compares a salvage with the other sources."
             )
         });
         let waiting = named(|line| line.fate == "waits" && line.failed_copies.is_empty())
             .map(|names| format!("{} has no copy of {names}, and cannot serve them.", self.site));
+        let salvaged = self.databases.iter();
+        let salvaged =
+            salvaged.filter_map(|it| Some(format!("{}: {}.", it.database, it.findings.as_ref()?)));
+        let restored = named(|line| line.source.as_deref() == Some("snapshot")).map(|names| {
+            format!("Mailboxes that were moved into {names} after the snapshot come back empty.")
+        });
+        let downloaded = named(DatabaseLine::needs_backup).map(|names| {
+            format!(
+                "The mailboxes of {names} are restored into a new database. That needs `dagctl \
+                 recover` on a machine that has the backup's key."
+            )
+        });
         let lacks_accounts = |line: &DatabaseLine| {
             line.database == "directory" && matches!(line.missing, "AFTER" | "UNKNOWN")
         };
@@ -208,22 +286,21 @@ impl Activated {
             )
         });
         let recovery = "Missing mail is recovered automatically when a node that has it returns.";
+        let may_return =
+            self.databases.iter().any(|it| it.missing != "NOTHING" && it.source.is_none());
         old.into_iter()
             .chain(self.better_sources.iter().cloned())
+            .chain(salvaged)
+            .chain(restored)
+            .chain(downloaded)
             .chain(merged)
             .chain(unsalvaged)
             .chain(waiting)
             .chain(alone)
-            .chain(self.may_lack_mail().then(|| recovery.into()))
+            .chain(may_return.then(|| recovery.into()))
             .chain(self.may_lack_mail().then(|| crate::plan::RIGHTS_RETURN.into()))
             .chain(accounts)
             .collect()
-    }
-
-    /// The command that executes this plan, which was requested with these nodes or sites declared `lost`.
-    pub fn command(&self, lost: &[String]) -> String {
-        let lost = lost.join(",");
-        command(&["site", "activate", &self.site], [("lost", &*lost), ("apply", &*self.token)])
     }
 
     /// What the activation would do, one paragraph on each line.
@@ -248,6 +325,9 @@ impl Activated {
                  any client that can reach them: power them off.\nIf they keep running, the mail \
                  they accept is merged when they are reachable again."
             ),
+            None if lost.is_empty() && self.is_recovery => {
+                format!("{begins} serving. The others are not affected.")
+            }
             None if lost.is_empty() && begin == 0 => match (count("moves"), self.databases.len()) {
                 (moving, all) if moving == all => {
                     format!("All databases and the directory move to {site}, and nothing is lost.")
@@ -273,57 +353,53 @@ fn would_vote_alone(status: &GetStatusResponse, database: &Database, site: &str)
         && database.voters.iter().all(|it| database.copy_nodes.contains(it))
 }
 
-/// The plan, once every node either responds or has been silent for long enough, or when `patience` is over.
+/// The plan, once every node either responds or has been silent for long enough and the sources have been read, or
+/// after `patience` without progress.
 pub async fn plan(
-    (site, lost): (&str, &[String]),
+    goal: Goal<'_>,
     patience: Duration,
     admin: &Admin,
     say: impl Fn(String),
 ) -> Result<ActivateSiteResponse> {
-    let (end, mut told) = (Instant::now() + patience, false);
+    let request = PlanSiteActivationRequest { request: Some(goal.request()) };
+    let admin = admin.clone().changing_nothing(true);
+    let (mut end, mut told) = (Instant::now() + patience, None);
     loop {
-        let answer = ask_plan(request(site, lost), admin).await?;
-        let unsure = answer.checks.iter().find(|it| it.name == SETTLED && !it.passed);
+        let doing = goal.failure();
+        let planned = admin.change(&doing, ATTEMPT, &request, Client::plan_site_activation).await?;
+        let answer = planned.plan.unwrap_or_default();
+        let unsure = answer.checks.iter().find(|it| PASSING.contains(&&*it.name) && !it.passed);
         let Some(unsure) = unsure.filter(|_| Instant::now() + LOOK < end) else {
             return Ok(answer);
         };
-        if !std::mem::replace(&mut told, true) {
-            say(format!("waiting for nodes to respond or time out: {}", unsure.value));
+        let is_reading = unsure.name == PASSING[2];
+        if told.is_none() || (is_reading && told.as_ref() != Some(&unsure.value)) {
+            let what =
+                if unsure.name == SETTLED { " for nodes to respond or time out" } else { "" };
+            say(format!("waiting{what}: {}", unsure.value));
+            (end, told) = (Instant::now() + patience, Some(unsure.value.clone()));
         }
         tokio::time::sleep(LOOK).await;
     }
 }
 
-/// Starts the activation. It continues without the caller. Like [`plan`], this waits for the sites to settle.
+/// Starts the operation. It continues without the caller. Like [`plan`], this waits for the sites to settle.
 pub async fn start(
-    (site, lost): (&str, &[String]),
+    goal: Goal<'_>,
     approval: Approval,
     admin: &Admin,
 ) -> Result<ActivateSiteResponse> {
     let Approval { token, request_id, reason } = approval;
-    let request = ActivateSiteRequest { token, request_id, reason, ..request(site, lost) };
-    let doing = format!("Cannot activate {site}.");
+    let request = ActivateSiteRequest { token, request_id, reason, ..goal.request() };
     let end = Instant::now() + admin.patience();
     loop {
-        match admin.change(&doing, ATTEMPT, &request, Client::activate_site).await {
+        match admin.change(&goal.failure(), ATTEMPT, &request, Client::activate_site).await {
             Err(it) if it.check.as_deref() == Some(SETTLED) && Instant::now() + LOOK < end => {
                 tokio::time::sleep(LOOK).await;
             }
             answer => return answer,
         }
     }
-}
-
-fn request(site: &str, lost: &[String]) -> ActivateSiteRequest {
-    ActivateSiteRequest { site: site.to_owned(), lost: lost.to_vec(), ..Default::default() }
-}
-
-async fn ask_plan(request: ActivateSiteRequest, admin: &Admin) -> Result<ActivateSiteResponse> {
-    let doing = format!("Cannot activate {}.", request.site);
-    let request = PlanSiteActivationRequest { request: Some(request) };
-    let admin = admin.clone().changing_nothing(true);
-    let planned = admin.change(&doing, ATTEMPT, &request, Client::plan_site_activation).await?;
-    Ok(planned.plan.unwrap_or_default())
 }
 
 /// What a site serves after an activation that did not complete.

@@ -62,7 +62,7 @@ fn answer(answer: impl Into<String>, why: impl Into<String>) -> Answer {
 }
 
 impl Outlook {
-    /// None unless there are two sites that count, and one of them is reachable.
+    /// None unless there are two sites that count, one of them is reachable, and no database is down for another cause.
     pub fn of(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> Option<Self> {
         let is_reachable = |site: &str| sites::data_nodes(best, site).any(|node| node.reachable);
         let has_data = |site: &str| sites::data_nodes(best, site).next().is_some();
@@ -76,6 +76,14 @@ impl Outlook {
         let site = &started.clone().min_by_key(rank)?.name;
         let others = started.filter(|other| other.name != *site && is_reachable(&other.name));
         let other = &others.min_by_key(|other| !other.primary)?.name;
+        // The answers are about the loss of a site, and would misstate any other outage.
+        let lacks_majority = best.warnings.iter().any(|it| it.code == "DATABASE_MAJORITY_LOST");
+        if lacks_majority
+            && is_reachable(site)
+            && best.databases.iter().any(|it| it.active_node == 0)
+        {
+            return None;
+        }
         let loss = Loss::of(best, site, other);
         let rehearsed_switch = rehearsed_switch(best, other);
         let mut duration = duration(loss.as_ref());

@@ -49,7 +49,7 @@ impl Confirmation {
 
     pub fn faults(&self, wish: &Wish, may_lack_mail: bool) -> Faults {
         let mut faults = Faults { reason: reason_fault(&self.reason), ..Faults::default() };
-        if let Wish::Activation { site, lost } = wish {
+        if let Wish::Activation { site, lost, .. } = wish {
             if may_lack_mail && !self.confirm.trim().eq_ignore_ascii_case(site) {
                 faults.confirm = Some(format!("Type {site} to accept that mail may be missing."));
             }
@@ -73,7 +73,7 @@ mod tests {
     fn each_risk_needs_its_own_statement() {
         let missing = |form, lost: &[&str], may_lack_mail| {
             let lost = lost.iter().map(|it| it.to_string()).collect();
-            let wish = Wish::Activation { site: "beta".into(), lost };
+            let wish = Wish::Activation { site: "beta".into(), lost, is_recovery: false };
             let Faults { reason, confirm, off } = typed(form).faults(&wish, may_lack_mail);
             [reason.is_some(), confirm.is_some(), off.is_some()]
         };

@@ -177,7 +177,10 @@ impl Form {
             Wish::Switchover { .. } => ("Move database", None, &[][..]),
             Wish::Drain { .. } => ("Drain node", None, &[][..]),
             Wish::Reseed(_) => ("Reseed copy", None, &[][..]),
-            Wish::Activation { site, lost } => ("Activate site", Some(site), &lost[..]),
+            Wish::Activation { site, lost, is_recovery: true } => {
+                ("Recover", Some(site), &lost[..])
+            }
+            Wish::Activation { site, lost, .. } => ("Activate site", Some(site), &lost[..]),
         };
         let statement = (!lost.is_empty()).then(|| {
             let (names, is) = (listed(lost), if lost.len() == 1 { "is" } else { "are" });
@@ -233,6 +236,7 @@ pub fn title(wish: &Wish) -> String {
         Wish::Switchover { database, .. } => format!("Move {database}"),
         Wish::Drain { node, .. } => format!("Drain {node}"),
         Wish::Reseed(reseed) => format!("Reseed {} on {}", reseed.database, reseed.node),
+        Wish::Activation { is_recovery: true, .. } => "Recover".to_owned(),
         Wish::Activation { site, .. } => format!("Activate site {site}"),
     }
 }

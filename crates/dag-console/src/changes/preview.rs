@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dag_admin::admin::Admin;
-use dag_admin::change::activation::{self, Activated, DatabaseLine};
+use dag_admin::change::activation::{self, Activated, DatabaseLine, Goal};
 use dag_admin::change::drain::{Drain, DrainPlan};
 use dag_admin::change::seed::SeedPlan;
 use dag_admin::change::switchover::{self, MoveLine};
@@ -95,14 +95,17 @@ impl Preview {
                 preview
             }
             Wish::Reseed(reseed) => Self::reseed(reseed, reseed.seed().plan(status, admin).await?),
-            Wish::Activation { site, .. } => {
+            Wish::Activation { site, is_recovery, .. } => {
                 // Only what the nodes require is declared lost, whatever a link says.
-                let mut plan = activation::plan((site, &[]), SETTLING, admin, drop).await?;
+                let goal = Goal { site, lost: &[], is_recovery: *is_recovery };
+                let mut plan = activation::plan(goal, SETTLING, admin, drop).await?;
+                let site = if site.is_empty() { plan.site.clone() } else { site.clone() };
                 let lost = plan.to_declare_lost.clone();
+                let goal = Goal { site: &site, lost: &lost, ..goal };
                 if !lost.is_empty() {
-                    plan = activation::plan((site, &lost), Duration::ZERO, admin, drop).await?;
+                    plan = activation::plan(goal, Duration::ZERO, admin, drop).await?;
                 }
-                Self::activation(site, lost, plan, status)
+                Self::activation(goal, plan, status)
             }
         })
     }
@@ -252,22 +255,25 @@ impl Preview {
         preview
     }
 
-    fn activation(
-        site: &str,
-        lost: Vec<String>,
-        plan: ActivateSiteResponse,
-        status: &GetStatusResponse,
-    ) -> Self {
-        let found = Activated::of(site.to_owned(), &plan, &Names::of(status)).compared(status);
-        let (command, token) = (found.command(&lost), Some(plan.token).filter(|it| !it.is_empty()));
+    fn activation(goal: Goal<'_>, plan: ActivateSiteResponse, status: &GetStatusResponse) -> Self {
+        let Goal { site, lost, is_recovery } = goal;
+        let found = Activated::of(goal, &plan, &Names::of(status)).compared(status);
+        let (command, token) =
+            (goal.command(&plan.token), Some(plan.token).filter(|it| !it.is_empty()));
         let declared =
             if found.lost.is_empty() { "none".to_owned() } else { found.lost.join(", ") };
-        let wish = Wish::Activation { site: site.to_owned(), lost };
+        let wish = Wish::Activation { site: site.to_owned(), lost: lost.to_vec(), is_recovery };
         let mut preview = Self::new(wish, plan.checks.iter().map(check).collect(), token, command);
         preview.choices = vec![("Sites declared lost", declared)];
         if plan.operation != 0 {
-            let headline = format!("{site} is being activated already.");
+            let headline = match is_recovery {
+                true => "A recovery is running already.".to_owned(),
+                false => format!("{site} is being activated already."),
+            };
             return Self { standing: Standing::Running(plan.operation), headline, ..preview };
+        }
+        if found.was_so && is_recovery {
+            return preview.needless("Every database is serving.".to_owned());
         }
         if found.was_so {
             return preview.needless(format!("{site} is already the active site."));
@@ -352,6 +358,9 @@ fn activated(line: &DatabaseLine) -> Row {
     let fate = match line.fate {
         "serves" => Icon::OK.with(format!("Stays on {node}")),
         "moves" => Icon::OK.with(format!("Moves from {node}")),
+        _ if line.source.is_some() => {
+            Icon::STOP.with(format!("Recovers from the {}", line.origin()))
+        }
         "goes on" if line.from_old_copy => {
             Icon::STOP.with(format!("Recovers from an old copy on {node}"))
         }
@@ -402,7 +411,11 @@ mod tests {
             };
         let databases = databases.iter().enumerate().map(database).collect();
         let plan = ActivateSiteResponse { databases, token: "s1-0".into(), ..Default::default() };
-        Preview::activation("beta", vec!["alpha".into()], plan, &GetStatusResponse::default())
+        Preview::activation(
+            Goal { site: "beta", lost: &["alpha".into()], is_recovery: false },
+            plan,
+            &GetStatusResponse::default(),
+        )
     }
 
     #[test]

@@ -45,10 +45,11 @@ pub enum Wish {
         skip: Vec<String>,
     },
     Reseed(Reseed),
-    /// `lost` lists the sites and nodes that the person declares lost.
+    /// `lost` lists the sites and nodes that the person declares lost. The nodes choose the site of a recovery that has none.
     Activation {
         site: String,
         lost: Vec<String>,
+        is_recovery: bool,
     },
 }
 
@@ -97,6 +98,12 @@ impl Wish {
             links::ACTIVATION => Self::Activation {
                 site: required("site", &fields.site)?,
                 lost: list("lost", &fields.lost)?,
+                is_recovery: false,
+            },
+            links::RECOVERY => Self::Activation {
+                site: optional("site", &fields.site)?.unwrap_or_default(),
+                lost: list("lost", &fields.lost)?,
+                is_recovery: true,
             },
             _ => return Err(Refusal::not_found("There is no such change.")),
         })
@@ -126,8 +133,9 @@ impl Wish {
                     ("whole", if whole { "yes" } else { "" }.to_owned()),
                 ],
             ),
-            Self::Activation { site, lost } => {
-                (links::ACTIVATION, vec![("site", site), ("lost", lost.join(","))])
+            Self::Activation { site, lost, is_recovery } => {
+                let route = if is_recovery { links::RECOVERY } else { links::ACTIVATION };
+                (route, vec![("site", site), ("lost", lost.join(","))])
             }
         }
     }
@@ -167,7 +175,8 @@ impl Wish {
             Self::Activation { site, .. } => {
                 let sites: Vec<&str> = status.sites.iter().map(|it| it.name.as_str()).collect();
                 // A node that is starting lists no sites. The plan then judges the name.
-                if sites.is_empty() || sites.iter().any(|it| it.eq_ignore_ascii_case(site)) {
+                let is_known = sites.iter().any(|it| it.eq_ignore_ascii_case(site));
+                if sites.is_empty() || site.is_empty() || is_known {
                     return Ok(());
                 }
                 let what = format!("There is no site {site}.");
@@ -201,8 +210,9 @@ impl Wish {
                 Ok(Drain { node, skip }.start(approval, &names, admin).await?.operation)
             }
             Self::Reseed(reseed) => reseed.seed().start(approval, &names, admin).await,
-            Self::Activation { site, lost } => {
-                Ok(activation::start((site, lost), approval, admin).await?.operation)
+            Self::Activation { site, lost, is_recovery } => {
+                let goal = activation::Goal { site, lost, is_recovery: *is_recovery };
+                Ok(activation::start(goal, approval, admin).await?.operation)
             }
         }
     }
@@ -280,6 +290,7 @@ mod tests {
             "/plan/drain?node=n1&skip=redundancy",
             "/plan/reseed?database=DB1&node=n2&from=n3&limit=5+MB%2Fs&whole=yes",
             "/plan/activation?site=beta&lost=alpha%2Cw",
+            "/plan/recovery?site=beta&lost=alpha",
         ] {
             assert_eq!(read(address).unwrap().path(), address);
         }

@@ -31,7 +31,7 @@ const VOTERS: Duration = Duration::from_secs(8);
 const LOOK: Duration = Duration::from_millis(10);
 /// Why a step fails on a node whose copy no longer leads. The step is not passed on to the new leader, because only
 /// this node's fence knows that it was taken.
-const INTERRUPTED: &str = "an election in the database interrupted the move; repeat the command";
+pub const INTERRUPTED: &str = "an election in the database interrupted the move";
 
 /// What came of a step, in words, or why it was not done.
 pub type Outcome = Result<String, Problem>;

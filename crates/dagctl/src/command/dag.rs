@@ -23,7 +23,7 @@ use crate::command::dag::deferral::DeferralArgs;
 use crate::command::dag::restore::RestoreArgs;
 use crate::command::dag::time::TimeArgs;
 use crate::command::dag::version::VersionArgs;
-use crate::command::site::recover::{self, RecoverArgs};
+use crate::command::recover::{self, RecoverArgs, Scope};
 use crate::command::timeouts;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -81,8 +81,7 @@ pub enum Dag {
     Timeouts(timeouts::TimeoutsArgs),
     /// Resume service on the surviving nodes after the permanent loss of a majority
     ///
-    /// One node with its data directory is enough. The most recent messages may be missing. Run the
-    /// command with --plan first to see what may be lost.
+    /// This is `dagctl recover` for the primary site. One node with its data directory is enough.
     Recover(RecoverArgs),
     /// Restore the whole DAG from the backup onto nodes with empty data directories
     ///
@@ -367,7 +366,7 @@ pub async fn run(dag: Dag, target: &TargetArgs, deadline: &Deadline, form: Form)
         Dag::AcceptOneDisk(how) => return one_disk::run(how, &admin()?, form).await,
         Dag::Time(args) => return time::run(args, &admin()?, form).await,
         Dag::Version(args) => return version::run(args, &admin()?, form).await,
-        Dag::Recover(args) => return recover::run(args, &admin()?, form).await,
+        Dag::Recover(args) => return recover::run(args, Scope::PrimarySite, &admin()?, form).await,
         Dag::Restore(args) => return restore::run(*args, target, deadline, form).await,
         Dag::Set(args) => return set(args, &admin()?, form).await,
     };

@@ -24,6 +24,7 @@ pub mod node;
 pub mod notice;
 pub mod ops;
 pub mod postfix;
+pub mod recover;
 pub mod report;
 pub mod seed;
 pub mod sieve;

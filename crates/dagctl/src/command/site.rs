@@ -1,7 +1,6 @@
 //! `dagctl site activate`: a site becomes the one that serves.
 
 mod growth;
-pub mod recover;
 mod rehearse;
 mod site_status;
 mod unmerged;
@@ -9,7 +8,7 @@ mod unmerged;
 use std::time::Duration;
 
 use dag_admin::change::Approval;
-use dag_admin::change::activation::{Activated, plan, served, start};
+use dag_admin::change::activation::{Activated, Goal, plan, served, start};
 
 use crate::admin::Admin;
 use crate::change::{Change, ChangeArgs, Object};
@@ -20,7 +19,7 @@ use crate::output::{Form, span, table};
 use crate::target::TargetArgs;
 
 /// Covers the two lease periods of silence and the reform of the databases, unless `--timeout` is given.
-const PATIENCE: Duration = Duration::from_secs(120);
+pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// What can be done with sites.
 #[derive(Debug, clap::Subcommand)]
@@ -114,16 +113,29 @@ impl Object for Activated {
             .iter()
             .filter(|line| line.fate != "serves" || !line.missing_earlier.is_empty())
             .map(|line| {
-                let node = line.node.clone().unwrap_or_else(|| "-".into());
                 let after = line.missing_after.as_deref().unwrap_or_default();
                 let earlier =
                     line.missing_earlier.iter().map(|it| format!("; earlier: {}", it.words()));
                 let now = format!("{} {after}", line.missing).trim().to_owned();
-                [line.database.clone(), node, now + &earlier.collect::<String>()]
+                let takes = match line.source.as_deref() {
+                    _ if line.fate == "waits" => "-",
+                    None => "seconds",
+                    Some(_) if line.needs_backup() => "one download of it",
+                    Some(_) => "one read of it",
+                };
+                [
+                    line.database.clone(),
+                    line.origin(),
+                    now + &earlier.collect::<String>(),
+                    takes.into(),
+                ]
             });
         let rows: Vec<_> = rows.collect();
         if !rows.is_empty() {
-            text.push_str(&format!("\n\n{}\n", table(["DATABASE", "FROM", "MISSING"], rows)));
+            text.push_str(&format!(
+                "\n\n{}\n",
+                table(["DATABASE", "FROM", "MISSING", "TAKES"], rows)
+            ));
         }
         text + &self.caveats().iter().map(|it| format!("{it}\n")).collect::<String>()
     }
@@ -147,11 +159,12 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
     let ActivateArgs { site, lost, apply, how } = args;
     let admin = &if how.plan { admin.clone() } else { admin.at_least(PATIENCE) };
     let status = admin.get_status().await?;
-    let mut answer = plan((&site, &lost), admin.patience(), admin, |text| form.say(text)).await?;
+    let goal = Goal { site: &site, lost: &lost, is_recovery: false };
+    let mut answer = plan(goal, admin.patience(), admin, |text| form.say(text)).await?;
     if apply.is_some() || (!how.plan && !answer.was_so && answer.operation == 0) {
-        answer = start((&site, &lost), Approval::new(apply, how.reason), admin).await?;
+        answer = start(goal, Approval::new(apply, how.reason), admin).await?;
     }
-    let activated = Activated::of(site.clone(), &answer, &Names::of(&status)).compared(&status);
+    let activated = Activated::of(goal, &answer, &Names::of(&status)).compared(&status);
     let shortfall = activated.shortfall();
     let mut change = Change::new(activated, answer.steps, &answer.checks);
     if answer.was_so {
@@ -159,27 +172,15 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
     }
     change.apply = format!("{} --apply {}", change.apply, answer.token);
     change.look = "dagctl site status".into();
-    end(change, answer.operation, (&site, "become the active site"), &shortfall, admin, form).await
-}
-
-/// As [`Change::end`], with a headline that says what the site would serve, or what it serves after a failure.
-async fn end(
-    change: Change<impl Object>,
-    operation: u64,
-    (site, verb): (&str, &str),
-    shortfall: &str,
-    admin: &Admin,
-    form: Form,
-) -> Result {
+    let (operation, verb) = (answer.operation, "become the active site");
     if operation == 0 {
-        let qualified = format!("{verb}{shortfall}");
-        let verb = if change.checks.iter().any(CheckLine::fails) { verb } else { &qualified };
-        return change.end(0, verb, admin, form).await;
+        let shortfall = if change.checks.iter().any(CheckLine::fails) { "" } else { &shortfall };
+        return change.end(0, &format!("{verb}{shortfall}"), admin, form).await;
     }
     let Err(failure) = change.end(operation, verb, admin, form).await else { return Ok(()) };
     let Ok(status) = admin.get_status().await else { return Err(failure) };
     let why = std::iter::once(failure.what.clone()).chain(failure.why.iter().cloned()).collect();
-    Err(Failure { what: served(&status, site), why, ..failure })
+    Err(Failure { what: served(&status, &site), why, ..failure })
 }
 
 #[cfg(test)]
@@ -197,9 +198,9 @@ mod tests {
             node_id: 0,
             missing: missing.into(),
             missing_after_ms: if name == "DB5" { 1_766_400_000_900 } else { 0 },
-            earlier_losses: vec![],
             from_old_copy: name == "DB5",
             failed_copy_nodes: if name == "DB1" { vec![4] } else { vec![] },
+            ..SiteDatabase::default()
         };
         let databases = [
             database("DB1", SiteFate::GoesOn, LossVerdict::Unknown),
@@ -212,7 +213,7 @@ mod tests {
             let (lost, databases) = (vec!["alpha".into()], databases.to_vec());
             let plan =
                 ActivateSiteResponse { lost, databases, wait_ms: 8_400, ..Default::default() };
-            Activated::of("beta".into(), &plan, &names)
+            Activated::of(Goal { site: "beta", lost: &[], is_recovery: false }, &plan, &names)
         };
         let activated = planned(&databases);
         let page = activated.headline();

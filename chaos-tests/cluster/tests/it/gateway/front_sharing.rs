@@ -129,15 +129,18 @@ async fn the_repetition_of_an_interrupted_move_leaves_one_copy() -> anyhow::Resu
     for _ in 0..3 {
         bob.ok("APPEND INBOX {5+}\r\nsmall")?;
     }
-    bob.ok("SELECT INBOX")?;
     // The copies are stored, and then the expunge is rejected.
     insist(cluster, "mailbox set-quota bob@example.org --hold true --recoverable 1")?;
     for uids in ["1:2", "1:2", "3"] {
-        bob.expect(&format!("UID MOVE {uids} {INBOX}"), "NO [OVERQUOTA]")?;
+        let mut session = front.login("bob")?;
+        session.ok("SELECT INBOX")?;
+        session.send(&format!("t UID MOVE {uids} {INBOX}"))?;
+        ensure!(session.line()?.contains("only partly executed"));
     }
     ann.expect("SELECT INBOX", "* 3 EXISTS")?;
     ann.ok("STORE 3 +FLAGS (\\Deleted)").and(ann.ok("EXPUNGE"))?;
     insist(cluster, "mailbox set-quota bob@example.org --recoverable 0")?;
+    bob.ok("SELECT INBOX")?;
     bob.expect(&format!("UID MOVE 1:2 {INBOX}"), " 1:2 1:2] moved")?;
     bob.expect(&format!("UID MOVE 3 {INBOX}"), " 3 4] moved")?;
     ann.expect("STATUS INBOX (MESSAGES)", "(MESSAGES 3)")?;

@@ -108,7 +108,7 @@ async fn the_first_advice_ends_the_outage_of_a_frozen_site() -> anyhow::Result<(
     for harmful in ["node replace", "node remove", "db reform", "SITE --plan"] {
         ensure!(!screen.contains(harmful), "{harmful}: {screen}");
     }
-    obey_verdict(&stage.cluster, &found, "dagctl site activate beta --plan")?;
+    obey_verdict(&stage.cluster, &found, "dagctl recover --plan")?;
     expect_service(&stage)
 }
 
@@ -133,7 +133,7 @@ async fn the_first_advice_helps_without_a_majority_also_right_after_a_restart() 
     })?;
     let found = verdict(&stage.cluster, "outage")?;
     ensure!(found["outlook"]["gone"]["answer"] == "not proven", "{found:#}");
-    obey_verdict(&stage.cluster, &found, "dagctl site activate beta --lost alpha,w --plan")?;
+    obey_verdict(&stage.cluster, &found, "dagctl recover --lost alpha,w --plan")?;
     expect_service(&stage)
 }
 

@@ -221,6 +221,7 @@ const IN_ORDER: &[Case] = &[
     ("db salvage DB1", false),
     ("node reconnect", true),
     ("dag recover", true),
+    ("recover", true),
     ("site rehearse alpha", false),
     ("site rehearse beta --canary", false),
     ("site rehearse beta --canary --skip probes,drift", true),
@@ -600,7 +601,7 @@ async fn without_a_majority_recovery_plans_and_the_trace_still_answer() -> anyho
     }
     for plan in ["db reform DB1", "db reform --all", "db create DB9", "db rebalance"] {
         let output = stage.run(&format!("{plan} --plan"))?;
-        let is_advised = told(&output).contains("dagctl site activate beta --plan");
+        let is_advised = told(&output).contains("dagctl recover --lost ");
         ensure!(output.status.code() == Some(4) && is_advised, "{plan}: {}", told(&output));
     }
     ask::json(&stage.cluster, "dag version").map(drop)

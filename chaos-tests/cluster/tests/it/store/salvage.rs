@@ -52,6 +52,17 @@ async fn salvage(cluster: &mut ScratchCluster) -> anyhow::Result<Value> {
     Ok(plan)
 }
 
+/// Runs the recovery that the status advises, which must choose a salvage for DB1.
+pub fn recover_by_salvage(cluster: &ScratchCluster) -> anyhow::Result<()> {
+    let is_advised = |it: &Value| it["verdict"]["command"] == "dagctl recover --plan";
+    ask::wait_for(cluster, "the advice to recover", CALM, is_advised)?;
+    let plan = wait::for_success(CALM, || ask::plan(cluster, "recover"))?;
+    let line = ask::items(&plan["databases"]).find(|it| it["database"] == "DB1").context("DB1")?;
+    ensure!(line["source"] == "salvage" && line["findings"].is_string(), "{plan:#}");
+    let token = plan["token"].as_str().context("a token")?;
+    ask::json(cluster, &format!("recover --apply {token}")).map(drop)
+}
+
 /// Waits until these nodes have merged their old copies.
 pub fn wait_merged(cluster: &ScratchCluster, nodes: &[String]) -> anyhow::Result<()> {
     wait::until(CALM, || {
@@ -121,11 +132,7 @@ async fn a_failed_copy_with_newer_mail_is_preferred_to_a_stale_one() -> anyhow::
     ["n1", "n2"].into_iter().try_for_each(|name| cluster.stop(name).map(drop))?;
     folders.iter().try_for_each(|folder| flip_each(folder, ".sst"))?;
     cluster.restart(&cluster.names()).await?;
-    let plan = wait::for_success(CALM, || ask::plan(&cluster, "db salvage DB1"))?;
-    let is_advised = |it: &Value| it["verdict"]["command"] == "dagctl db salvage DB1 --plan";
-    ask::wait_for(&cluster, "the advice to salvage", CALM, is_advised)?;
-    let token = plan["token"].as_str().context("a token")?;
-    ask::json(&cluster, &format!("db salvage DB1 --apply {token}"))?;
+    recover_by_salvage(&cluster)?;
     expect_mails(&cluster, MAILS + 2).await?;
     ask::wait_healthy(&cluster, CALM)?;
     ask::expect_equal(&cluster, "DB1", 3)
@@ -291,12 +298,7 @@ async fn a_recovery_from_a_damaged_copy_keeps_its_files_for_a_salvage() -> anyho
     let plan = wait::for_success(CALM, || ask::plan(&cluster, recover))?;
     let token = plan["token"].as_str().context("a token")?;
     ask::refused_with(&cluster, &format!("{recover} --apply {token}"), "DB1")?;
-    let is_advised =
-        |it: &Value| it["warnings"].to_string().contains("dagctl db salvage DB1 --plan");
-    ask::wait_for(&cluster, "the advice to plan a salvage", CALM, is_advised)?;
-    let plan = wait::for_success(CALM, || ask::plan(&cluster, "db salvage DB1"))?;
-    let token = plan["token"].as_str().context("a token")?;
-    ask::json(&cluster, &format!("db salvage DB1 --apply {token}"))?;
+    recover_by_salvage(&cluster)?;
     let left = trial::client(&cluster, CALM)?.inbox(ADDRESS).await?.exists;
     ensure!(left >= MAILS - 1, "{left} messages are left: {plan:#}");
     Ok(())

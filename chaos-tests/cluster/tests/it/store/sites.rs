@@ -1,5 +1,5 @@
 //! A site that is lost for good, or only seems to be, with a witness and without:
-//! `docs/runbooks/active-site-lost.md`.
+//! `docs/runbooks/database-down.md`.
 
 mod forgotten_copies;
 mod forgotten_moves;
@@ -201,7 +201,7 @@ async fn a_limit_of_active_databases_keeps_none_from_being_recovered() -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_activation_that_needs_a_drained_node_names_the_remedy() -> anyhow::Result<()> {
+async fn an_activation_that_needs_a_drained_node_undrains_it() -> anyhow::Result<()> {
     const UNDRAIN: &str = "run `dagctl node undrain b1";
     let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
     cluster.dagctl(["node", "drain", "b1"])?;
@@ -209,10 +209,7 @@ async fn an_activation_that_needs_a_drained_node_names_the_remedy() -> anyhow::R
     cluster.kill_all(&ALPHA.names())?;
     let (plan, apply) = BETA.plan(&cluster, "")?;
     ensure!(plan.to_string().contains(UNDRAIN), "{plan:#}");
-    let refused = ask::refused(&cluster, &apply.replace("--timeout 90", "--timeout 200"))?;
-    ensure!(refused.contains(UNDRAIN), "{refused}");
-    ask::json(&cluster, &BETA.command(&cluster, "node undrain b1")?)?;
-    BETA.activate(&cluster, "")?;
+    ask::json(&cluster, &apply)?;
     BETA.expect_inbox(&cluster, &["first"]).await.map(drop)
 }
 

@@ -79,7 +79,7 @@ fn is_forked(status: &Value) -> bool {
 /// Runs the command that `status` advises, which must name these nodes, and applies its plan. Gives the plan.
 fn recover(cluster: &ScratchCluster, lost: &str) -> anyhow::Result<Value> {
     let command = format!("dag recover --lost {lost}");
-    let advised = format!("`dagctl dag recover --lost {lost} --plan`");
+    let advised = format!("`dagctl recover --lost {lost} --plan`");
     ask::wait_for(cluster, &advised, CALM, |it| it["warnings"].to_string().contains(&advised))?;
     let plan = ask::plan(cluster, &command)?;
     let token = plan["token"].as_str().context("a plan has a token")?;

@@ -20,7 +20,7 @@ pub struct Lead {
     pub state: Mark,
     pub headline: String,
     pub paragraphs: Vec<Markup>,
-    /// The activation of a site, and whether it would help now.
+    /// The recovery or the activation of a site, and whether it would help now.
     pub activation: Option<(Action, bool)>,
     pub answers: Vec<Reply>,
     /// A headline and an explanation each.
@@ -148,9 +148,13 @@ fn statement(dag: &Dag, verdict: &Verdict) -> (String, String) {
 }
 
 fn activation(verdict: &Verdict) -> Option<(Action, bool)> {
-    let advised = std::iter::once(&verdict.action)
-        .chain(verdict.causes.iter().map(|cause| &cause.action))
-        .find_map(|action| action.site_to_activate.as_deref());
+    let actions =
+        std::iter::once(&verdict.action).chain(verdict.causes.iter().map(|it| &it.action));
+    let advised = actions.clone().find_map(|action| action.site_to_activate.as_deref());
+    let mut commands = actions.flat_map(|action| &action.command);
+    if advised.is_none() && commands.any(|it| it.starts_with("dagctl recover")) {
+        return Some((Action::new("Plan recovery…", links::RECOVERY), true));
+    }
     let outlook = verdict.outlook.as_ref().filter(|it| it.loss.is_some() || !it.unreachable);
     let site = advised.or(outlook.map(|it| &*it.other_site))?;
     let is_urgent = advised.is_some()

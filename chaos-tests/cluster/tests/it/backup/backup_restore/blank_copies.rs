@@ -47,7 +47,7 @@ async fn they_prevent_neither_a_reform_nor_a_restore_nor_a_removal() -> anyhow::
     let mail = BETA.client(&cluster)?;
     let bob = Contents::read(&mail, BOB).await?;
     ensure!(bob.folders["INBOX"].1.len() == 1, "{bob:#?}");
-    ensure!(ask::status(&cluster)?.to_string().contains("db restore SAVED --from-backup"));
+    ensure!(ask::status(&cluster)?.to_string().contains("restore the backup"));
     ask::exits_with(&cluster, "db remove SAVED --timeout 60", 4, "recover or restore it first")?;
     restore(&backup, &cluster, "db restore SAVED --from-backup --to DB1")?;
     ann.expect(&mail, &[]).await?;

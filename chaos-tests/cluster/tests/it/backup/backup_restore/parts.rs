@@ -191,22 +191,20 @@ async fn the_status_and_the_plans_prefer_a_current_backup_to_an_older_snapshot()
     backup.once()?;
     crate::store::mailboxes::delete_old_logs(&mut cluster).await?;
 
-    let lists_both = |it: &Value| it["verdict"]["advice"].to_string().contains(snapshot);
-    let status = ask::wait_for(&cluster, "both sources", CALM, lists_both)?;
+    let is_advised = |it: &Value| it["verdict"]["command"] == "dagctl recover --plan";
+    ask::wait_for(&cluster, "the advice to recover", CALM, is_advised)?;
+    let plan = cluster::wait::for_success(CALM, || ask::plan(&cluster, "recover"))?;
+    let line = ask::items(&plan["databases"]).find(|it| it["database"] == "DB1").context("DB1")?;
+    ensure!(line["source"] == "backup", "{plan:#}");
     let command = "db restore DB1 --from-backup --to DB2";
-    // Only the plan of a salvage finds that the logs are gone. It fails if nothing had been flushed.
-    ensure!(status["verdict"]["command"] == "dagctl db salvage DB1 --plan", "{status:#}");
-    cluster::wait::for_success(CALM, || {
-        let planned = cluster.try_dagctl(["db", "salvage", "DB1", "--plan"])?;
-        let advised = ask::status(&cluster)?["verdict"]["command"].clone();
-        ensure!(advised == ["dagctl", command, "--plan"].join(" "), "{advised}: {planned:?}");
-        Ok(())
-    })?;
     for to in ["", "--to DB2"] {
         let worse = format!("db restore DB1 --from-snapshot {snapshot} {to}");
         ask::expect_plan(&cluster, &worse, &["To lose less of DB1", command])?;
     }
-    restore(&backup, &cluster, command)?;
+    // The same token resumes the recovery on a machine that has the key.
+    let apply = format!("recover --apply {}", plan["token"].as_str().context("a token")?);
+    ask::refused_with(&cluster, &apply, "Cannot restore DB1 from the backup here")?;
+    run(&backup, &cluster, &apply)?.expect(0, "")?;
     ensure!(client(&cluster, CALM)?.inbox(ANN).await?.exists == 2);
     let is_left = |it: &Value| {
         let command = it["verdict"]["command"].as_str().unwrap_or_default();
@@ -231,14 +229,9 @@ async fn a_salvage_that_has_the_newest_mail_is_preferred_to_a_current_backup() -
     cluster::damage::flip_each(&folder, ".sst")?;
     cluster.restart(&cluster.names()).await?;
 
-    let is_advised = |it: &Value| it["verdict"]["command"] == "dagctl db salvage DB1 --plan";
-    ask::wait_for(&cluster, "the advice to plan a salvage", CALM, is_advised)?;
     let plan = cluster::wait::for_success(CALM, || ask::plan(&cluster, "db salvage DB1"))?;
-    let status = ask::status(&cluster)?;
-    ensure!(is_advised(&status) && ask::items(&plan["better_sources"]).count() == 0, "{status:#}");
-    ensure!(status["verdict"]["advice"].to_string().contains("restore the backup"), "{status:#}");
-    let token = plan["token"].as_str().context("a token")?;
-    ask::json(&cluster, &format!("db salvage DB1 --apply {token}"))?;
+    ensure!(ask::items(&plan["better_sources"]).count() == 0, "{plan:#}");
+    crate::store::salvage::recover_by_salvage(&cluster)?;
     ensure!(client(&cluster, CALM)?.inbox(ANN).await?.exists == 2);
     Ok(())
 }

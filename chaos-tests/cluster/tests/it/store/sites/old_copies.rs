@@ -1,4 +1,4 @@
-//! The site that took over is lost before the first one has been rebuilt: `docs/runbooks/only-old-copies-left.md`.
+//! The site that took over is lost before the first one has been rebuilt: `docs/runbooks/database-down.md`.
 
 use std::fs::{self, File};
 use std::time::Duration;
