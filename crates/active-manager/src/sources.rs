@@ -98,6 +98,8 @@ pub struct Recovery {
     pub command: Option<String>,
     /// The snapshot, if the database itself can continue from it.
     pub snapshot: Option<SnapshotPlace>,
+    /// Nothing of it could be read so far.
+    pub is_unreadable: bool,
 }
 
 /// The ways to recover a database, beginning with the one that loses least. A fenced database has none.
@@ -192,7 +194,7 @@ impl Case<'_> {
             Loss::Unknown => format!("{what}, which may lose mail"),
             Loss::Unmeasured => format!("{what}, because its loss is unknown until then"),
         };
-        Recovery { source, loss, words, command, snapshot: None }
+        Recovery { source, loss, words, command, snapshot: None, is_unreadable: false }
     }
 
     /// A source that is complete until this time was keeping up when the database stopped.
@@ -333,7 +335,10 @@ impl Case<'_> {
             // A damaged log cannot prove where it ended, so the loss stays unknown.
             let words = "salvage the failed copies, in which the plan found no loss".into();
             let (source, loss) = (Source::Salvage, Loss::Unknown);
-            return Some((rank, Recovery { source, loss, words, command, snapshot: None }));
+            return Some((
+                rank,
+                Recovery { source, loss, words, command, snapshot: None, is_unreadable: false },
+            ));
         }
         let (what, loss) = match rank {
             Rank::Unmeasured => {
@@ -342,7 +347,8 @@ impl Case<'_> {
             Rank::Unreadable => ("try again to salvage the unreadable copies", Loss::Unknown),
             _ => ("salvage the failed copies", Loss::Unknown),
         };
-        Some((rank, self.recovery(Source::Salvage, what, loss, command)))
+        let salvage = self.recovery(Source::Salvage, what, loss, command);
+        Some((rank, Recovery { is_unreadable: rank == Rank::Unreadable, ..salvage }))
     }
 
     /// Whether every copy was compared, and one with the last entry is intact.

@@ -83,6 +83,7 @@ impl Leader {
                 (state.databases.iter().filter(|it| is_moved(it)))
                     .partition(|it| serving(&reports, it).is_some_and(is_current));
             let (mut causes, mut patience) = (Vec::new(), STOPPED);
+            let all = if idle.is_empty() { "all " } else { "" };
             for database in idle {
                 let attempts = attempts.entry(database.database).or_default();
                 let wait = |nodes: &[_]| self.takeover_wait(&lead, nodes);
@@ -113,7 +114,7 @@ impl Leader {
             }
             let served = served.len();
             if causes.is_empty() {
-                return Ok(format!("all {served} databases are serving"));
+                return Ok(format!("{all}{served} databases are serving"));
             }
             if since.elapsed() >= wait + patience {
                 let causes = causes.join("; ");

@@ -152,6 +152,7 @@ impl Reform {
         let Self { name, node, verdict, .. } = self;
         let next = self.next_generation();
         let copy = match (self.from_old_copy, self.salvage.is_empty()) {
+            _ if !self.snapshot.is_empty() => "snapshot",
             (true, _) => "old copy",
             (false, true) => "copy",
             (false, false) => "failed copy",

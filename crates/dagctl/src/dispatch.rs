@@ -25,6 +25,7 @@ fn needs_others(command: &Command) -> bool {
             | Command::Witness(_)
             | Command::Copy(_)
             | Command::Site(_)
+            | Command::Recover(_)
             | Command::User(_)
             | Command::Domain(_)
             | Command::Forward(_)

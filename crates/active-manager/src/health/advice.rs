@@ -138,7 +138,7 @@ impl<'a> Adviser<'a> {
         let ranked = sources::ranked(self.state, self.reports, database);
         let nodes = ranked.iter().find(|it| it.source == Source::Nodes);
         let mut text = nodes.map(|it| format!("{}{WITHOUT_NODES}", it.words)).unwrap_or_default();
-        let Some(best) = ranked.iter().find(|it| it.command.is_some()) else {
+        let Some(best) = ranked.iter().find(|it| it.command.is_some() && !it.is_unreadable) else {
             let text = match nodes {
                 Some(nodes) => format!("{}; no other source is known", nodes.words),
                 None => "no source is known".into(),
@@ -163,7 +163,8 @@ impl<'a> Adviser<'a> {
         let why = "it is fenced, because its mailboxes are restored into another database";
         if self.state.databases.iter().any(|it| it.holding) {
             return Advice::words(format!(
-                "{why}; if that command was interrupted, repeat it, and then remove {name}"
+                "{why}; if `dagctl recover` or `dagctl db restore` was interrupted, repeat it, and \
+                 then remove {name}"
             ));
         }
         let (once, remove) =

@@ -67,8 +67,20 @@ pub fn with_control(
         let sources = plan.databases.iter().filter_map(|it| it.fate.source_node());
         let mut gates = sources.map(|node| survivor_gate(state, reports, node));
         plan.checks.extend(gates.find(|check| !check.passed));
+        plan.checks.extend(has_source(&plan.databases));
     }
     plan
+}
+
+/// Fails if the plan would recover nothing.
+fn has_source(databases: &[Planned]) -> Option<Check> {
+    let mut down = databases.iter().filter(|it| !matches!(it.fate, Fate::Serves(_)));
+    let name = &down.clone().next().filter(|_| down.all(|it| it.fate == Fate::Waits))?.name;
+    let value = format!("the nodes know no source from which {name} can continue");
+    Some(Check::new("source-known", false, value, "a copy, a snapshot or a backup").advice(
+        "start the nodes that have a copy; otherwise follow docs/runbooks/database-lost.md, which \
+         also uses a backup that has not reported the database",
+    ))
 }
 
 /// For a control group that is formed anew. Failed copies are read only afterwards, by the next plan.

@@ -427,6 +427,22 @@ fn another_copy_is_used_only_if_it_loses_no_more_than_the_planned_one() {
 }
 
 #[test]
+fn unreadable_copies_get_neither_a_token_nor_the_advice_to_recover() {
+    let mut scene = level("A1 A2 A3");
+    for node in 1..=3 {
+        let copy = scene.copy("DB1", node);
+        (copy.status, copy.salvage) = (CopyStatus::Failed, Some(SalvageSummary::default()));
+    }
+    settle(&mut scene);
+    assert_eq!(advice(&scene), None);
+    let (state, reports) = (&scene.control, (&scene.reports, Millis(5)));
+    let activation = plan_activation(state, reports, "A", &[]);
+    let found = plan::with_control(state, reports, activation, &plan::Salvages::new());
+    let failed = found.checks.iter().filter(|check| !check.passed).map(|check| check.name);
+    assert_eq!(Vec::from_iter(failed), ["source-known"]);
+}
+
+#[test]
 fn a_drain_that_came_after_the_plan_is_not_lifted() {
     let mut scene = level("A1 A2 A3");
     [1, 2].into_iter().for_each(|node| scene.lose(node));

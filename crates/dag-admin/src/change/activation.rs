@@ -11,7 +11,8 @@ use serde::Serialize;
 
 use super::{Approval, command};
 use crate::admin::{Admin, Client};
-use crate::failure::Result;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::operation::ATTEMPT;
 use crate::recoveries::better;
@@ -265,8 +266,8 @@ impl Activated {
         });
         let downloaded = named(DatabaseLine::needs_backup).map(|names| {
             format!(
-                "The mailboxes of {names} are restored into a new database. That needs `dagctl \
-                 recover` on a machine that has the backup's key."
+                "The mailboxes of {names} are restored into a new database, or their interrupted \
+                 restore is resumed. That needs `dagctl recover` on a machine that has the backup's key."
             )
         });
         let lacks_accounts = |line: &DatabaseLine| {
@@ -286,8 +287,11 @@ impl Activated {
             )
         });
         let recovery = "Missing mail is recovered automatically when a node that has it returns.";
-        let may_return =
-            self.databases.iter().any(|it| it.missing != "NOTHING" && it.source.is_none());
+        let loses_nodes = !self.lost.is_empty() || self.former.is_some();
+        let may_return = |it: &DatabaseLine| {
+            it.missing != "NOTHING" && (loses_nodes || (it.source.is_none() && it.fate != "waits"))
+        };
+        let may_return = self.databases.iter().any(may_return);
         old.into_iter()
             .chain(self.better_sources.iter().cloned())
             .chain(salvaged)
@@ -396,6 +400,11 @@ pub async fn start(
         match admin.change(&goal.failure(), ATTEMPT, &request, Client::activate_site).await {
             Err(it) if it.check.as_deref() == Some(SETTLED) && Instant::now() + LOOK < end => {
                 tokio::time::sleep(LOOK).await;
+            }
+            // An earlier attempt has reached a node that has failed since.
+            Err(it) if it.why.iter().any(|why| why.contains("promised another node")) => {
+                let why = "it may have begun on a node that has just failed, and continues if that node returns";
+                return Err(Failure { exit: Exit::Unknown, ..it.why(why).next("dagctl status") });
             }
             answer => return answer,
         }

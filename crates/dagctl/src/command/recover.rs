@@ -82,6 +82,7 @@ impl Object for Recovery {
 pub async fn run(args: RecoverArgs, scope: Scope, admin: &Admin, form: Form) -> Result {
     let RecoverArgs { site, lost, apply, backup, how } = args;
     let admin = &admin.at_least(admin.timeout().unwrap_or(PATIENCE)).because(how.reason.clone());
+    backup.backup_settings.as_ref().map(|_| backup.read()).transpose()?;
     let status = admin.get_status().await?;
     let Some(primary) = status.sites.iter().find(|site| site.primary) else {
         return Err(Failure::new(Exit::Failed, "Cannot recover the DAG.")

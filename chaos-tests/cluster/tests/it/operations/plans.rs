@@ -207,7 +207,7 @@ const IN_ORDER: &[Case] = &[
     ("copy suspend DB3@b1", true),
     ("copy resume DB3@b1", true),
     ("copy remove DB3@a2", false),
-    ("copy remove DB3@b1", true),
+    ("copy remove DB3@b1 --skip both-sites", true),
     ("copy add DB3@b2 --follow", true),
     ("db remove DB3", true),
     ("db remove DB4", true),
