@@ -19,7 +19,7 @@ use prost::Message as _;
 
 /// The memory for the rows that a transfer sorts, and then sends, at a time.
 pub const WINDOW_BYTES: usize = 16 << 20;
-const OUTLINE: [u8; 9] = [
+const OUTLINE: [u8; 10] = [
     table::MAILBOX,
     table::ADDRESS,
     table::FOLDER,
@@ -27,6 +27,7 @@ const OUTLINE: [u8; 9] = [
     table::FOLDER_NAME,
     table::DEAD_FOLDER,
     table::SPECIAL_USE,
+    table::RIGHTS,
     table::SUBSCRIBED_NAME,
     table::LOST_NUMBERS,
 ];

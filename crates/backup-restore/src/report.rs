@@ -10,7 +10,8 @@ use super::record::Record;
 use super::source::{Saved, State, UNKNOWN_ORIGIN};
 use crate::saved::exact;
 
-const RIGHTS_RETURN: &str = "folders get the rights that they had at this point, so rights that were withdrawn since then return";
+const RIGHTS_RETURN: &str = "folders get only the rights that the latest trusted point has too; rights that were withdrawn after that, or \
+    before a purge that it has recorded, are unknown and return";
 
 /// The plan of a restore, to which its result is added.
 #[derive(Debug, Default, Serialize)]

@@ -3,8 +3,9 @@
 //! Messages go the ordinary way: they are appended where the mailbox is active now, get new UIDs,
 //! and keep content, flags, keywords and date. Nothing that is in the mailbox is changed.
 //!
-//! A folder that is created in its original place gets its saved rights, and any other is private. `Folders::claim`
-//! keeps the messages out of a folder that is shared more widely than theirs was.
+//! A folder that is created is private, because its saved rights may have been withdrawn since. Only a restore of
+//! deletions knows the last ones, and keeps those that the mailbox still gives elsewhere. `Folders::claim` keeps the
+//! messages out of a folder that is shared more widely than theirs was.
 //!
 //! What keeps a repetition from doubling anything:
 //!
@@ -185,9 +186,7 @@ impl FolderPlan {
         });
         let rights = (self.made && !saved.is_private()).then(|| match self.rights.is_private() {
             true => format!("{to} is private, although {from} had these rights: {saved}."),
-            false => format!(
-                "{to} gets its saved rights, including any that were withdrawn since: {saved}."
-            ),
+            false => format!("{to} had the rights {saved}, and gets {}.", self.rights),
         });
         diverted.into_iter().chain(rights).map(|note| dag_admin::text::line(&note))
     }
@@ -312,8 +311,10 @@ pub async fn plan(
         // A message that never left its folder is there, even if the missing ones go elsewhere.
         let (_, own) = goal(&in_place, folder, path, &ours, same_mailbox);
         let own = own.filter(|_| scope == Scope::Mailbox && wish.to.is_some());
-        let granted =
-            if same_mailbox && wish.to.is_none() { rights.clone() } else { Rights::default() };
+        let granted = match same_mailbox && wish.to.is_none() && scope == Scope::Mailbox {
+            true if !rights.is_private() => rights.still_given(live.all_rights()),
+            _ => Rights::default(),
+        };
         let to = live.claim(&levels_of(&usual), rights, &granted);
         let target = live.find(&to).and_then(|found| ours.iter().find(|it| *it == found));
         let mut places: Vec<&Folder> = [own, existing, target].into_iter().flatten().collect();

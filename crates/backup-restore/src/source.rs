@@ -340,15 +340,20 @@ pub(crate) async fn rows_of(
     Ok(view)
 }
 
-/// Whether a saved state of a mailbox is on litigation hold. A record that cannot be decoded counts as a hold.
+/// Whether a saved state of a mailbox is on litigation hold.
 pub async fn is_on_hold(
     repository: &Repository,
     point: u64,
     entry: &MailboxEntry,
 ) -> Result<bool, backup::Error> {
     let view = rows_of(repository, point, entry, &[table::MAILBOX]).await?;
-    let record = view.rows().get(&keys::mailbox(entry.mailbox.id)).cloned().unwrap_or_default();
-    Ok(MailboxRecord::decode(record).ok().is_none_or(|it| it.settings().litigation_hold))
+    Ok(has_hold(&view, entry.mailbox.id))
+}
+
+/// A record that cannot be decoded counts as a hold.
+pub(crate) fn has_hold(view: &MapView, mailbox: MailboxId) -> bool {
+    let record = view.rows().get(&keys::mailbox(mailbox)).cloned().unwrap_or_default();
+    MailboxRecord::decode(record).ok().is_none_or(|it| it.settings().litigation_hold)
 }
 
 async fn describe(

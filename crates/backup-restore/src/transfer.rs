@@ -15,7 +15,7 @@ use dag_types::Write;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use jiff::Timestamp;
 use mailbox::backup::{Damage, Preparation, body_of, empty, held_messages};
-use mailbox::keys::{self, BodyDigest};
+use mailbox::keys::{self, BodyDigest, table};
 use mailbox::map_view::MapView;
 use mailbox::query::{self, BodyOwner};
 use mailbox::records::MailboxSettings;
@@ -27,14 +27,14 @@ use super::batches::{BATCH_BYTES, Batch, Division};
 use super::job::{Event, Job, Task};
 use super::outgoing::{Outgoing, SavedRow, WINDOW_BYTES, row_sorter};
 use super::service::Client;
-use super::source::{State, UNKNOWN_ORIGIN, is_on_hold};
+use super::source::{State, UNKNOWN_ORIGIN, has_hold, rows_of};
 use crate::repository::cannot_use;
 
 /// The bytes that all transfers together have in flight. Deliveries share the nodes' budget with them.
 pub const IN_FLIGHT_BYTES: usize = 32 << 20;
 /// The start of the warning for a latest state that cannot be read.
 pub const UNKNOWN_HOLD: &str =
-    "a litigation hold that was set after the restore point is not restored";
+    "a litigation hold or a withdrawal of rights after the restore point is not restored";
 /// The concurrent requests of one mailbox.
 const REQUESTS: usize = 4;
 
@@ -42,7 +42,7 @@ const REQUESTS: usize = 4;
 pub(crate) struct Context<'a> {
     pub job: &'a Job<'a>,
     pub highest: Highest,
-    /// The later points whose holds stay, each with the view of the repository that has it.
+    /// The later points whose holds and withdrawals stay, each with the view of the repository that has it.
     pub latest: Vec<(Repository, Point)>,
     /// For a mailbox that has no saved settings.
     pub defaults: MailboxSettings,
@@ -208,31 +208,44 @@ impl<'a> Transfer<'a> {
     }
 
     async fn preparation(&self, restored: &mut Restored) -> Result<Preparation, Fault> {
-        let (Context { job, highest, latest, .. }, mut is_held) = (self.context, false);
-        for (repository, point) in latest {
-            match self.is_held_at(repository, point).await {
-                Err(Fault::Damaged(why)) => {
-                    restored.warnings.push(format!("{UNKNOWN_HOLD}: {why}"))
-                }
-                found => is_held |= found?,
-            }
-        }
-        Ok(Preparation {
+        let Context { job, highest, latest, .. } = self.context;
+        let mut how = Preparation {
             highest: highest.of(self.task.mailbox.id),
             distance: job.jump,
             point_ms: backup::millis(job.source.header.time),
             now_ms: backup::millis(Timestamp::now()),
-            is_held,
-        })
+            ..Preparation::default()
+        };
+        for (repository, point) in latest {
+            match self.add_denials(repository, point, &mut how).await {
+                Err(Fault::Damaged(why)) => {
+                    restored.warnings.push(format!("{UNKNOWN_HOLD}: {why}"))
+                }
+                added => added?,
+            }
+        }
+        Ok(how)
     }
 
-    /// Whether the mailbox has changed since the restored state, and is on litigation hold at a later point.
-    async fn is_held_at(&self, repository: &Repository, latest: &Point) -> Result<bool, Fault> {
+    /// Adds the hold and the rights that the mailbox has at a later point, if it has changed since the restored state.
+    async fn add_denials(
+        &self,
+        repository: &Repository,
+        latest: &Point,
+        how: &mut Preparation,
+    ) -> Result<(), Fault> {
         let mailbox = self.task.mailbox;
         let entry = latest.mailboxes.get(&MailboxRef::real(mailbox.id));
         let restored = mailbox.state.map(|state| state.entry.digest);
-        let Some(entry) = entry.filter(|it| Some(it.digest) != restored) else { return Ok(false) };
-        Ok(is_on_hold(repository, latest.number, entry).await?)
+        let Some(entry) = entry.filter(|it| Some(it.digest) != restored) else { return Ok(()) };
+        let view =
+            rows_of(repository, latest.number, entry, &[table::MAILBOX, table::RIGHTS]).await?;
+        how.is_held |= has_hold(&view, mailbox.id);
+        // An intruder may have withdrawn every right.
+        if repository.trust_until() == self.context.job.repository.trust_until() {
+            how.later_rights = Some(view.rows().clone());
+        }
+        Ok(())
     }
 
     /// Reads the rows, which the repository verifies against their digest, and checks their structure.

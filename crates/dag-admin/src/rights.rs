@@ -52,6 +52,12 @@ impl Rights {
         }
     }
 
+    /// The part of them that at least one of these folders allows too.
+    pub fn still_given<'a>(&self, folders: impl Iterator<Item = &'a Self>) -> Self {
+        let widest = rights::widest(&Vec::from_iter(folders.filter_map(Self::table)));
+        self.table().map(|own| Self::of(rights::limited_to(&own, &widest))).unwrap_or_default()
+    }
+
     /// The stored form, unless a letter is unknown.
     pub(crate) fn table(&self) -> Option<RightsTable> {
         let entry = |(identifier, letters): (&String, &String)| {

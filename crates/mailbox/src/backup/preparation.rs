@@ -1,5 +1,6 @@
 //! Turns the saved rows of a mailbox into those that a restore sends to a database.
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -11,11 +12,11 @@ use super::{Counters, Damage, RowSum, State, Summary, check, decode, page};
 use crate::command::{Command, CreateMailbox};
 use crate::digest::Digest;
 use crate::keys::{self, table};
-use crate::lost_numbers;
 use crate::map_view::MapView;
-use crate::records::{MailboxRecord, MailboxSettings, OutboxRecord};
+use crate::records::{MailboxRecord, MailboxSettings, OutboxRecord, RightsTable};
 use crate::response::Outcome;
 use crate::view::Row;
+use crate::{lost_numbers, rights};
 
 /// How far the counters of a restore jump. Record the result in the repository before using it.
 ///
@@ -38,6 +39,8 @@ pub struct Preparation {
     pub now_ms: u64,
     /// Whether the mailbox is on litigation hold at the repository's latest point.
     pub is_held: bool,
+    /// Its rows at the latest trusted point, if it has changed by then. Their rights limit the restored ones.
+    pub later_rights: Option<BTreeMap<Bytes, Bytes>>,
 }
 
 /// A mailbox that is ready for `RestoreService`.
@@ -69,6 +72,9 @@ pub fn prepare(id: MailboxId, mut rows: Vec<Row>, how: &Preparation) -> Result<P
     highest.raise(&saved.counters);
 
     rows = rows.into_iter().map(restored).collect();
+    if let Some(later) = &how.later_rights {
+        limit_rights(&mut rows, later)?;
+    }
     let mut jumping = MapView::default();
     let jumps = |(key, _): &mut Row| matches!(key[0], table::MAILBOX | table::FOLDER);
     jumping
@@ -96,6 +102,17 @@ pub fn prepare(id: MailboxId, mut rows: Vec<Row>, how: &Preparation) -> Result<P
 pub fn restored((key, value): Row) -> Row {
     let row = (key[0] == table::OUTBOX).then(|| OutboxRecord::decode(value.clone()).ok()).flatten();
     (key, row.map_or(value, |row| OutboxRecord { is_restored: true, ..row }.encode_to_vec().into()))
+}
+
+/// A folder without a later row is private by then, or has been deleted after a withdrawal that is no longer known.
+fn limit_rights(rows: &mut Vec<Row>, later: &BTreeMap<Bytes, Bytes>) -> Result<(), Damage> {
+    for (key, value) in rows.iter_mut().filter(|(key, _)| key[0] == table::RIGHTS) {
+        let saved: RightsTable = decode(key, value)?;
+        let limit = decode(key, later.get(key).map_or(&[], |it| it))?;
+        *value = rights::limited_to(&saved, &limit).encode_to_vec().into();
+    }
+    rows.retain(|(key, value)| key[0] != table::RIGHTS || !value.is_empty());
+    Ok(())
 }
 
 fn last_uid_validity(highest: &Counters, how: &Preparation) -> u32 {

@@ -114,7 +114,7 @@ async fn a_mailbox_travels_whole_and_nobody_gains_access() -> anyhow::Result<()>
     ensure!(scene.backup.dagctl("backup drill --all --no-report")?.contains("PASSED"));
     recovered_mail_avoids_the_trash_and_shared_folders(&scene).await?;
     restored_folders_have_their_own_rights(&scene, snapshot, &saved_at).await?;
-    a_later_hold_outlasts_the_restore(&scene).await
+    later_denials_outlast_the_restore(&scene).await
 }
 
 async fn every_source_exports_the_same(scene: &Scene, snapshot: &str) -> anyhow::Result<()> {
@@ -215,37 +215,51 @@ async fn restored_folders_have_their_own_rights(
         "UNSUBSCRIBE Team/Empty",
         "DELETE Team/Empty",
     ];
+    // Bob keeps his share of Team, and Cat has no other one.
+    scene.grant(ANN, "Team/Empty", ("bob", "lrw")).await?;
+    scene.backup.once()?;
     scene.imap(&deletion)?;
     scene.backup.once()?;
     let undone = scene
         .with_backup(&format!("mail restore {ANN} --from-backup --deleted-since {saved_at}"))?;
-    ensure!(undone.contains("withdrawn since: cat l"), "{undone}");
+    ensure!(undone.contains("had the rights bob lrw, cat l, and gets bob lr."), "{undone}");
     scene.expect(ANN, "Team/Private", (1, "", true)).await?;
-    scene.expect(ANN, "Team/Empty", (0, "cat l", true)).await?;
+    scene.expect(ANN, "Team/Empty", (0, "bob lr", true)).await?;
 
     // A folder of the same name inherits Bob's right.
     scene.imap(&[&deletion[..], &["CREATE Team/Private"]].concat())?;
     let restore = format!("mail restore {ANN} --from-snapshot {snapshot}");
-    ask::expect_plan(&scene.front.cluster, &restore, &["wider rights", "withdrawn"])?;
+    ask::expect_plan(&scene.front.cluster, &restore, &["wider rights", "is private, although"])?;
     ensure!(scene.run(&restore)?["restored"] == 1 && scene.run(&restore)?["restored"] == 0);
     scene.expect(ANN, "Team/Private (recovered)", (1, "", true)).await?;
+    scene.expect(ANN, "Team/Empty", (0, "", true)).await?;
     scene.run(&format!("{restore} --folder Team --to {BOB}"))?;
     scene.expect(BOB, "Team", (1, "", true)).await
 }
 
-async fn a_later_hold_outlasts_the_restore(scene: &Scene) -> anyhow::Result<()> {
-    let mailboxes = [("at@example.org", "--at"), ("trust@example.org", "--trust-until")];
+async fn later_denials_outlast_the_restore(scene: &Scene) -> anyhow::Result<()> {
+    let mailboxes = [
+        ("at@example.org", "--at", "bob l"),
+        ("trust@example.org", "--trust-until", "bob lr, cat l"),
+    ];
     scene.run("mailbox create at@example.org trust@example.org")?;
+    for (address, ..) in mailboxes {
+        scene.grant(address, "INBOX", ("bob", "lr")).await?;
+        scene.grant(address, "INBOX", ("cat", "l")).await?;
+    }
     scene.backup.once()?;
     // A directory's clock is coarser than this one.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let before = format!("{:.3}", jiff::Timestamp::now());
     tokio::time::sleep(Duration::from_secs(1)).await;
-    for (address, _) in mailboxes {
+    for (address, ..) in mailboxes {
+        for entry in [("bob", "l"), ("cat", ""), ("dan", "lr")] {
+            scene.grant(address, "INBOX", entry).await?;
+        }
         scene.run(&format!("mailbox set-quota {address} --hold true"))?;
     }
     scene.backup.once()?;
-    for (address, option) in mailboxes {
+    for (address, option, rights) in mailboxes {
         scene.run(&format!("mailbox set-quota {address} --hold false"))?;
         scene.run(&format!("mailbox delete {address}"))?;
         scene.run(&format!("mailbox purge {address} --apply"))?;
@@ -254,6 +268,8 @@ async fn a_later_hold_outlasts_the_restore(scene: &Scene) -> anyhow::Result<()> 
         ))?;
         ensure!(done.contains("withdrawn"), "{done}");
         ensure!(scene.manifest(address).await?.settings.litigation_hold, "{option}");
+        let found = scene.folder(address, "INBOX").await?.rights.to_string();
+        ensure!(found == rights, "{option}: {found}");
     }
     Ok(())
 }
