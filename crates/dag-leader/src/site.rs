@@ -192,7 +192,7 @@ impl Activate {
         }
     }
 
-    fn step_words(&self, step: ActivateStep) -> String {
+    pub(super) fn step_words(&self, step: ActivateStep) -> String {
         let site = &self.site;
         match step {
             ActivateStep::Move => format!("move all databases to {site}"),
@@ -316,10 +316,17 @@ impl Leader {
                 false => site_named(&state, &request.site)?,
             };
         }
-        match self.take_over(&request, &caller).await? {
-            Some(response) => Ok(response),
-            None => self.activate_with_majority(request, caller).await,
+        if let Some(response) = self.take_over(&request, &caller).await? {
+            return Ok(response);
         }
+        let result = self.activate_with_majority(request.clone(), caller.clone()).await;
+        let Err(problem) = &result else { return result };
+        // Meanwhile a database may have begun to run alone, or another operator may have begun the same plan.
+        let lead = self.confirm(Instant::now() + self.node.settings.attempt);
+        let is_overtaken = problem.facts.check.as_deref() == Some("sites-paired")
+            || !request.token.is_empty()
+                && lead.await.is_ok_and(|lead| repeats(&lead.state, &request.token));
+        if is_overtaken { self.activate_with_majority(request, caller).await } else { result }
     }
 
     pub(super) async fn activate_with_majority(

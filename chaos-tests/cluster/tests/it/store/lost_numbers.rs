@@ -96,6 +96,7 @@ async fn a_copy_that_returns_after_a_restore_from_a_snapshot_is_merged() -> anyh
     let restore = format!("db restore DB1 --from-snapshot {snapshot}");
     wait::for_success(CALM, || ask::plan(&cluster, &restore))?;
     ask::json(&cluster, &format!("{restore} --apply --timeout 60"))?;
+    ask::json(&cluster, "dag accept-one-disk")?;
     deliver(&mail, "new").await?;
 
     cluster.restart(&["n1".to_owned()]).await?;

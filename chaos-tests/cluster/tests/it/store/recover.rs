@@ -139,9 +139,10 @@ async fn a_database_without_a_readable_copy_continues_from_its_snapshot() -> any
     ask::exits_with(&cluster, "recover --apply s1-0123456789abcdef", 4, "plan-token")?;
     // Two operators confirm the same plan, and one of them repeats that.
     let apply = format!("recover --apply {}", plan["token"].as_str().context("a token")?);
-    let mut other = ask::begin(&cluster, &apply)?;
+    let other = ask::begin(&cluster, &apply)?;
     ask::json(&cluster, &apply)?;
-    ensure!(other.wait()?.success());
+    let other = other.wait_with_output()?;
+    ensure!(other.status.success(), "{other:?}");
     ask::json(&cluster, &apply)?;
     expect_mails(&cluster, MAILS).await
 }

@@ -247,7 +247,14 @@ async fn a_recovery_merges_the_newer_mail_of_a_damaged_copy() -> anyhow::Result<
             Ok(plan)
         })?;
         let token = plan["token"].as_str().context("a token")?;
-        ask::json(&cluster, &format!("{recover} --apply {token}"))?;
+        let mut apply = format!("{recover} --apply {token}");
+        if !is_noticed {
+            // The operator has not accepted the loss of the next source.
+            ask::exits_with(&cluster, &apply, 4, "would lose more than the plan has stated")?;
+            let plan = wait::for_success(CALM, || ask::plan(&cluster, "recover"))?;
+            apply = format!("recover --apply {}", plan["token"].as_str().context("a token")?);
+        }
+        ask::json(&cluster, &apply)?;
         wait_merged(&cluster, &left)?;
         expect_once(&cluster, 0..MAILS + 2).await?;
     }
