@@ -7,6 +7,7 @@ use active_manager::control::{AuditRow, ControlState, Operation, OperationState,
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_leader::operation::begun_by;
+use dag_leader::recovery::waiting;
 use dag_leader::{ELECTION, Plan};
 use dag_node::cluster::access::caller::involves;
 use dag_node::copies::reports::seeds;
@@ -86,7 +87,11 @@ pub fn operations(node: &Node) -> Result<api::ListOperationsResponse, Problem> {
     let state = node.control_state()?;
     // Only a running seed takes its progress from the copies, which are costly to list.
     let copies = if state.seeds.is_empty() { Vec::new() } else { node.explained_copies() };
-    let operations = state.operations.iter().map(|known| operation(known, &copies)).collect();
+    let with_wait = |known| {
+        let shown = operation(known, &copies);
+        api::Operation { outcome: waiting(node, &state, known).unwrap_or(shown.outcome), ..shown }
+    };
+    let operations = state.operations.iter().map(with_wait).collect();
     Ok(api::ListOperationsResponse { operations, age: Some(node.age()) })
 }
 
@@ -111,8 +116,9 @@ fn operation_state(operations: &[Operation], row: &AuditRow) -> Option<String> {
                 (true, false) => OperationState::Failed,
             })
         }
+        _ if is_cancellation(row) => return None,
         "end operation" => numbered().map(Operation::state),
-        "begin operation" => {
+        "begin operation" | "seed copy" => {
             let is_it = |it: &&Operation| it.object == row.object && begun_at(it) == row.at_ms;
             operations.iter().find(is_it).map(Operation::state)
         }
@@ -129,11 +135,18 @@ fn operation_state(operations: &[Operation], row: &AuditRow) -> Option<String> {
     Some(found.map_or_else(|| "Unknown".to_owned(), |state| format!("{state:?}")))
 }
 
+/// Of the orders that end an operation, only a person's request to cancel it describes a change.
+fn is_cancellation(row: &AuditRow) -> bool {
+    row.action == "end operation" && !row.change.is_empty()
+}
+
 fn event(control: &ControlState, sequence: u64, row: AuditRow) -> api::DagEvent {
     let named = |text: &str| with_names(control, text);
     let operation_state = operation_state(&control.operations, &row).unwrap_or_default();
+    let change = if is_cancellation(&row) { named(&row.change) } else { row.change.clone() };
     let (action, from) = match row.who == ELECTION {
         true => ("failover".to_owned(), String::new()),
+        false if is_cancellation(&row) => ("cancel operation".to_owned(), row.from),
         false => (row.action, row.from),
     };
     api::DagEvent {
@@ -148,7 +161,7 @@ fn event(control: &ControlState, sequence: u64, row: AuditRow) -> api::DagEvent 
         object: row.object,
         accepted: row.accepted,
         role: row.role,
-        change: row.change,
+        change,
         outcome_unknown: row.outcome_unknown,
         operation_state,
         sequence,

@@ -74,6 +74,9 @@ pub async fn apply(visit: Visit) -> Outcome {
     let snapshot = visit.console.watch.current();
     let admin = visit.admin(APPLYING);
     match wish.start(approval.clone(), status(&snapshot)?, &admin).await {
+        Ok(0) if let Wish::Drain { node, .. } = &wish => {
+            undrain::show_node(&visit, node, true).await
+        }
         // Nothing had to move, and the plan now says so.
         Ok(0) => Ok(Reply::redirect(&wish.path())),
         Ok(operation) => follow(&visit, operation).await,

@@ -4,6 +4,7 @@
 
 use axum::http::Method;
 
+use crate::changes::proposal::once;
 use crate::console::Route;
 use crate::lookup::desk;
 use crate::pages::mailboxes::{self, edit, recovery};
@@ -69,7 +70,9 @@ pub fn table() -> Vec<Route> {
         Route::get("/plan/drain", "PlanDrain", crate::changes::plan),
         Route::post("/plan/drain", "DrainNode", crate::changes::apply),
         Route::get("/plan/undrain", "ChangeActivation", crate::changes::undrain::plan),
-        Route::post("/plan/undrain", "ChangeActivation", crate::changes::undrain::apply),
+        Route::post("/plan/undrain", "ChangeActivation", |it| {
+            once(it, crate::changes::undrain::apply)
+        }),
         Route::get("/plan/reseed", "PlanSeed", crate::changes::plan),
         Route::post("/plan/reseed", "StartSeed", crate::changes::apply),
         Route::get("/plan/activation", "PlanSiteActivation", crate::changes::plan),
@@ -98,7 +101,7 @@ pub fn table() -> Vec<Route> {
         // Mailboxes.
         Route::get("/mailboxes", "ListAccounts", mailboxes::form),
         Route::post("/mailboxes", "ListAccounts", mailboxes::search),
-        Route::post(edit::ROUTE, "SetAccounts", edit::submit),
-        Route::post(recovery::ROUTE, recovery::OBEYS, recovery::submit),
+        Route::post(edit::ROUTE, "SetAccounts", |it| once(it, edit::submit)),
+        Route::post(recovery::ROUTE, recovery::OBEYS, |it| once(it, recovery::submit)),
     ]
 }

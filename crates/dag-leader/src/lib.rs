@@ -38,7 +38,7 @@ pub mod policies;
 mod raise_version;
 mod reach;
 mod rebuild;
-mod recovery;
+pub mod recovery;
 mod reform;
 mod rehearsal;
 mod release;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use active_manager::control::{ControlState, DatabaseRecord, OperationState};
+use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState};
 use active_manager::recovery::plan::{self, Salvages};
 use active_manager::recovery::step::{self, Origin, Start, Step};
 use active_manager::reform::survivors;
@@ -13,6 +13,7 @@ use active_manager::site::{Activation, serving};
 use active_manager::{recovery, reform};
 use dag_api::Problem;
 use dag_node::cluster::reports::STALE;
+use dag_node::node::Node;
 use dag_types::Millis;
 use futures::future::join_all;
 use tokio::time::Instant;
@@ -20,7 +21,7 @@ use tokio::time::Instant;
 use super::operation::{Execution, StepError, StepResult, part_of};
 use super::orders::{Leadership, refuse};
 use super::reform::Reform;
-use super::site::Activate;
+use super::site::{Activate, ActivateStep};
 use super::{Leader, Plan};
 
 /// How long databases may wait without a reform, beyond the takeover wait.
@@ -28,6 +29,8 @@ const WAITING: Duration = Duration::from_secs(90);
 /// The same for a database that needs an operator. One of its nodes may still answer.
 const STOPPED: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(200);
+const LIFTING: &str = "a restriction is being lifted";
+const CAUSES_SHOWN: usize = 5;
 
 impl Leader {
     /// The site of a recovery that names none.
@@ -102,7 +105,7 @@ impl Leader {
                         for restriction in restrictions {
                             self.order_at(at, restriction.order).await?;
                         }
-                        "a restriction is being lifted".into()
+                        LIFTING.into()
                     }
                     Step::Begin(start) => {
                         *attempts += 1;
@@ -149,6 +152,33 @@ impl Leader {
         };
         self.start(&request, Plan::Reform(plan), at.term, at.caller.clone()).await
     }
+}
+
+/// For what a recovery waits and until when, as this node sees it.
+pub fn waiting(node: &Node, state: &ControlState, known: &Operation) -> Option<String> {
+    let open = known.steps.last().filter(|step| !step.ended())?;
+    let Plan::Activate(plan) = Plan::of(known)? else { return None };
+    if open.what != plan.step_words(ActivateStep::GoOn) {
+        return None;
+    }
+    let (reports, consent) = (node.cluster_reports(STALE), plan.consent());
+    let cause = |database: &DatabaseRecord| {
+        let cause = match step::next(state, &reports, database, (&consent, 0), |_| None) {
+            Step::Done => return None,
+            _ if is_being_read(state, database) => {
+                "its source is being read, which extends the time".into()
+            }
+            Step::Wait(cause) | Step::Stop(cause) => cause,
+            Step::Lift(_) => LIFTING.into(),
+            Step::Begin(_) => "the leases of the lost nodes have to expire".into(),
+        };
+        Some(format!("{}: {cause}", database.name))
+    };
+    let idle = state.databases.iter().filter(|it| is_moved(it) && serving(&reports, it).is_none());
+    let causes: Vec<String> = idle.filter_map(cause).take(CAUSES_SHOWN).collect();
+    let limit = node.member().ok()?.lease_times().takeover_wait().0 + WAITING.as_millis() as u64;
+    let end = jiff::Timestamp::from_millisecond((open.begun_ms + limit) as i64).ok()?;
+    (!causes.is_empty()).then(|| format!("waiting until {end:.0} at most; {}", causes.join("; ")))
 }
 
 fn is_being_read(state: &ControlState, database: &DatabaseRecord) -> bool {

@@ -46,6 +46,9 @@ impl Observer for Progress {
         for step in known.steps.iter().filter(|step| alone && step.end_ms > 0) {
             self.note(format!("{}: {}", readable(&step.what), readable(&step.outcome)));
         }
+        if running && known.kind == "ActivateSite" && !known.outcome.is_empty() {
+            self.note(readable(&known.outcome));
+        }
         if is_failed_attempt(known) {
             self.note(format!(
                 "{}: this attempt did not complete, and is repeated if it is still needed",

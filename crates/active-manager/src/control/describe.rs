@@ -10,7 +10,7 @@ use core::fmt::Display;
 use dag_types::{DatabaseId, NodeId};
 
 use super::activation::{Hook, Settings};
-use super::command::{CopySuspension, Order};
+use super::command::{CopySuspension, Ending, Order};
 use super::record::{DatabaseRecord, NodeRecord};
 use super::state::ControlState;
 
@@ -108,6 +108,10 @@ pub fn describe(state: &ControlState, order: &Order) -> String {
             return format!("{} of site {}", order.record.level().words(), order.record.site);
         }
         Order::BeginOperation(order) => return format!("{:?}", order.kind()),
+        Order::EndOperation(order) if order.ending() == Ending::Cancel => {
+            let known = state.operations.iter().find(|it| it.operation == order.operation);
+            return known.map(|it| format!("{:?} of {}", it.kind(), it.object)).unwrap_or_default();
+        }
         _ => {}
     }
     found.line()

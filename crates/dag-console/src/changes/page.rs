@@ -79,7 +79,7 @@ struct Check {
     without: Option<String>,
 }
 
-/// The form that plans a reseed differently.
+/// The options of a reseed.
 struct Options {
     action: String,
     database: String,
@@ -171,6 +171,8 @@ impl Form {
     /// Each form has a request ID of its own, so however often it is sent, it acts once.
     fn offer(visit: &Visit, preview: &Preview, reason: &str, faults: Faults) -> Self {
         let (request, (route, mut hidden)) = (new_request_id(), preview.wish.fields());
+        // The form shows these, so that what is on the screen is applied.
+        hidden.retain(|(name, _)| !["from", "limit", "whole"].contains(name));
         visit.console.plans.remember(&request, preview.facts());
         hidden.extend([("token", preview.token.clone().unwrap_or_default()), ("request", request)]);
         let (button, site, lost) = match &preview.wish {

@@ -1,11 +1,13 @@
 //! The plan of a change that takes effect at once, and has no operation to follow.
 
-use std::collections::VecDeque;
-use std::sync::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use askama::Template;
 use axum::http::StatusCode;
 use serde::Deserialize;
+use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use crate::console::Visit;
@@ -18,6 +20,10 @@ use crate::words;
 /// The IDs of the latest plans that have not been applied. Each can be applied once.
 static OPEN: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 const OPEN_MAX: usize = 1_000;
+/// The responses to the forms that were just sent, by person, and by plan and reason.
+static RESPONSES: Mutex<BTreeMap<(String, String), Arc<OnceCell<Outcome>>>> =
+    Mutex::new(BTreeMap::new());
+const DOUBLE_CLICK: Duration = Duration::from_secs(2);
 
 /// What is shown before the change is made.
 #[derive(Debug, Default)]
@@ -79,6 +85,21 @@ impl Consent {
             Some(fault) => Err(Refusal::invalid("Nothing was changed.").why(fault)),
         }
     }
+}
+
+/// Gives both requests of a double click the response to the first.
+pub async fn once(visit: Visit, handler: impl AsyncFnOnce(Visit) -> Outcome) -> Outcome {
+    let Consent { apply, reason, plan } = visit.form()?;
+    if apply != "yes" || reason_fault(&reason).is_some() {
+        return handler(visit).await;
+    }
+    let key = (visit.person.name.clone(), format!("{plan} {reason}"));
+    let response = lock(&RESPONSES).entry(key.clone()).or_default().clone();
+    tokio::spawn(async move {
+        tokio::time::sleep(DOUBLE_CLICK).await;
+        lock(&RESPONSES).remove(&key);
+    });
+    response.get_or_init(|| handler(visit)).await.clone()
 }
 
 fn use_up(plan: &str) -> Result<(), Refusal> {

@@ -27,17 +27,21 @@ pub async fn apply(visit: Visit) -> Outcome {
     let Some(reason) = Consent::of(&visit)? else { return show(&visit, node) };
     let change = Change::UndrainNode(number(&visit, &node)?);
     change_activation(change, reason, &visit.admin(APPLYING)).await?;
-    // The node's page comes from the console's last poll, which must not still offer the undrain.
+    show_node(&visit, &node, false).await
+}
+
+/// Leads to a node's page. That comes from the console's last poll, which must have the change.
+pub(super) async fn show_node(visit: &Visit, node: &str, after_drain: bool) -> Outcome {
     let is_drained = || {
         let snapshot = visit.console.watch.current();
         let mut nodes = snapshot.best().into_iter().flat_map(|it| &it.nodes);
         nodes.any(|it| it.node.iter().any(|it| it.name == node) && it.maintenance == "drained")
     };
     let end = Instant::now() + Duration::from_secs(3);
-    while is_drained() && Instant::now() < end {
+    while is_drained() != after_drain && Instant::now() < end {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    Ok(Reply::redirect(&format!("/nodes/{}", segment(&node))))
+    Ok(Reply::redirect(&format!("/nodes/{}", segment(node))))
 }
 
 fn show(visit: &Visit, node: String) -> Outcome {

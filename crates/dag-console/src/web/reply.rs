@@ -43,7 +43,7 @@ impl Prepared {
 }
 
 /// A response, before the headers that all responses have.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Reply {
     status: StatusCode,
     headers: HeaderMap,

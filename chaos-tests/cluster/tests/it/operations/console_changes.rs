@@ -52,12 +52,17 @@ impl Form {
 
     /// Sends it twice at once, and once more afterwards. Returns the one page that all three lead to.
     fn click_often(&self, browser: &Browser, typed: &[(&str, &str)]) -> anyhow::Result<String> {
-        let mut pages = std::thread::scope(|scope| {
+        let page = self.click_twice(browser, typed)?;
+        ensure!(target(&self.send(browser, typed)?)? == page);
+        Ok(page)
+    }
+
+    fn click_twice(&self, browser: &Browser, typed: &[(&str, &str)]) -> anyhow::Result<String> {
+        let pages = std::thread::scope(|scope| {
             let clicks = [browser.clone(), browser.clone()]
                 .map(|browser| scope.spawn(move || self.send(&browser, typed)));
             Vec::from(clicks.map(|click| click.join().expect("no click panics")))
         });
-        pages.push(self.send(browser, typed));
         let targets: Vec<_> = pages.into_iter().map(|it| target(&it?)).collect::<Result<_, _>>()?;
         ensure!(targets.iter().all(|it| *it == targets[0]), "{targets:?}");
         Ok(targets[0].clone())
@@ -175,6 +180,9 @@ async fn a_reseed_is_watched_and_cancelled_and_a_node_is_drained() -> anyhow::Re
     expect(&ann.post(&cancel, &[])?, 400, &["Give a reason"])?;
     ensure!(target(&ann.post(&cancel, &[REASON])?)? == operation);
     ann.wait_for(&operation, "Cancelled")?;
+    let seed = format!("SeedCopy of DB1 on {second}");
+    expect(&ann.wait_for("/timeline?q=cancel+good", &seed)?, 200, &["ann", REASON.1])?;
+    ann.wait_for("/timeline?q=seed+copy+cancelled", &format!("DB1 on {second}"))?;
     ensure!(ops::of_kind(&cluster, "SeedCopy")?.len() == 1);
     ask::wait_healthy(&cluster, CALM)?;
 
@@ -198,7 +206,15 @@ async fn a_reseed_is_watched_and_cancelled_and_a_node_is_drained() -> anyhow::Re
     let plan = ann.open(&format!("/plan/undrain?node={first}"))?.field("plan").context("a plan")?;
     let undrain = [("apply", "yes"), ("node", &first), ("plan", &plan), REASON];
     ensure!(!ann.submit("/plan/undrain", &undrain)?.text().contains("Undrain"));
-    ask::json(&cluster, &format!("node drain {first}"))?;
+    let plan = ann.open(&format!("/plan/undrain?node={first}"))?.field("plan").context("a plan")?;
+    let undrain = [("apply", "yes"), ("node", &first), ("plan", &plan), REASON];
+    let fields = undrain.map(|(name, value)| (name, value.to_owned())).into();
+    Form { route: "/plan/undrain".into(), fields, command: String::new() }
+        .click_twice(&ann, &[])?;
+    // Nothing has to move, and the page shows the result.
+    let page = Form::ready(&ann, &drain)?.send(&ann, &[REASON])?;
+    expect(&ann.open(&target(&page)?)?, 200, &["Undrain"])?;
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     expect(&ann.post("/plan/undrain", &undrain)?, 409, &["sent before"])?;
 
     // A plan does not keep its reader waiting for frozen nodes.
