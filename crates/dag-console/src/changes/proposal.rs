@@ -94,12 +94,13 @@ pub async fn once(visit: Visit, handler: impl AsyncFnOnce(Visit) -> Outcome) -> 
         return handler(visit).await;
     }
     let key = (visit.person.name.clone(), format!("{plan} {reason}"));
-    let response = lock(&RESPONSES).entry(key.clone()).or_default().clone();
+    let first = lock(&RESPONSES).entry(key.clone()).or_default().clone();
+    let response = first.get_or_init(|| handler(visit)).await.clone();
     tokio::spawn(async move {
         tokio::time::sleep(DOUBLE_CLICK).await;
         lock(&RESPONSES).remove(&key);
     });
-    response.get_or_init(|| handler(visit)).await.clone()
+    response
 }
 
 fn use_up(plan: &str) -> Result<(), Refusal> {

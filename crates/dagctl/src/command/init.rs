@@ -35,6 +35,7 @@ use crate::names::suggestion;
 use crate::output::Form;
 use crate::repository::{PointArgs, RepositoryArgs, SettingsArgs};
 use crate::suggestion::quoted;
+use crate::upkeep::shared;
 use crate::way::TlsArgs;
 
 /// This file of the state directory says that the cluster comes from a backup.
@@ -250,7 +251,9 @@ pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
     let work = async {
         inviter.await_others(Some(&own.name)).await?;
         let postfix = match inviter.open_token(&own.name).await? {
-            Some(token) => newcomer::join(&place, &token, apply_packaged).await?.postfix,
+            Some(token) => {
+                newcomer::join(&place, &token, shared::accept, apply_packaged).await?.postfix
+            }
             None => {
                 start_stopped(&place, &own_terms).await?;
                 newcomer::resume(&place, apply_packaged).await?

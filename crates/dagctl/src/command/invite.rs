@@ -32,6 +32,7 @@ use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::output::Form;
 use crate::target::TargetArgs;
+use crate::upkeep::shared;
 use crate::upkeep::{monitoring, shared};
 
 /// The arguments of `dagctl invite`.
@@ -245,7 +246,7 @@ pub async fn run(
         if !is_own {
             inviter.await_others(None).await?;
         } else if let Some(token) = inviter.open_token(&machine.name).await? {
-            postfix = newcomer::join(&place, &token, apply_packaged).await?.postfix;
+            postfix = newcomer::join(&place, &token, shared::accept, apply_packaged).await?.postfix;
         } else {
             postfix = newcomer::resume(&place, apply_packaged).await?;
         }

@@ -14,6 +14,7 @@ use crate::enrol::services::Service;
 use crate::enrol::{newcomer, refused};
 use crate::failure::Result;
 use crate::output::{Form, warn};
+use crate::upkeep::shared;
 
 /// The arguments of `dagctl join`.
 #[derive(Debug, clap::Args)]
@@ -45,7 +46,7 @@ pub async fn run(args: &JoinArgs, form: Form) -> Result {
             .next("copy the whole token again; it has not been used up")
     })?;
     let place = Place::choose(args.root.as_deref(), token.kind != Kind::Operator)?;
-    let arrival = newcomer::join(&place, &token, apply_packaged).await?;
+    let arrival = newcomer::join(&place, &token, shared::accept, apply_packaged).await?;
     let joined = Joined {
         name: token.name.clone(),
         kind: kind_name(token.kind),

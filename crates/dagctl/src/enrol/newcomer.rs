@@ -17,7 +17,6 @@ use super::wire::{Connection, pin_of};
 use super::{date, random, refused};
 use crate::admin::get_node;
 use crate::failure::{Failure, Result};
-use crate::upkeep::shared::Store;
 use crate::way::Way;
 
 /// Holds the [`Attempt`] of a join that has not finished.
@@ -87,6 +86,7 @@ pub fn check(place: &Place, token: &Token) -> Result<bool> {
 pub async fn join(
     place: &Place,
     token: &Token,
+    accept_shared: impl AsyncFn(&Place, SharedFile) -> Result,
     configure_postfix: impl AsyncFnOnce() -> Result,
 ) -> Result<Arrival> {
     check_system(place, token.kind, token.with_postfix)?;
@@ -124,7 +124,7 @@ pub async fn join(
         installation.write()?;
         for encoded in &welcome.shared_files {
             let file = SharedFile::decode(&encoded[..]).context("Cannot read a shared file.")?;
-            Store::of(place).accept(file).await?;
+            accept_shared(place, file).await?;
         }
     }
     installation.activate(attempt.is_installed).await?;

@@ -24,6 +24,11 @@ const DEFAULT: &str = "front-tls/mail.pem";
 const DIRECTORY: &str = "front-tls/sni";
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Gives a file to a machine that is joining.
+pub async fn accept(place: &Place, file: SharedFile) -> Result {
+    Store::of(place).accept(file).await
+}
+
 /// The shared files of one machine.
 pub struct Store<'a>(&'a Place);
 

@@ -202,7 +202,9 @@ async fn users_are_changed_and_messages_recovered_once_and_only_with_a_grant() -
     let fields = [("address", BOB), ("items", item.context("an item")?)];
     let approved = hidden(&sam.submit("/mailboxes/recover", &fields)?.body, "apply");
     ensure!(client.inbox(BOB).await?.exists == 0);
-    for status in [200, 409] {
+    // A double click, and then the same form after a pause.
+    for (pause, status) in [(0, 200), (0, 200), (3, 409)] {
+        tokio::time::sleep(std::time::Duration::from_secs(pause)).await;
         let page = send(&sam, "/mailboxes/recover", &approved, ("reason", "ticket 8"))?;
         ensure!(page.status == status && client.inbox(BOB).await?.exists == 1, "{}", page.text());
     }

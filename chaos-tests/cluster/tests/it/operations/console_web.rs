@@ -71,6 +71,8 @@ const ROUTES: &[(&str, &str)] = &[
     ("POST /plan/reseed", CHANGES),
     ("GET /plan/activation", VIEWS),
     ("POST /plan/activation", CHANGES),
+    ("GET /plan/recovery", VIEWS),
+    ("POST /plan/recovery", CHANGES),
     ("GET /operations", VIEWS),
     ("GET /operations/{number}", VIEWS),
     ("POST /operations/{number}/cancel", CHANGES),
