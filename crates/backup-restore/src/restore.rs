@@ -158,6 +158,9 @@ pub struct FolderPlan {
     pub saved_rights: Rights,
     /// The rights that it gets if it is created.
     pub rights: Rights,
+    /// Both of them with names, if the folder is created.
+    #[serde(skip)]
+    named_rights: [Rights; 2],
     #[serde(skip)]
     source: Folder,
     /// It is left out unless it gets messages, or a folder below it is created.
@@ -180,13 +183,13 @@ impl FolderPlan {
 
     /// What the operator has to know about who can read the folder.
     pub fn notes(&self) -> impl Iterator<Item = String> {
-        let Self { from, to, saved_rights: saved, .. } = self;
+        let Self { from, to, named_rights: [saved, granted], .. } = self;
         let diverted = self.instead_of.as_ref().map(|shared| {
             format!("{shared} has wider rights than {from} had, so the messages go into {to}.")
         });
-        let rights = (self.made && !saved.is_private()).then(|| match self.rights.is_private() {
+        let rights = (self.made && !saved.is_private()).then(|| match granted.is_private() {
             true => format!("{to} is private, although {from} had these rights: {saved}."),
-            false => format!("{to} had the rights {saved}, and gets {}.", self.rights),
+            false => format!("{to} had the rights {saved}, and gets {granted}."),
         });
         diverted.into_iter().chain(rights).map(|note| dag_admin::text::line(&note))
     }
@@ -340,7 +343,12 @@ pub async fn plan(
                 wanted = there.missing(wanted);
             }
         }
+        let named_rights = match route.exists {
+            true => Default::default(),
+            false => [rights.named(client).await, route.granted.named(client).await],
+        };
         plan.folders.push(FolderPlan {
+            named_rights,
             from: path,
             instead_of: Some(route.usual).filter(|usual| *usual != route.to),
             to: route.to,

@@ -8,7 +8,9 @@ use dag_client::v1::{
     SetFolderRightsRequest,
 };
 use dag_client::{Client, Error, MailboxName};
+use dag_types::MailboxId;
 pub use directory::shares::DOMAIN;
+use directory::shares::GROUP;
 use mailbox::records::{RightsEntry, RightsTable};
 use mailbox::rights;
 use serde::{Deserialize, Serialize};
@@ -56,6 +58,29 @@ impl Rights {
     pub fn still_given<'a>(&self, folders: impl Iterator<Item = &'a Self>) -> Self {
         let widest = rights::widest(&Vec::from_iter(folders.filter_map(Self::table)));
         self.table().map(|own| Self::of(rights::limited_to(&own, &widest))).unwrap_or_default()
+    }
+
+    /// The same with the grantees as `dagctl mailbox share` takes them. A user who cannot be found keeps the ID.
+    pub async fn named(&self, client: &Client) -> Self {
+        let mut named = Self::default();
+        for (entry, letters) in &self.0 {
+            let (sign, identifier) = entry.strip_prefix('-').map_or(("", &**entry), |it| ("-", it));
+            let group = identifier.strip_prefix(GROUP).and_then(|it| it.split_once('/'));
+            let name =
+                match (identifier.strip_prefix(DOMAIN), group, identifier.parse::<MailboxId>()) {
+                    (Some(domain), ..) => Some(format!("@{domain}")),
+                    (_, Some((domain, name)), _) => Some(format!("${name}@{domain}")),
+                    (.., Ok(id)) => {
+                        client.mailbox(id).await.ok().and_then(|it| it.addresses.into_iter().next())
+                    }
+                    _ => None,
+                };
+            named.0.insert(
+                format!("{sign}{}", name.as_deref().unwrap_or(identifier)),
+                letters.clone(),
+            );
+        }
+        named
     }
 
     /// The stored form, unless a letter is unknown.

@@ -32,7 +32,6 @@ use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::output::Form;
 use crate::target::TargetArgs;
-use crate::upkeep::shared;
 use crate::upkeep::{monitoring, shared};
 
 /// The arguments of `dagctl invite`.

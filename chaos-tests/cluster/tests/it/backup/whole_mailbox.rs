@@ -234,6 +234,13 @@ async fn restored_folders_have_their_own_rights(
     scene.expect(ANN, "Team/Private (recovered)", (1, "", true)).await?;
     scene.expect(ANN, "Team/Empty", (0, "", true)).await?;
     scene.run(&format!("{restore} --folder Team --to {BOB}"))?;
+    scene.imap(&["CREATE Lunch"])?;
+    scene.run(&format!("mailbox share {ANN} --folder Lunch --with {BOB} --rights lr"))?;
+    let later = scene.run("snapshot create DB1")?;
+    scene.imap(&["DELETE Lunch"])?;
+    let later = later["snapshot_id"].as_str().context("an ID")?;
+    let lunch = format!("mail restore {ANN} --from-snapshot {later} --folder Lunch");
+    ask::expect_plan(&scene.front.cluster, &lunch, &[&format!("these rights: {BOB} lr")])?;
     scene.expect(BOB, "Team", (1, "", true)).await
 }
 
