@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_guess_at_a_recovery_command_gets_the_table() {
-        for line in ["restore", "recover", "failover", "failovr", "backup restore", "db restoer"] {
+        for line in ["restore", "recovery", "failover", "failovr", "backup restore", "db restoer"] {
             let text = explained(line);
             assert!(text.contains(&help::recovery()) && !text.contains("tip:"), "{text}");
         }
