@@ -119,7 +119,7 @@ impl Gateway {
         authority: &Authority,
         source: &str,
     ) -> anyhow::Result<Self> {
-        let host = arena.cluster.node("n1")?.peers.ip();
+        let host = arena.cluster.nodes()[0].peers.ip();
         let [lmtp, imap, imaps] = free_addresses(host)?;
         let (issued, folder) = (authority.issue("front", &[host])?, arena.cluster.folder());
         let nodes: Vec<String> =
