@@ -95,7 +95,7 @@ pub(crate) const REDIRECTS_ARE_KEPT: u32 = 13;
 pub const REQUESTS_IDENTIFY: u32 = 13;
 /// From this version on a merge records the bodies that a mailbox has stored since the loss, and finds any of them.
 pub(crate) const BODIES_IDENTIFY: u32 = 13;
-/// From this version on a merged move out of Trash or Junk leaves no message there, although its flags have changed.
+/// From this version on a merged move takes the message out of Trash or Junk, instead of copying it from there.
 pub(crate) const RESCUES_MOVE: u32 = 13;
 
 /// The version of the commands that are proposed in a DAG of this version.

@@ -388,8 +388,8 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
     }
 
     /// Ends a conflict. A copy is a message of its own, and a client may have deleted its source because it exists. For
-    /// the same reason, a message that was moved returns if it has been discarded here at its former place. One
-    /// that was discarded before the branches parted leaves that place.
+    /// the same reason, a message that was moved returns if it has been discarded here at its former place, and
+    /// leaves Trash or Junk.
     fn keep_filed(
         &mut self,
         old: &MergeEmail,
@@ -418,9 +418,7 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         if here.is_empty() {
             return self.bring(old, copies);
         }
-        let is_rescued = |message: &MessageRecord| {
-            is_move && message.flags & DELETED == 0 && message.created_modseq <= old.common.modseq
-        };
+        let is_rescued = |message: &MessageRecord| is_move && message.flags & DELETED == 0;
         let rescued = here.iter().find(|(_, message)| is_rescued(message)).map(|(at, _)| *at);
         let rescued = rescued.filter(|_| self.transaction.version >= RESCUES_MOVE);
         for mut copy in copies {

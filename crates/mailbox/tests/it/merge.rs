@@ -285,7 +285,7 @@ fn a_lost_move_returns_a_message_that_was_discarded_at_its_former_place() {
     let uid = serving.uids(ANNA, ARCHIVE)[0];
     act(&mut serving, Expunge { folder: ARCHIVE, ..expunge(ANNA, &[(uid, uid)]) });
     let kept = ["Archive 1 0", "Archive 2 0", "Archive 3 0"];
-    let others = [&format!("INBOX 3 {DELETED}"), "INBOX 4 1", "INBOX 7 0", "Trash 2 0"];
+    let others = [&format!("INBOX 3 {DELETED}"), "INBOX 4 1", "INBOX 7 0"];
     for _ in 0..2 {
         merge_by(&dallas, &mut serving, COMMAND_VERSION);
         assert_eq!(shown(&serving), [&kept[..], &others].concat());
