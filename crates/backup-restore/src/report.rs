@@ -10,8 +10,7 @@ use super::record::Record;
 use super::source::{Saved, State, UNKNOWN_ORIGIN};
 use crate::saved::exact;
 
-const RIGHTS_RETURN: &str = "folders get only the rights that the latest trusted point has too; rights that were withdrawn after that, or \
-    before a purge that it has recorded, are unknown and return";
+const RIGHTS_RETURN: &str = "folders get only the rights that the last trusted point of their mailbox has too; rights that were withdrawn after that are unknown, and return";
 
 /// The plan of a restore, to which its result is added.
 #[derive(Debug, Default, Serialize)]

@@ -3,9 +3,8 @@
 //! Messages go the ordinary way: they are appended where the mailbox is active now, get new UIDs,
 //! and keep content, flags, keywords and date. Nothing that is in the mailbox is changed.
 //!
-//! A folder that is created is private, because its saved rights may have been withdrawn since. Only a restore of
-//! deletions knows the last ones, and keeps those that the mailbox still gives elsewhere. `Folders::claim` keeps the
-//! messages out of a folder that is shared more widely than theirs was.
+//! A folder that is created is private, because its saved rights may have been withdrawn since. `Folders::claim`
+//! keeps the messages out of a folder that is shared more widely than theirs was.
 //!
 //! What keeps a repetition from doubling anything:
 //!
@@ -156,11 +155,9 @@ pub struct FolderPlan {
     pub instead_of: Option<String>,
     /// The rights that it had in the source.
     pub saved_rights: Rights,
-    /// The rights that it gets if it is created.
-    pub rights: Rights,
-    /// Both of them with names, if the folder is created.
+    /// The same with names, if the folder is created.
     #[serde(skip)]
-    named_rights: [Rights; 2],
+    named_rights: Rights,
     #[serde(skip)]
     source: Folder,
     /// It is left out unless it gets messages, or a folder below it is created.
@@ -183,14 +180,12 @@ impl FolderPlan {
 
     /// What the operator has to know about who can read the folder.
     pub fn notes(&self) -> impl Iterator<Item = String> {
-        let Self { from, to, named_rights: [saved, granted], .. } = self;
+        let Self { from, to, named_rights: saved, .. } = self;
         let diverted = self.instead_of.as_ref().map(|shared| {
             format!("{shared} has wider rights than {from} had, so the messages go into {to}.")
         });
-        let rights = (self.made && !saved.is_private()).then(|| match granted.is_private() {
-            true => format!("{to} is private, although {from} had these rights: {saved}."),
-            false => format!("{to} had the rights {saved}, and gets {granted}."),
-        });
+        let rights = (self.made && !saved.is_private())
+            .then(|| format!("{to} is private, although {from} had these rights: {saved}."));
         diverted.into_iter().chain(rights).map(|note| dag_admin::text::line(&note))
     }
 }
@@ -314,15 +309,11 @@ pub async fn plan(
         // A message that never left its folder is there, even if the missing ones go elsewhere.
         let (_, own) = goal(&in_place, folder, path, &ours, same_mailbox);
         let own = own.filter(|_| scope == Scope::Mailbox && wish.to.is_some());
-        let granted = match same_mailbox && wish.to.is_none() && scope == Scope::Mailbox {
-            true if !rights.is_private() => rights.still_given(live.all_rights()),
-            _ => Rights::default(),
-        };
-        let to = live.claim(&levels_of(&usual), rights, &granted);
+        let to = live.claim(&levels_of(&usual), rights, &Rights::default());
         let target = live.find(&to).and_then(|found| ours.iter().find(|it| *it == found));
         let mut places: Vec<&Folder> = [own, existing, target].into_iter().flatten().collect();
         places.dedup_by_key(|place| &place.folder_id);
-        Route { usual, to: to.join("/"), exists: target.is_some(), granted, places }
+        Route { usual, to: to.join("/"), exists: target.is_some(), places }
     };
     let routes: Vec<Route<'_>> = originals.iter().map(route).collect();
     let mut present = HashMap::new();
@@ -344,8 +335,8 @@ pub async fn plan(
             }
         }
         let named_rights = match route.exists {
-            true => Default::default(),
-            false => [rights.named(client).await, route.granted.named(client).await],
+            true => Rights::default(),
+            false => rights.named(client).await,
         };
         plan.folders.push(FolderPlan {
             named_rights,
@@ -354,7 +345,6 @@ pub async fn plan(
             to: route.to,
             made: !route.exists,
             saved_rights: rights,
-            rights: route.granted,
             is_optional: match scope {
                 Scope::Folder => is_parent,
                 Scope::Mailbox => route.exists || in_snapshot > 0 || wish.to.is_some(),
@@ -400,7 +390,6 @@ struct Route<'f> {
     usual: String,
     to: String,
     exists: bool,
-    granted: Rights,
     /// The folders in which a message counts as already being there.
     places: Vec<&'f Folder>,
 }
@@ -551,7 +540,7 @@ impl Restore<'_> {
         folders.subscribes = true;
         for folder in plan.folders.iter().filter(|folder| folder.made || folder.messages > 0) {
             let levels =
-                folders.claim(&levels_of(&folder.to), &folder.saved_rights, &folder.rights);
+                folders.claim(&levels_of(&folder.to), &folder.saved_rights, &Rights::default());
             if levels.join("/") != folder.to {
                 let what = format!("Folder {} has been shared since the plan was made.", folder.to);
                 return Err(Failure::new(Exit::Failed, what).next("run the same command again"));

@@ -340,6 +340,29 @@ pub(crate) async fn rows_of(
     Ok(view)
 }
 
+/// The last point after the point `after` that has a mailbox, and its entry there. That is `latest` unless it was purged.
+pub(crate) async fn last_entry(
+    repository: &Repository,
+    mailbox: MailboxId,
+    after: u64,
+    latest: &Point,
+) -> Result<Option<(u64, MailboxEntry)>, backup::Error> {
+    let entry_in =
+        |point: &Point| Some((point.number, *point.mailboxes.get(&MailboxRef::real(mailbox))?));
+    if let Some(found) = entry_in(latest) {
+        return Ok(Some(found));
+    }
+    let mut points = repository.points();
+    points.retain(|it| after < it.number && it.number < latest.number);
+    let (mut rest, mut last) = (&points[..], None);
+    while let (before, [middle, later @ ..]) = rest.split_at(rest.len() / 2) {
+        let found = entry_in(&repository.point(middle.number).await?);
+        rest = if found.is_some() { later } else { before };
+        last = found.or(last);
+    }
+    Ok(last)
+}
+
 /// Whether a saved state of a mailbox is on litigation hold.
 pub async fn is_on_hold(
     repository: &Repository,

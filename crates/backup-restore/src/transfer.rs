@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::io;
 
-use backup::{Body, Highest, MailboxRef, Point, Repository, SavedBodies, SavedMailbox, Scanned};
+use backup::{Body, Highest, Point, Repository, SavedBodies, SavedMailbox, Scanned};
 use bytes::Bytes;
 use dag_admin::failure::Failure;
 use dag_api::admin::v1::{
@@ -27,7 +27,7 @@ use super::batches::{BATCH_BYTES, Batch, Division};
 use super::job::{Event, Job, Task};
 use super::outgoing::{Outgoing, SavedRow, WINDOW_BYTES, row_sorter};
 use super::service::Client;
-use super::source::{State, UNKNOWN_ORIGIN, has_hold, rows_of};
+use super::source::{State, UNKNOWN_ORIGIN, has_hold, last_entry, rows_of};
 use crate::repository::cannot_use;
 
 /// The bytes that all transfers together have in flight. Deliveries share the nodes' budget with them.
@@ -235,12 +235,15 @@ impl<'a> Transfer<'a> {
         how: &mut Preparation,
     ) -> Result<(), Fault> {
         let mailbox = self.task.mailbox;
-        let entry = latest.mailboxes.get(&MailboxRef::real(mailbox.id));
+        let last =
+            last_entry(repository, mailbox.id, self.context.job.source.number, latest).await?;
         let restored = mailbox.state.map(|state| state.entry.digest);
-        let Some(entry) = entry.filter(|it| Some(it.digest) != restored) else { return Ok(()) };
-        let view =
-            rows_of(repository, latest.number, entry, &[table::MAILBOX, table::RIGHTS]).await?;
-        how.is_held |= has_hold(&view, mailbox.id);
+        let Some((point, entry)) = last.filter(|(_, it)| Some(it.digest) != restored) else {
+            return Ok(());
+        };
+        let view = rows_of(repository, point, &entry, &[table::MAILBOX, table::RIGHTS]).await?;
+        // A purge shows that the hold was lifted.
+        how.is_held |= point == latest.number && has_hold(&view, mailbox.id);
         // An intruder may have withdrawn every right.
         if repository.trust_until() == self.context.job.repository.trust_until() {
             how.later_rights = Some(view.rows().clone());

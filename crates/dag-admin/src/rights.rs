@@ -54,12 +54,6 @@ impl Rights {
         }
     }
 
-    /// The part of them that at least one of these folders allows too.
-    pub fn still_given<'a>(&self, folders: impl Iterator<Item = &'a Self>) -> Self {
-        let widest = rights::widest(&Vec::from_iter(folders.filter_map(Self::table)));
-        self.table().map(|own| Self::of(rights::limited_to(&own, &widest))).unwrap_or_default()
-    }
-
     /// The same with the grantees as `dagctl mailbox share` takes them. A user who cannot be found keeps the ID.
     pub async fn named(&self, client: &Client) -> Self {
         let mut named = Self::default();

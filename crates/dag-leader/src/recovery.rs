@@ -163,7 +163,8 @@ pub fn waiting(node: &Node, state: &ControlState, known: &Operation) -> Option<S
     }
     let (reports, consent) = (node.cluster_reports(STALE), plan.consent());
     let cause = |database: &DatabaseRecord| {
-        let cause = match step::next(state, &reports, database, (&consent, 0), |_| None) {
+        let cause = match step::next(state, &reports, database, (&consent, 0), |_| Some(Millis(0)))
+        {
             Step::Done => return None,
             _ if is_being_read(state, database) => {
                 "its source is being read, which extends the time".into()

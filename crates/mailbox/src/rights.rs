@@ -4,7 +4,7 @@
 //! do, and checks it where it cannot be outrun: in `apply`. A command that names no actor comes from
 //! the mailbox's owner or from whoever may do everything, and is not checked.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 
 use crate::records::{RightsEntry, RightsTable};
@@ -106,27 +106,6 @@ pub fn limited_to(saved: &RightsTable, later: &RightsTable) -> RightsTable {
     RightsTable { entries: names.into_iter().filter_map(entry).collect() }
 }
 
-/// The rights that at least one of these folders gives, with the denials that all shared ones have.
-pub fn widest(tables: &[RightsTable]) -> RightsTable {
-    let is_shared = |it: &&RightsTable| it.entries.iter().any(|it| !it.identifier.starts_with('-'));
-    let shared = || tables.iter().filter(is_shared);
-    let mut all = BTreeMap::<&str, (u32, u32, usize)>::new();
-    for entry in shared().flat_map(|table| &table.entries) {
-        let (any, every, count) = all.entry(&entry.identifier).or_insert((0, u32::MAX, 0));
-        (*any, *every, *count) = (*any | entry.rights, *every & entry.rights, *count + 1);
-    }
-    let folders = shared().count();
-    let entry = |(name, (any, every, count)): (&str, (u32, u32, usize))| {
-        let rights = match name.starts_with('-') {
-            true if count < folders => 0,
-            true => every,
-            false => any,
-        };
-        (rights != 0).then(|| RightsEntry { identifier: name.into(), rights })
-    };
-    RightsTable { entries: all.into_iter().filter_map(entry).collect() }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -150,14 +129,6 @@ mod tests {
         assert!(is_within(&left, &saved) && is_within(&left, &later));
         assert_eq!(limited_to(&saved, &table(&[("anyone", "lrw")])), saved);
         assert_eq!(limited_to(&saved, &table(&[])), table(&[("-eve", "r")]));
-    }
-
-    #[test]
-    fn the_widest_rights_keep_only_the_denials_of_all_shared_folders() {
-        let one = table(&[("-dan", "lr"), ("-eve", "l"), ("staff", "l")]);
-        let other = table(&[("-dan", "l"), ("bob", "r"), ("staff", "r")]);
-        let all = widest(&[one, table(&[]), other]);
-        assert_eq!(all, table(&[("-dan", "l"), ("bob", "r"), ("staff", "lr")]));
     }
 
     fn of(entries: &[(&str, &str)], identifiers: &[&str]) -> String {

@@ -243,7 +243,7 @@ fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) 
     let site = recovery::site(state, reports);
     let site_to_activate = if recovery::is_needed(state, reports) {
         site.filter(|site| **site != state.dag.primary_site).cloned()
-    } else if let Some(running) = running_recovery(state).filter(|_| lacks_majority) {
+    } else if let Some(running) = running_recovery(state, &absent).filter(|_| lacks_majority) {
         return Some(running);
     } else {
         Some(site.filter(|site| waits_for_site(state, reports, site, lacks_majority))?.clone())
@@ -282,9 +282,19 @@ fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) 
     })
 }
 
-fn running_recovery(state: &ControlState) -> Option<Advice> {
+fn running_recovery(state: &ControlState, absent: &[NodeId]) -> Option<Advice> {
     let number = state.running().find(|it| it.kind() == OperationKind::ActivateSite)?.operation;
-    Some(Advice::run("a recovery is running; to follow it, ", format!("dagctl ops wait {number}")))
+    let is_needed =
+        |node: &&NodeId| !state.is_lost(**node) && state.is_started(state.site_of(**node));
+    let needed: Vec<NodeId> = absent.iter().filter(is_needed).copied().collect();
+    let condition = match needed.is_empty() {
+        true => "a recovery is running; to follow it, ".into(),
+        false => format!(
+            "start {} if you can, because the running recovery may wait for that; to follow it, ",
+            names(state, &needed)
+        ),
+    };
+    Some(Advice::run(&condition, format!("dagctl ops wait {number}")))
 }
 
 /// Whether the control group works, but databases or gates wait for another site, of which no node responds.

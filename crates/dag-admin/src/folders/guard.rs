@@ -65,11 +65,6 @@ impl Folders<'_> {
         self.guard.as_ref()?.existing.get(&self.find(path)?.folder_id)
     }
 
-    /// The rights of all folders that exist, if they have been read.
-    pub fn all_rights(&self) -> impl Iterator<Item = &Rights> {
-        self.guard.iter().flat_map(|guard| guard.existing.values())
-    }
-
     /// Plans the rights of a folder in case it is made, and keeps the messages of other folders out of it.
     pub fn reserve(&mut self, path: &[String], granted: &Rights) {
         let planned = &mut self.guard.get_or_insert_default().planned;

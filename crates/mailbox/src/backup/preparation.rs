@@ -39,7 +39,7 @@ pub struct Preparation {
     pub now_ms: u64,
     /// Whether the mailbox is on litigation hold at the repository's latest point.
     pub is_held: bool,
-    /// Its rows at the latest trusted point, if it has changed by then. Their rights limit the restored ones.
+    /// Its rows at its last trusted point, if it has changed by then. Their rights limit the restored ones.
     pub later_rights: Option<BTreeMap<Bytes, Bytes>>,
 }
 

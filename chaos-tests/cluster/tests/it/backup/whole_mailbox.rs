@@ -215,16 +215,15 @@ async fn restored_folders_have_their_own_rights(
         "UNSUBSCRIBE Team/Empty",
         "DELETE Team/Empty",
     ];
-    // Bob keeps his share of Team, and Cat has no other one.
-    scene.grant(ANN, "Team/Empty", ("bob", "lrw")).await?;
-    scene.backup.once()?;
+    // No point has this withdrawal.
+    scene.grant(ANN, "Team/Empty", ("cat", "")).await?;
     scene.imap(&deletion)?;
     scene.backup.once()?;
     let undone = scene
         .with_backup(&format!("mail restore {ANN} --from-backup --deleted-since {saved_at}"))?;
-    ensure!(undone.contains("had the rights bob lrw, cat l, and gets bob lr."), "{undone}");
+    ensure!(undone.contains("had these rights: cat l"), "{undone}");
     scene.expect(ANN, "Team/Private", (1, "", true)).await?;
-    scene.expect(ANN, "Team/Empty", (0, "bob lr", true)).await?;
+    scene.expect(ANN, "Team/Empty", (0, "", true)).await?;
 
     // A folder of the same name inherits Bob's right.
     scene.imap(&[&deletion[..], &["CREATE Team/Private"]].concat())?;
@@ -278,5 +277,15 @@ async fn later_denials_outlast_the_restore(scene: &Scene) -> anyhow::Result<()> 
         let found = scene.folder(address, "INBOX").await?.rights.to_string();
         ensure!(found == rights, "{option}: {found}");
     }
+    // The latest point no longer has this mailbox.
+    scene.backup.once()?;
+    let address = mailboxes[0].0;
+    for command in ["set-quota {} --hold false", "delete {}", "purge {} --apply"] {
+        scene.run(&format!("mailbox {}", command.replace("{}", address)))?;
+        scene.backup.once()?;
+    }
+    scene.with_backup(&format!("mailbox restore {address} --from-backup --at {before} --apply"))?;
+    let found = scene.folder(address, "INBOX").await?.rights.to_string();
+    ensure!(found == "bob l", "{found}");
     Ok(())
 }

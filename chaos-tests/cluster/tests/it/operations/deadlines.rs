@@ -98,8 +98,10 @@ async fn a_slow_name_is_waited_for_until_the_deadline_and_no_longer() -> anyhow:
     // For a mail client, the lookup outlasts the limits of a connection and of an attempt.
     cluster.dagctl(["db", "create", "DB1"])?;
     // The example is built with the tests, and is not among the shipped programs.
-    let deps = std::env::current_exe()?.with_file_name("");
-    let mut front_end = Command::new(deps.join("../examples/front_end"));
+    let own = std::env::current_exe()?;
+    let example = own.ancestors().map(|it| it.join("examples/front_end")).find(|it| it.is_file());
+    let mut front_end =
+        Command::new(anyhow::Context::context(example, "the example is not built")?);
     front_end.arg(format!("http://n1.test:{}", cluster.node("n1")?.clients.port())).arg(ANN);
     front_end.envs(slow("3", "").get_envs().filter_map(|(name, value)| Some((name, value?))));
     let ending = ask::within(front_end, CALM)?;
