@@ -14,7 +14,7 @@ use futures::future::select_ok;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -124,8 +124,14 @@ impl Detours {
     }
 }
 
+/// The lookup of a name does not count towards the limit, and a dead address of it does not delay the others.
 async fn direct(address: &str, limit: Duration) -> io::Result<TcpStream> {
-    let stream = timeout(limit, TcpStream::connect(address)).await??;
+    let attempts = lookup_host(address).await?.map(|it| TcpStream::connect(it).boxed());
+    let attempts = Vec::from_iter(attempts);
+    if attempts.is_empty() {
+        return Err(io::ErrorKind::AddrNotAvailable.into());
+    }
+    let (stream, _) = timeout(limit, select_ok(attempts)).await??;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
