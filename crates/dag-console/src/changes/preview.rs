@@ -172,7 +172,8 @@ impl Preview {
         preview.headline = format!("{database} moves from {from} to {to}. No mail is lost.");
         preview.consequences = vec![
             format!("Deliveries and other writes wait until the copy on {to} has taken over."),
-            "If automatic balancing is on, it may later move the database back to its preferred copy."
+            "If automatic balancing is on, it may later move the database to its preferred copy in \
+             the target's site."
                 .to_owned(),
         ];
         preview.choices = vec![("Active copy", from), ("Target", to)];

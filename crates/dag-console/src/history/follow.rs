@@ -166,6 +166,8 @@ struct Changes {
     pending: Option<(Situation, u64)>,
     /// When the recorded interruption of service began, and its latest cause.
     interruption: Option<(u64, String)>,
+    /// How often service has returned during it, and for how long in all.
+    returns: (u64, u64),
 }
 
 impl Changes {
@@ -184,6 +186,12 @@ impl Changes {
         let continues = |pending: &Situation| {
             *pending == situation || (has_ended(pending.0) && has_ended(verdict.state))
         };
+        if let Some((pending, since_ms)) = &self.pending
+            && has_ended(pending.0)
+            && is_interrupted
+        {
+            self.returns = (self.returns.0 + 1, self.returns.1 + now_ms.saturating_sub(*since_ms));
+        }
         let pending = self.pending.take().filter(|(pending, _)| continues(pending));
         if self.recorded.as_ref() == Some(&situation) {
             return None;
@@ -209,10 +217,12 @@ impl Changes {
         } else if let Some((began_ms, cause)) =
             self.interruption.take_if(|_| is_served(verdict.state))
         {
-            summary += &format!(
-                "; the interruption lasted {}",
-                words::span(since_ms.saturating_sub(began_ms))
-            );
+            let (returns, served_ms) = std::mem::take(&mut self.returns);
+            let lasted = words::span(since_ms.saturating_sub(began_ms + served_ms));
+            summary += &match returns {
+                0 => format!("; the interruption lasted {lasted}"),
+                _ => format!("; {} interruptions lasted {lasted} in all", returns + 1),
+            };
             summary.extend((!cause.is_empty()).then(|| format!(": {cause}")));
         }
         Some(Event::observed(&Verdict { summary, ..verdict.clone() }, since_ms))
@@ -287,7 +297,10 @@ mod tests {
         let mut changes = Changes::default();
         let at = |second: u64| if second < 290 && second % 20 < 10 { &outage } else { &well };
         let events: Vec<_> = (0..400).filter_map(|it| changes.see(at(it), it * 1_000)).collect();
-        assert_eq!(events, [Event::observed(&outage, 0), ended(&well, 290_000, 290_000)]);
+        let lasted = words::span(150_000);
+        let summary = format!("{}; 15 interruptions lasted {lasted} in all", well.summary);
+        let end = Event::observed(&Verdict { summary, ..well.clone() }, 290_000);
+        assert_eq!(events, [Event::observed(&outage, 0), end]);
     }
 
     fn ended(verdict: &Verdict, time_ms: u64, lasted_ms: u64) -> Event {

@@ -119,7 +119,10 @@ fn statement(dag: &Dag, verdict: &Verdict) -> (String, String) {
     let (count, all) = (down.clone().count() as u64, dag.databases().count() as u64);
     if count == 0 || verdict.state == State::Forked {
         let summary = &*verdict.summary;
-        let but = || summary.split_once(", but ").filter(|_| summary.len() > HEADLINE_MAX);
+        let is_cut_short =
+            |cause: &str| cause.split(';').next().is_some_and(|it| it.contains(": "));
+        let is_long = summary.len() > HEADLINE_MAX;
+        let but = || summary.split_once(", but ").filter(|(_, it)| is_long || is_cut_short(it));
         let cut = summary.find([':', ';']).filter(|at| summary[*at + 1..].starts_with(' '));
         let parts = but().or(cut.map(|at| (&summary[..at], &summary[at + 2..])));
         let (first, rest) = parts.unwrap_or((summary, ""));
@@ -190,7 +193,7 @@ fn answers(dag: &Dag, outlook: &Outlook, proof: impl Fn(&str) -> Option<Answer>)
         None => missing.clone(),
     };
     // What rules the site out counts for more than what it has carried before.
-    let proven = proof(other_site).filter(|_| capacity.answer != "no");
+    let proven = proof(other_site).filter(|_| !["no", "yes"].contains(&&*capacity.answer));
     let proven = proven.map(|usual| match capacity.answer.as_str() {
         "rehearsed" if usual.answer != "yes" => capacity.clone(),
         "rehearsed" => Answer { why: format!("{}; {}", usual.why, capacity.why), ..usual },
