@@ -90,6 +90,14 @@ pub async fn join(
     configure_postfix: impl AsyncFnOnce() -> Result,
 ) -> Result<Arrival> {
     check_system(place, token.kind, token.with_postfix)?;
+    // An earlier call has finished, although its caller may not have learned that.
+    let is_done = receipt(place, token.kind)?.is_some_and(|it| it.is_of(token));
+    if is_done && is_set_up(place, token).await {
+        let mut terms = place::load::<Terms>(&place.profile().join(TERMS))?.unwrap_or_default();
+        terms.machine.name.clone_from(&token.name);
+        terms.machine.set_kind(token.kind);
+        return Ok(Arrival { terms, postfix: resume(place, configure_postfix).await? });
+    }
     // A refusal leaves no trace on a machine that has never tried to join.
     if !place.state("").exists() {
         check(place, token)?;
@@ -188,18 +196,26 @@ async fn confirm(place: &Place, token: &Token, attempt: &Attempt) -> Result {
         }
         Err(failure) => failure,
     };
-    if is_member(place, token).await {
+    if node_state(place, token).await == Some(NodeState::Member) {
         return Ok(());
     }
     Err(failure.why(format!("{} is set up, but the cluster does not include it yet", token.name)))
 }
 
-async fn is_member(place: &Place, token: &Token) -> bool {
+/// Whether a machine that has joined still has what its token gave it. A founder may be waiting for the others.
+async fn is_set_up(place: &Place, token: &Token) -> bool {
+    !token.kind.is_node()
+        || node_state(place, token)
+            .await
+            .is_some_and(|state| state == NodeState::Member || token.purpose == Purpose::Founding)
+}
+
+async fn node_state(place: &Place, token: &Token) -> Option<NodeState> {
     let [authority, certificate, key] =
         ["tls/authority.pem", "tls/node.pem", "tls/node.key"].map(|name| place.config(name));
-    let Ok(way) = Way::with_tls(&authority, Some((&certificate, &key))) else { return false };
+    let way = Way::with_tls(&authority, Some((&certificate, &key))).ok()?;
     let address = Port::Admin.on(token.address, token.port_offset).into();
-    get_node(&way, &address).await.is_ok_and(|node| node.state() == NodeState::Member)
+    get_node(&way, &address).await.ok().map(|node| node.state())
 }
 
 fn explain(token: &Token, response: &Response) -> Failure {
