@@ -219,11 +219,23 @@ pub async fn relocate(args: MoveArgs, admin: &Admin, form: Form) -> Result {
         return show_plan(&plan, form);
     }
     let client = connect(admin).await?;
-    let state = ask(&client, &args.mailbox, target, false).await?;
+    let look = async || ask(&client, &args.mailbox, target, true).await;
+    // A move that has ended for the user rejects the next one until its old rows are removed.
+    let begin = async || match ask(&client, &args.mailbox, target, false).await {
+        Err(it) if it.check.as_deref() == Some("not-moving") => match look().await? {
+            last if last.moving_to_database_id == 0 => Ok(Err(last.trouble)),
+            _ => Err(it),
+        },
+        begun => begun.map(Ok),
+    };
+    let cause = |trouble: &String| format!("the previous move is removing its old rows. {trouble}");
+    let awaited = |begun: &std::result::Result<_, String>| begun.as_ref().err().map(cause);
+    let begun = wait_until_over(begin().await?, awaited, begin, admin, form).await;
+    let state = begun.map_err(|it| Failure { what: "The move has not begun.".into(), ..it })?;
+    let state = state.unwrap_or_default();
     let left = |state: &MoveMailboxResponse| {
         (state.moving_to_database_id != 0 && !args.no_wait).then(|| progress(state))
     };
-    let look = async || ask(&client, &args.mailbox, target, true).await;
     let state = wait_until_over(state, left, look, admin, form).await?;
     let name = |id: u64| async move { database_name(DatabaseId(id), admin).await };
     let moving_to = match state.moving_to_database_id {
