@@ -85,7 +85,12 @@ impl MailboxServer {
                 }
                 Ok((events, Vec::new(), next))
             });
-        let Seen { value: (events, counts, next), token, staleness } = read.await?;
+        let Seen { value: (mut events, counts, next), token, staleness } = read.await?;
+        for event in events.iter_mut().filter(|it| it.kind() == api::TraceEventKind::Rights) {
+            let words = event.detail.split(' ');
+            let words = words.map(|word| self.address_of(word).unwrap_or_else(|| word.to_owned()));
+            event.detail = Vec::from_iter(words).join(" ");
+        }
         Ok(api::SearchMessageTraceResponse {
             events,
             counts,
@@ -93,6 +98,13 @@ impl MailboxServer {
             token,
             staleness,
         })
+    }
+
+    /// Rights name a user by the ID of the mailbox.
+    fn address_of(&self, identifier: &str) -> Option<String> {
+        let directory = self.node.group(DatabaseId::DIRECTORY).ok()?.view();
+        let record = directory::query::by_id(&View(&*directory), identifier.parse().ok()?);
+        Some(record.ok()??.address)
     }
 }
 
@@ -230,5 +242,6 @@ fn kind(kind: TraceKind, place: &TracePlace) -> api::TraceEventKind {
         TraceKind::Held => api::TraceEventKind::Held,
         TraceKind::TakenOver => api::TraceEventKind::TakenOver,
         TraceKind::Dequeued => api::TraceEventKind::Dequeued,
+        TraceKind::Rights => api::TraceEventKind::Rights,
     }
 }

@@ -97,6 +97,8 @@ pub const REQUESTS_IDENTIFY: u32 = 13;
 pub(crate) const BODIES_IDENTIFY: u32 = 13;
 /// From this version on a merged move takes the message out of Trash or Junk, instead of copying it from there.
 pub(crate) const RESCUES_MOVE: u32 = 13;
+/// From this version on the trace has the changes of rights.
+pub(crate) const RIGHTS_ARE_TRACED: u32 = 13;
 
 /// The version of the commands that are proposed in a DAG of this version.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -307,6 +309,7 @@ impl Operation {
                 | Self::MoveMessages(_)
                 | Self::RestoreItems(_)
                 | Self::ChangeScript(_)
+                | Self::SetRights(_)
                 | Self::SettleOutgoing(_)
                 | Self::StoreShadow(_)
                 | Self::UpdateQueue(_)

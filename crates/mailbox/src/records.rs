@@ -788,7 +788,7 @@ pub struct TracePlace {
     /// What scripts have done.
     #[prost(message, repeated, tag = "11")]
     pub notes: Vec<FilterNote>,
-    /// In the spool: the server, and the cause of a deferral.
+    /// In the spool: the server, and the cause of a deferral. For rights: whose, which, and by whom.
     #[prost(string, tag = "12")]
     pub detail: String,
 }
@@ -823,4 +823,6 @@ pub enum TraceKind {
     TakenOver = 11,
     /// The message has left the queue.
     Dequeued = 12,
+    /// The rights on a folder were changed.
+    Rights = 13,
 }

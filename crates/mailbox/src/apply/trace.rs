@@ -11,7 +11,8 @@ use bytes::Bytes;
 
 use super::probe;
 use crate::command::{
-    ChangeScript, Content, Operation, ScriptChange, SettleOutgoing, Transfer, UidRange,
+    ChangeScript, Content, FlagAction, Operation, RIGHTS_ARE_TRACED, ScriptChange, SetRights,
+    SettleOutgoing, Transfer, UidRange,
 };
 use crate::keys::{self, Due};
 use crate::limits;
@@ -39,6 +40,13 @@ pub(super) fn note<V: MailboxView>(
             write(transaction, transaction.now_ms(), at, event)?;
         }
         return Ok(());
+    }
+    if let (Operation::SetRights(set), Some(Outcome::FolderUpdated(_))) =
+        (operation, &response.outcome)
+        && transaction.version >= RIGHTS_ARE_TRACED
+    {
+        let record = rights_changed(set, transaction.actor.first());
+        return write(transaction, transaction.now_ms(), (log_index, log_part), &record);
     }
     let Some(mut record) = response.outcome.as_ref().and_then(|done| record(operation, done))
     else {
@@ -176,6 +184,19 @@ fn edited(command: &ChangeScript) -> TraceRecord {
         TraceKind::Script,
         TracePlace { mailbox_id: command.mailbox_id.clone(), notes, ..empty() },
     )
+}
+
+fn rights_changed(set: &SetRights, actor: Option<&String>) -> TraceRecord {
+    let (who, letters) = (&set.identifier, crate::rights::letters(set.rights));
+    let mut detail = match set.action() {
+        FlagAction::Add => alloc::format!("{who} gains {letters}"),
+        FlagAction::Remove => alloc::format!("{who} loses {letters}"),
+        _ if letters.is_empty() => alloc::format!("{who} loses all rights"),
+        _ => alloc::format!("{who} has {letters}"),
+    };
+    detail.extend(actor.map(|actor| alloc::format!(", by {actor}")));
+    let (mailbox_id, folder) = (set.mailbox_id.clone(), set.folder);
+    internal(TraceKind::Rights, TracePlace { mailbox_id, folder, detail, ..empty() })
 }
 
 fn empty() -> TracePlace {

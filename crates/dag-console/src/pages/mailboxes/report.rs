@@ -327,6 +327,7 @@ impl MessageRow {
             _ if first.damaged => Icon::STOP.with("Damaged"),
             (TraceEventKind::Discard, _) => Icon::GONE.with("Discarded by a filter"),
             (TraceEventKind::Script, _) => Icon::INFO.with("Filter changed"),
+            (TraceEventKind::Rights, _) => Icon::INFO.with("Rights changed"),
             (_, MessageState::Outbox) => Icon::WARN.with("Waits to be redirected"),
             (TraceEventKind::Redirect, MessageState::Removed) => Icon::OK.with("Redirected"),
             (TraceEventKind::Send, MessageState::Unspecified) => Icon::INFO.with("Automatic mail"),
@@ -382,6 +383,7 @@ fn step(event: &TraceEvent, count: u64) -> String {
         }
         TraceEventKind::Send => "Left the outbox".to_owned(),
         TraceEventKind::Script => "Changed".to_owned(),
+        TraceEventKind::Rights => format!("On {here}: {}", event.detail),
         TraceEventKind::Queued => format!("Queued on {}", event.detail),
         TraceEventKind::Deferred => format!("Deferred on {}", event.detail),
         TraceEventKind::Held => format!("Put on hold on {}", event.detail),

@@ -5,7 +5,9 @@ use std::time::Duration;
 use dag_admin::losses::{Loss, Merge};
 use dag_admin::trace::{self, CONCURRENT, Reading, Search, name, uids, without_brackets};
 use dag_api::admin::v1::GetStatusResponse;
-use dag_api::mailbox::v1::{MessageState, SearchMessageTraceRequest, TraceEvent, TraceEventKind};
+use dag_api::mailbox::v1::{
+    MailboxRef, MessageState, SearchMessageTraceRequest, TraceEvent, TraceEventKind,
+};
 use dag_client::Timestamp;
 use dag_types::DatabaseId;
 use futures::{StreamExt as _, stream};
@@ -30,7 +32,7 @@ pub struct TraceArgs {
     /// Envelope sender
     #[arg(long, value_name = "ADDRESS")]
     from: Option<String>,
-    /// Recipient address
+    /// Recipient address. A mailbox's primary address includes its aliases
     #[arg(long, value_name = "ADDRESS")]
     to: Option<String>,
     /// Show all events for messages in the mailbox with this address
@@ -75,7 +77,7 @@ struct Line {
     /// What scripts have done, in words.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
-    /// For queued mail: the server, and the cause of a deferral.
+    /// For queued mail: the server, and the cause of a deferral. For rights: whose, which, and by whom.
     #[serde(skip_serializing_if = "String::is_empty")]
     detail: String,
 }
@@ -93,8 +95,9 @@ pub async fn run(args: &TraceArgs, admin: &Admin, form: Form) -> Result {
     let status = &admin.get_status().await?;
     let search = &Search::new(admin, status);
     let databases = databases(search, status, args, &mut request).await?;
-    let request = &request;
-    let read = |database| async move { (database, search.events(database, request).await) };
+    let (request, aliases) = (&request, &aliases(search, &request.recipient).await);
+    let read =
+        |database| async move { (database, events(search, database, request, aliases).await) };
     let all: Vec<_> = stream::iter(databases).map(read).buffered(CONCURRENT).collect().await;
     let (mut lines, mut stale, mut unread) = (Vec::new(), Vec::new(), Vec::new());
     let names_searched: Vec<String> = all.iter().map(|(id, _)| name_in(status, *id)).collect();
@@ -127,6 +130,31 @@ pub async fn run(args: &TraceArgs, admin: &Admin, form: Form) -> Result {
     let names: Vec<&str> = unread.iter().map(|(name, _)| name.as_str()).collect();
     let what = format!("Cannot read the trace of {}.", names.join(", "));
     unread.into_iter().next().map_or(Ok(()), |(_, failure)| Err(Failure { what, ..failure }))
+}
+
+/// The mailbox whose primary address this is, and its other addresses.
+async fn aliases(search: &Search<'_>, address: &str) -> Option<(MailboxRef, Vec<String>)> {
+    search.active(DatabaseId::DIRECTORY).filter(|_| !address.is_empty())?;
+    let place = search.locate(address).await.ok()?.value;
+    let (mailbox, _) = search.mailbox(&place).await.ok()?.value;
+    let (primary, others) = mailbox.addresses.split_first()?;
+    (primary.eq_ignore_ascii_case(address) && !others.is_empty()).then(|| (place, others.to_vec()))
+}
+
+async fn events(
+    search: &Search<'_>,
+    database: DatabaseId,
+    request: &SearchMessageTraceRequest,
+    aliases: &Option<(MailboxRef, Vec<String>)>,
+) -> Result<Reading<Vec<TraceEvent>>> {
+    let mut found = search.events(database, request).await?;
+    if let Some((place, addresses)) = aliases.as_ref().filter(|it| it.0.database_id == database.0) {
+        let (recipient, mailbox_id) = (String::new(), place.mailbox_id.clone());
+        let all = SearchMessageTraceRequest { recipient, mailbox_id, ..request.clone() };
+        let all = search.events(database, &all).await?.value.into_iter();
+        found.value.extend(all.filter(|it| addresses.contains(&it.recipient.to_ascii_lowercase())));
+    }
+    Ok(found)
 }
 
 /// Where to look.
@@ -211,7 +239,7 @@ fn show(lines: &[Line]) -> String {
         let place = format!("{folder} {}", line.uids).trim().to_owned();
         let more = match line.to.split_once(' ') {
             _ if !line.reason.is_empty() => line.reason.clone(),
-            _ if !line.detail.is_empty() => {
+            _ if !line.detail.is_empty() && line.event != "RIGHTS" => {
                 line.detail.split(':').next().unwrap_or_default().into()
             }
             Some((_, uids)) if !line.to_folder_path.is_empty() => {
@@ -227,11 +255,12 @@ fn show(lines: &[Line]) -> String {
             Some("MAILBOX_GONE") => "mailbox deleted or moved".to_owned(),
             state => state.unwrap_or_default().to_lowercase(),
         };
+        let is_setting = ["SCRIPT", "RIGHTS"].contains(&&*line.event);
         let now = if line.damaged { format!("DAMAGED, {now}") } else { now };
         [
             line.time.clone().unwrap_or_default(),
             line.event.clone(),
-            if line.event == "SCRIPT" { &line.mailbox_id } else { &line.recipient }.clone(),
+            if is_setting { &line.mailbox_id } else { &line.recipient }.clone(),
             place,
             more,
             now,
