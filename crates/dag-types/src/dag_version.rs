@@ -27,6 +27,8 @@ impl DagVersion {
     pub const PAIRING: Self = Self(5);
     /// New mail is acknowledged only from two disks, and the lost entries of a replaced log are merged.
     pub const TWO_DISKS: Self = Self(5);
+    /// A merge's report names the messages that both sites have changed.
+    pub const NAMED_CONFLICTS: Self = Self(5);
 
     /// The version that a stored number stands for; 0 is the first.
     pub fn of(stored: u32) -> Self {

@@ -84,7 +84,7 @@ change_kinds! {
     FolderDeletion = 15, "folder-deletion";
     /// The folder `text` could not be created in the folder.
     FolderCreation = 16, "folder-creation";
-    /// Both sites changed `number` messages.
+    /// Both sites changed `number` messages. From DAG version 5, `text` has the first Message-IDs.
     MessageChange = 17, "message-change";
     /// The merge could not store `number` messages.
     MissingMessage = 18, "missing-message";
@@ -206,7 +206,8 @@ impl UnmergedChange {
 
     fn key(&self) -> Vec<u8> {
         let about = [&[self.kind as u8][..], &self.folder.to_be_bytes()].concat();
-        let text = blake3::hash(self.text.as_bytes());
+        let text = if self.kind() == ChangeKind::MessageChange { "" } else { &self.text };
+        let text = blake3::hash(text.as_bytes());
         [&[REPORT], &self.mailbox[..], &about, &text.as_bytes()[..16]].concat()
     }
 

@@ -162,7 +162,8 @@ fn explain(
         | ChangeKind::FolderCreation => folders::explain(kind, change, mailbox)?,
         ChangeKind::Script | ChangeKind::ActiveScript => scripts::explain(kind, change, mailbox)?,
         ChangeKind::MessageChange => {
-            plain(format!("both sites flagged, moved or expunged {messages}"))
+            let names = if change.text.is_empty() { "" } else { ", by Message-ID: " };
+            plain(format!("both sites flagged, moved or expunged {messages}{names}{}", change.text))
         }
         ChangeKind::MissingMessage => {
             let description = format!("{messages} could not be stored");

@@ -82,6 +82,7 @@ async fn run_rounds(node: &Arc<MailboxNode>) {
         let Some(state) = node.control() else { continue };
         let Some(round) = state.pending_merge(node.id()) else {
             (progress, *node.merges.lock()) = (Progress::default(), None);
+            settings::note_dismissal(node, &state);
             continue;
         };
         if !is_due(node, &state) {

@@ -33,6 +33,8 @@ use crate::transaction::decode;
 use crate::view::{Fault, MailboxView};
 
 const PAGE: usize = 1_000;
+/// The room for the Message-IDs of the messages with conflicting changes.
+const NAMES_BYTES: usize = 2_000;
 /// Added to the ID of an email that the serving copy has lost, so that it counts as one that came after the common past.
 pub(crate) const LOST_EMAIL: u64 = 1 << 63;
 
@@ -373,12 +375,17 @@ impl OldMailbox {
         }
     }
 
-    fn list_message(&mut self, kind: UnmergedKind) {
+    fn list_message(&mut self, kind: UnmergedKind, message_id: &str) {
         self.count.conflicts += 1;
         self.count.missing += u64::from(kind == UnmergedKind::MissingMessage);
-        match self.unmerged.iter_mut().rfind(|it| it.kind() == kind) {
-            Some(known) => known.number += 1,
-            None => self.unmerged.push(Unmerged { number: 1, ..Unmerged::new(kind, OF_MAILBOX) }),
+        let known = match self.unmerged.iter_mut().rfind(|it| it.kind() == kind) {
+            Some(known) => known,
+            None => self.unmerged.push_mut(Unmerged::new(kind, OF_MAILBOX)),
+        };
+        known.number += 1;
+        let has_room = known.text.len() + message_id.len() < NAMES_BYTES;
+        if kind == UnmergedKind::MessageChange && has_room && !message_id.is_empty() {
+            known.text.extend([if known.text.is_empty() { "" } else { " " }, message_id]);
         }
     }
 
@@ -526,7 +533,12 @@ impl OldMailbox {
             Merged::Changed if follows_arrival => {}
             Merged::Stored => self.count.messages += 1,
             Merged::Changed => self.count.changes += 1,
-            Merged::Conflict => self.list_message(failure),
+            Merged::Conflict => {
+                let id = self.emails.keys().next().filter(|_| !is_expunge);
+                let email = id.map(|id| read::<EmailRecord, V>(view, &keys::email(self.id, *id)));
+                let email = email.transpose()?.flatten().unwrap_or_default();
+                self.list_message(failure, &email.message_id);
+            }
         }
         if !is_expunge && (self.upload.is_empty() || merged == Merged::Conflict) {
             self.upload.clear();

@@ -208,7 +208,7 @@ pub enum UnmergedKind {
     FolderDeletion = 15,
     /// A folder could not be created. Its messages are in `Recovered`.
     FolderCreation = 16,
-    /// Flags, moves or expunges of messages that both sides have changed.
+    /// Flags, moves or expunges of messages that both sides have changed. The text has the first Message-IDs.
     MessageChange = 17,
     /// Messages that could not be stored.
     MissingMessage = 18,

@@ -26,6 +26,9 @@ pub(super) fn explain(
         if *number == 0 { ("UNSUBSCRIBE", "unsubscribed") } else { ("SUBSCRIBE", "subscribed") };
     let letters = rights::letters(*number as u32);
     let description = match kind {
+        ChangeKind::FolderName if folder.is_some_and(|it| it.path.starts_with("Recovered/")) => {
+            format!("{name} could not be put where the lost site had it as \"{text}\"")
+        }
         ChangeKind::FolderName => format!("{name} was moved, or renamed to \"{text}\""),
         ChangeKind::FolderUse => format!("the special use of {name} was changed"),
         ChangeKind::Subscription => format!("{name} was {done}"),

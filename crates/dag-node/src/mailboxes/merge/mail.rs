@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use active_manager::control::ControlState;
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::Altered;
 use directory::merge::OldEntry;
 use directory::report::{ChangeKind, UnmergedChange};
@@ -261,6 +261,10 @@ impl OldCopy<'_> {
     async fn report(&self, mut changes: Vec<UnmergedChange>) -> Result<(), Problem> {
         for change in changes.iter_mut().filter(|it| it.kind() == ChangeKind::MissingMessage) {
             change.old_copy = Some(place(self.node, self.state, self.copy));
+        }
+        if self.state.dag.version() < DagVersion::NAMED_CONFLICTS {
+            let conflicts = changes.iter_mut().filter(|it| it.kind() == ChangeKind::MessageChange);
+            conflicts.for_each(|change| change.text.clear());
         }
         report(self.anywhere, &changes).await
     }

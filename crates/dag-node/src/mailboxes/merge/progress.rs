@@ -65,6 +65,9 @@ struct Tally {
     /// The round that has ended with these counts, or 0.
     #[prost(uint64, tag = "4")]
     ended_round: u64,
+    /// The round in which they were saved.
+    #[prost(uint64, tag = "5")]
+    round: u64,
 }
 
 /// What came back so far.
@@ -102,15 +105,17 @@ impl Progress {
             && let Ok(Some(saved)) = node.store.read_record::<Tally>(FILE)
             && [0, round].contains(&saved.ended_round)
         {
-            self.tally =
-                Tally { was_interrupted: saved.was_interrupted || saved.ended_round == 0, ..saved };
+            // An earlier round that had merged nothing was only waiting when its node stopped.
+            let had_begun = saved.round == round || saved.messages + saved.changes > 0;
+            let was_interrupted = saved.was_interrupted || (saved.ended_round == 0 && had_begun);
+            self.tally = Tally { was_interrupted, ..saved };
         }
         if std::mem::replace(&mut self.round, round) != round {
             self.done.clear();
             self.missing.clear();
             self.damaged.clear();
             self.has_dag_changes = None;
-            self.tally.ended_round = 0;
+            (self.tally.ended_round, self.tally.round) = (0, round);
             self.save(node);
         }
     }

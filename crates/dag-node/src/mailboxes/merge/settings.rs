@@ -13,6 +13,27 @@ use crate::mailboxes::MailboxNode;
 use crate::store::closed::passes;
 use crate::store::machine::View;
 
+/// The file in the data directory that has a generation of the control group. An operator has dismissed the changes of
+/// the copies before it.
+const DISMISSED: &str = "dismissed";
+
+/// Notes that the old copies of the control group have no more to report, if an operator has said so.
+pub(super) fn note_dismissal(node: &MailboxNode, state: &ControlState) {
+    let result =
+        state.merges.iter().find(|it| it.node == node.id().0).and_then(|it| it.result.as_ref());
+    let generation = state.control_generation().0;
+    if result.is_some_and(|it| it.is_released)
+        && dismissed(node) < generation
+        && let Err(error) = node.store.write_record(DISMISSED, &generation)
+    {
+        tracing::warn!(%error, "failed to record that the unmerged changes were dismissed");
+    }
+}
+
+fn dismissed(node: &MailboxNode) -> u32 {
+    node.store.read_record(DISMISSED).ok().flatten().unwrap_or(0)
+}
+
 /// Returns their entries for the report, or one that tells that they are unknown, and the access that the merge
 /// withdraws. The copy is read in `folder`, beside it.
 pub(super) async fn lost(
@@ -31,7 +52,8 @@ pub(super) async fn lost(
     let mut copies = copies.map_err(|fault| passing(fault.to_string()))?.into_iter();
     let (current, folder) = (node.group(DatabaseId::CONTROL)?.view(), within.join(folder));
     let (old, rows) = loop {
-        let Some(copy) = copies.rfind(|copy| copy.generation != state.control_generation()) else {
+        let old = copies.rfind(|copy| copy.generation != state.control_generation());
+        let Some(copy) = old.filter(|copy| copy.generation.0 >= dismissed(node)) else {
             return Ok(Default::default());
         };
         match node.store.read_closed(&copy, &folder).await {
