@@ -20,7 +20,7 @@ const ATTEMPT: Duration = Duration::from_secs(10);
 
 /// What every plan says that can take mailboxes back to an earlier state.
 pub const RIGHTS_RETURN: &str =
-    "Folder rights that were withdrawn in the missing period apply again.";
+    "Folder rights that were withdrawn in the missing period can apply again.";
 
 /// The plan of a change.
 #[derive(Debug, Default, Serialize)]

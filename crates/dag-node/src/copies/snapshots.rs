@@ -250,12 +250,16 @@ impl Snapshots {
         let group = node.member()?.registry.get(database).ok_or_else(|| no_copy(database))?;
         let spec = group.spec();
         let name = node.database(database).map(|record| record.name).unwrap_or_default();
+        // Without an active copy, this one has all changes only up to the time when it last knew that it had.
+        let reports = node.cluster_reports(STALE);
+        let own = reports.copy(database, node.id()).filter(|_| reports.active(database).is_none());
+        let age = own.and_then(|it| it.whole).map(|(time, _)| node.wall().saturating_sub(time));
         let order = SnapshotOrder {
             id: wish.id,
             copy: node.store.root.copy_identity(database, spec.generation, spec.replica),
             database_name: name,
             lineage: node.lineage(),
-            now: node.retention_start(),
+            now: node.retention_start().saturating_sub(age.unwrap_or_default()),
             protected: wish.protected,
             scheduled: wish.scheduled,
             made_by: wish.by.who.clone(),

@@ -92,6 +92,10 @@ async fn compare(anywhere: &Anywhere, group: &Group, puts_back: bool) -> Result<
         for record in &found.lapsed {
             put_back(anywhere, record).await?;
         }
+        let copies = node.database(database).map(|it| it.replicas).unwrap_or_default();
+        if copies.iter().any(|it| it.salvaged || !it.from_snapshot.is_empty()) {
+            super::shares::withdraw_unlisted(anywhere, (database, group.view()), None).await?;
+        }
         let confirm = ConfirmHolds { database: database.0, generation: group.spec().generation.0 };
         anywhere.directory(Order::ConfirmHolds(confirm), by()).await?;
     }

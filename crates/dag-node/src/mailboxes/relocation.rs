@@ -343,6 +343,8 @@ impl<'a> Relocation<'a> {
                 let mut former = mailbox.addresses;
                 former.retain(|address| !addresses.contains(address));
                 self.change(self.to, ChangeAddresses::new(self.mailbox, addresses, former)).await?;
+                let (target, only) = ((self.to, rows.clone()), Some(self.mailbox));
+                super::shares::withdraw_unlisted(self.anywhere, target, only).await?;
             }
         }
         Ok(())

@@ -1,7 +1,8 @@
 //! Keeps the directory's index of shares in step with the rights of the databases that are active here.
 //!
 //! A call that grants a right writes its entry first. This comparison covers every other way in which rights come and
-//! go, such as a merge, a restore, a purge, or a grant while the directory was down.
+//! go, such as a merge, a restore, a purge, or a grant while the directory was down. After a restore from a snapshot
+//! or a salvage, the index is the newer of the two, and the rights follow it instead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use dag_api::Problem;
 use dag_types::{DatabaseId, MailboxId};
 use directory::Order;
 use directory::shares::{self, Entry, IndexShares};
+use mailbox::command::{FlagAction, SetRights, id_bytes};
 use mailbox::keys::table;
 use mailbox::query;
 use storage::state::StateRead;
@@ -19,6 +21,7 @@ use tokio::time::Instant;
 
 use super::anywhere::Anywhere;
 use crate::mailboxes::MailboxNode;
+use crate::mailboxes::follow::by;
 use crate::request::status;
 use crate::store::machine::View;
 
@@ -38,7 +41,8 @@ pub(super) async fn compare(
     let control = node.control();
     let databases = control.iter().flat_map(|it| &it.databases);
     let groups = databases.filter(|it| it.is_mailbox_database()).flat_map(|it| node.group(it.id()));
-    let active = groups.filter(|it| it.serving().is_ok());
+    let active =
+        groups.filter(|it| it.serving().is_ok() && node.check_holds(it.spec().database).is_ok());
     let views: Views = active.map(|it| (it.spec().database, it.view())).collect();
     let directory = node.group(DatabaseId::DIRECTORY)?.view();
     let is_empty = |view: &dyn StateRead, table: u8| {
@@ -69,8 +73,8 @@ pub(super) async fn index(anywhere: &Anywhere, view: Arc<dyn StateRead>, id: Mai
     let start = [&[table::RIGHTS][..], &id.0].concat();
     let read = move || query::list_rights(&View(&*view), &start);
     let Some(Ok(page)) = anywhere.node().blocking(read).await else { return };
-    let own = page.items.iter().take_while(|(owner, _)| *owner == id);
-    let entries = own.flat_map(|(_, rights)| &rights.entries);
+    let own = page.items.iter().take_while(|(owner, ..)| *owner == id);
+    let entries = own.flat_map(|(.., rights)| &rights.entries);
     let entries: BTreeSet<Entry> =
         entries.filter_map(|it| shares::entry(&it.identifier, id)).take(CHANGED).collect();
     if !entries.is_empty() {
@@ -81,6 +85,55 @@ pub(super) async fn index(anywhere: &Anywhere, view: Arc<dyn StateRead>, id: Mai
     }
 }
 
+/// Withdraws the rights in `rows` that have no entry in the index, because their users have lost all rights on that
+/// mailbox since. `only` limits this to one mailbox.
+pub(super) async fn withdraw_unlisted(
+    anywhere: &Anywhere,
+    (database, rows): (DatabaseId, Arc<dyn StateRead>),
+    only: Option<MailboxId>,
+) -> Result<(), Problem> {
+    // A salvaged directory may have lost any entry.
+    let copies = anywhere.node().database(DatabaseId::DIRECTORY).map(|it| it.replicas);
+    if copies.iter().flatten().any(|copy| copy.salvaged) {
+        return Ok(());
+    }
+    anywhere.level_directory(by()).await?;
+    let directory = anywhere.node().group(DatabaseId::DIRECTORY)?.view();
+    let find = move || {
+        let start = only.map(|id| [&[table::RIGHTS][..], &id.0].concat());
+        let (mut unlisted, mut next) = (Vec::new(), Some(Bytes::from(start.unwrap_or_default())));
+        while let Some(after) = next.take() {
+            let page = query::list_rights(&View(&*rows), &after);
+            let page = page.map_err(|fault| status::fault(&fault, database))?;
+            for (owner, folder, rights) in page.items {
+                if only.is_some_and(|id| id != owner) {
+                    return Ok(unlisted);
+                }
+                for identifier in rights.entries.into_iter().map(|it| it.identifier) {
+                    let Some(entry) = shares::entry(&identifier, owner) else { continue };
+                    let found = shares::starting_with(&View(&*directory), &entry, 1);
+                    if found.map_err(|fault| status::directory_fault(&fault))?.is_empty() {
+                        let (mailbox_id, action) = (id_bytes(owner), FlagAction::Replace.into());
+                        unlisted.push(SetRights {
+                            mailbox_id,
+                            folder,
+                            identifier,
+                            action,
+                            rights: 0,
+                        });
+                    }
+                }
+            }
+            next = page.next;
+        }
+        Ok::<_, Problem>(unlisted)
+    };
+    for withdrawal in anywhere.node().blocking(find).await.ok_or_else(status::shutting_down)?? {
+        anywhere.mailbox(database, withdrawal.into(), by()).await?;
+    }
+    Ok(())
+}
+
 /// The entries that are missing, and those without a right.
 fn differences(views: &Views, directory: View<'_>) -> Result<[BTreeSet<Entry>; 2], Problem> {
     let mut wanted = BTreeSet::new();
@@ -89,7 +142,7 @@ fn differences(views: &Views, directory: View<'_>) -> Result<[BTreeSet<Entry>; 2
         while let Some(after) = next {
             let page = query::list_rights(&View(&**view), &after);
             let page = page.map_err(|fault| status::fault(&fault, *database))?;
-            for (owner, rights) in page.items {
+            for (owner, _, rights) in page.items {
                 let entries = rights.entries.iter();
                 wanted.extend(entries.filter_map(|it| shares::entry(&it.identifier, owner)));
             }

@@ -120,12 +120,13 @@ pub fn rights_table<V: MailboxView>(
 pub fn list_rights<V: MailboxView>(
     view: &V,
     after: &[u8],
-) -> Result<Page<(MailboxId, RightsTable), Bytes>, V::Error> {
+) -> Result<Page<(MailboxId, u32, RightsTable), Bytes>, V::Error> {
     const ROWS: usize = 1_000;
     let from = if after.is_empty() { [table::RIGHTS].into() } else { [after, &[0]].concat() };
     let (rows, mut items) = (view.scan(&from, &[table::RIGHTS + 1], ROWS)?, Vec::new());
     for (key, value) in &rows {
-        items.extend(crate::backup::mailbox_of(key).zip(Some(decode(key, value)?)));
+        let rights = decode(key, value)?;
+        items.extend(crate::backup::mailbox_of(key).map(|id| (id, keys::last_u32(key), rights)));
     }
     Ok(Page { items, next: rows.last().filter(|_| rows.len() == ROWS).map(|(key, _)| key.clone()) })
 }

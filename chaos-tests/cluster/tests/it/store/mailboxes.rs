@@ -412,3 +412,56 @@ async fn a_store_reports_its_flags_or_fails_when_the_mailbox_leaves() -> anyhow:
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mailbox_moves_again_at_once() -> anyhow::Result<()> {
+    let cluster = setup::with_databases(Scratch::shape("two-site"), "DB1 DB2").await?;
+    cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
+    for database in ["DB2", "DB1", "DB2", "DB1"] {
+        let moved = ask::json(&cluster, &format!("mailbox move {ANN} --to {database}"))?;
+        ensure!(moved["database"] == database, "{moved}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_share_that_was_withdrawn_after_a_snapshot_stays_withdrawn() -> anyhow::Result<()> {
+    let mut cluster = setup::with_databases(Scratch::shape("three-node"), "DB1 DB2").await?;
+    cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
+    let [ben, cat] = ["ben@example.org", "cat@example.org"];
+    for user in [ben, cat] {
+        cluster.dagctl(["mailbox", "create", user, "--db", "DB2"])?;
+        ask::json(&cluster, &format!("mailbox share {ANN} --with {user} --rights read"))?;
+    }
+    let taken = ask::json(&cluster, "snapshot create DB1")?;
+    let snapshot = taken["snapshot_id"].as_str().context("a snapshot has an id")?;
+    ask::json(&cluster, &format!("mailbox share {ANN} --with {ben} --rights none"))?;
+    let trace = ask::json(&cluster, &format!("mail trace --mailbox {ANN}"))?.to_string();
+    ensure!(trace.contains(&format!("{ben} loses all rights")), "{trace}");
+    // The directory follows within two comparisons.
+    tokio::time::sleep(Duration::from_secs(25)).await;
+    for target in ["", "--to DB2"] {
+        delete_old_logs(&mut cluster).await?;
+        insist(&cluster, &format!("db restore DB1 --from-snapshot {snapshot} {target} --apply"))?;
+        wait::until(CALM, || {
+            let shares = ask::json(&cluster, &format!("mailbox share {ANN}"))?.to_string();
+            wait::expect(shares.contains(cat) && !shares.contains(ben), || shares.clone())
+        })?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_trace_of_a_primary_address_includes_its_aliases() -> anyhow::Result<()> {
+    let cluster = setup::with_mailbox(Scratch::shape("three-node"), ANN).await?;
+    let (alias, mail) = ("sales@example.org", client(&cluster, CALM)?);
+    cluster.dagctl(["mailbox", "add-address", ANN, alias])?;
+    for (id, address) in [("one", ANN), ("two", alias)] {
+        deliver_one(&mail, id, address, "Subject: hello\r\n\r\n").await?;
+    }
+    for (address, expected) in [(ANN, &["one", "two"][..]), (alias, &["two"])] {
+        let events = ask::json(&cluster, &format!("mail trace --to {address}"))?;
+        ensure!(ask::column(&events, "delivery_id") == serde_json::json!(expected), "{events:#}");
+    }
+    Ok(())
+}

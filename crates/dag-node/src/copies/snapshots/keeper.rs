@@ -168,7 +168,8 @@ fn is_due_here(
     shelves: &[(DatabaseId, Shelf)],
 ) -> bool {
     let database = record.id();
-    if runs(node, database).is_none() || record.replica_on(node.id()).is_none() {
+    let is_served = node.current_active(database).is_some();
+    if !is_served || runs(node, database).is_none() || record.replica_on(node.id()).is_none() {
         return false;
     }
     let own = shelves.iter().filter(|(id, _)| *id == database);
