@@ -265,7 +265,8 @@ pub trait GroupCalls: Send + Sync {
 
     /// Makes exactly these members the voters, in one joint change; former voters stay learners.
     ///
-    /// In a group with a witness it is refused unless a majority of them, without the witness, has the whole log.
+    /// It is refused unless a majority of them responds, because the group could neither finish nor undo it.
+    /// In a group with a witness it is also refused unless a majority of them, without the witness, has the whole log.
     fn change_voters<'a>(&'a self, to: &'a Replicas, by: Instant) -> Future<'a, (), MembersError>;
 
     /// Takes learners out of the group. Voters are made learners first.

@@ -5,11 +5,14 @@
 //! once for ever, so a copy that left never comes back under the same id.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::time::Duration;
 
 use dag_format::envelope::{Body, Envelope};
 use dag_types::witness::level_among;
 use dag_types::{Mutant, ReplicaId};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{AsyncRuntime, ChangeMembers};
@@ -67,9 +70,25 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         voters: &BTreeSet<ReplicaId>,
         deadline: Instant,
     ) -> Result<(), MembersError> {
+        let is_begun = self.voter_sets().is_some_and(|sets| sets.contains(voters));
+        let is_checked =
+            self.leading().is_some() && !is_begun && !Mutant::VoteBeforeLevel.planted();
+        if is_checked && !self.reaches_majority_of(voters).await {
+            let detail = "no majority of the new voters responds; check their nodes and links";
+            return Err(MembersError::Refused { detail: detail.to_owned() });
+        }
         let voters: BTreeSet<u64> = voters.iter().map(|replica| replica.0).collect();
         let _no_writes = self.level(&voters).await?;
         self.change(ChangeMembers::ReplaceAllVoters(voters), true, deadline).await
+    }
+
+    async fn reaches_majority_of(&self, voters: &BTreeSet<ReplicaId>) -> bool {
+        let members = self.status().members;
+        let asking = members.iter().filter(|it| voters.contains(&it.replica)).map(async |it| {
+            it.replica == self.replica() || self.readiness_of(it, None).await.is_some()
+        });
+        let answers = FuturesUnordered::from_iter(asking).filter(|answer| ready(*answer));
+        answers.skip(voters.len() / 2).next().await.is_some()
     }
 
     pub async fn remove_learners(

@@ -294,7 +294,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         members
     }
 
-    fn voter_sets(&self) -> Option<Vec<BTreeSet<ReplicaId>>> {
+    pub(super) fn voter_sets(&self) -> Option<Vec<BTreeSet<ReplicaId>>> {
         let metrics = self.instance()?.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let sets = metrics.membership_config.membership().get_joint_config();
