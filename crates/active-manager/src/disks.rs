@@ -53,6 +53,16 @@ pub fn finds_no_second(
     needs_two(state, database) && !others.any(|other| other != node && reports.reaches(other))
 }
 
+/// The voters that are nearly full, if the others are no majority. New mail would then fill their disks, fail their
+/// copies and stop the database altogether, so it is deferred.
+pub fn needed_but_full(reports: &Reports, database: &DatabaseRecord) -> Vec<NodeId> {
+    let nodes = database.voters().filter_map(|voter| reports.node(voter.node()));
+    let (full, others): (Vec<_>, Vec<_>) =
+        nodes.filter(|it| it.reachable).partition(|it| it.nearly_full.contains(&database.id()));
+    let is_needed = 2 * others.len() <= database.voters().count();
+    full.into_iter().filter(|_| is_needed).map(|it| it.node).collect()
+}
+
 /// An operator's consent. It includes the databases that are down, because they may come back with one disk.
 pub fn consent(state: &ControlState, reports: &Reports) -> AcceptOneDisk {
     let is_affected = |database: &&DatabaseRecord| {

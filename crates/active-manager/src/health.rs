@@ -22,11 +22,13 @@ use crate::control::{ControlState, DatabaseRecord};
 use crate::dag_clock::TOLERANCE;
 use crate::report::{CopyReport, GateReport, NodeReport, Reports};
 use crate::tolerance;
-use crate::{both_sites, disks, maintenance, witness};
+use crate::{both_sites, disks, maintenance, reform, witness};
 pub use backups::backup_age_limit_ms;
 
 /// A copy that is so far behind the active one does not follow it any more.
 const STANDS_STILL_MS: u64 = 15_000;
+/// For this long after a database has stopped, the reports of its copies may not fit together.
+const ELECTION_MS: u64 = 5_000;
 /// An obstacle to indexing is reported once it has lasted this long.
 const INDEX_STALLED_MS: u64 = 600_000;
 
@@ -526,6 +528,14 @@ fn of_database(
     let restricted = restrictions::of_database(state, reports, database, &tolerance);
     let is_blocked = restricted.as_ref().is_some_and(|it| it.code == Code::ActivationBlocked);
     found.extend(restricted);
+    found.extend(disks::needed_but_full(reports, database).into_iter().map(|node| Finding {
+        database: id,
+        ..about_node(
+            Code::DiskLow,
+            node,
+            format!("{name} defers new mail, which would fill the disk of {}", state.name_of(node)),
+        )
+    }));
     let mut say = |code, message| found.push(Finding { code, node: None, database: id, message });
     if active.is_none() {
         let code = match database.id() {
@@ -584,6 +594,14 @@ fn of_database(
         say(Code::DatabaseRedundancy, redundancy(reports, database, tolerance.sound_copies.len()));
     }
     match tolerance.can_lose {
+        _ if !is_blocked && !tolerance.is_majority_lost() && cannot_elect(reports, database) => {
+            say(
+                Code::DatabaseMajorityLost,
+                format!(
+                    "{name} has no majority: the voters that run cannot elect any of its copies"
+                ),
+            )
+        }
         None if is_blocked || !tolerance.is_majority_lost() => {}
         None => say(Code::DatabaseMajorityLost, tolerance.words()),
         Some(0) if tolerance.voters > 2 => say(Code::DatabaseOneFromStopping, tolerance.words()),
@@ -598,6 +616,18 @@ fn of_database(
             of_copy(state, report, name, found);
         }
     }
+}
+
+/// Whether a recovery's plan would find no majority. It goes by the voters that the copies know, and by their logs.
+fn cannot_elect(reports: &Reports, database: &DatabaseRecord) -> bool {
+    let left = reform::survivors(reports, database);
+    let mut copies =
+        database.replicas.iter().filter_map(|it| reports.copy(database.id(), it.node()));
+    reports.active(database.id()).is_none()
+        && reports.idle.get(&database.id()).is_some_and(|idle| idle.0 >= ELECTION_MS)
+        && !copies.any(|it| reports.reaches(it.node) && it.status == CopyStatus::Initializing)
+        && !left.is_empty()
+        && !reform::has_majority(reports, database, &left)
 }
 
 /// A copy that has lost contact with the others is no redundancy, but its mail is intact.
@@ -660,9 +690,17 @@ fn elsewhere(state: &ControlState, database: &DatabaseRecord, active: NodeId) ->
     let preferred = state.preference(database);
     let site = state.site_of(active);
     let here = preferred.iter().find(|node| state.site_of(**node) == site);
+    // A database that was created after a failover prefers the site that had taken over only for want of a choice.
+    let first_site =
+        |it: &DatabaseRecord| state.preference(it).first().map(|it| state.site_of(*it));
+    let is_back = site == state.dag.primary_site
+        && state.database(DatabaseId::DIRECTORY).and_then(first_site) == Some(site)
+        && state.lineage.iter().skip(1).any(|link| link.at_ms <= database.created_at_ms);
     let (code, node) = match (here, preferred.first()) {
         (Some(here), _) if *here != active => (Code::NotOnPreferredCopy, *here),
-        (_, Some(first)) if state.site_of(*first) != site => (Code::NotInPreferredSite, *first),
+        (_, Some(first)) if state.site_of(*first) != site && !is_back => {
+            (Code::NotInPreferredSite, *first)
+        }
         _ => return None,
     };
     let place = |node| format!("{} ({})", state.name_of(node), state.site_of(node));

@@ -28,7 +28,7 @@ use crate::check::Check;
 use crate::control::pairing::counted;
 use crate::control::{ActivationPolicy, ControlState, DatabaseRecord, ReplicaRecord};
 use crate::disks::finds_no_second;
-use crate::report::{CopyReport, GateReport, Reports, WitnessReport};
+use crate::report::{CopyReport, GateReport, Reports};
 use crate::{recovery, salvage, seed};
 
 /// How long the missing nodes are silent, beyond the takeover wait, before a database is formed anew
@@ -208,6 +208,10 @@ pub fn plan_reform(
         verdict = Verdict::Zero;
         reason = format!("every response has waited for a copy outside {site}");
     }
+    if verdict == Verdict::Zero && is_witness_ahead(reports, database, left) {
+        verdict = Verdict::Unknown;
+        reason = "the witness knows of acknowledged changes that every copy lacks".into();
+    }
     let estimate = best.as_ref().and_then(|best| estimate(reports, database, best));
     let estimate = estimate.filter(|_| verdict == Verdict::Unknown);
     if let Some(Estimate { end, lacks }) = &estimate {
@@ -370,17 +374,23 @@ pub(crate) fn not_mounted(
 /// the count that is worse off decides.
 fn votes_left(reports: &Reports, database: &DatabaseRecord, left: &[Survivor]) -> (usize, usize) {
     let recorded: Vec<ReplicaId> = voters(database).iter().map(|copy| copy.id()).collect();
-    // The witness's vote is of use only to a copy that it can bring up.
-    let helps = |log: &&WitnessReport| {
-        log.running && best(left).is_some_and(|best| best.last.index >= log.released)
-    };
-    let witness = reports.witness(database).filter(helps).map(|log| log.replica);
+    let witness = reports.witness(database).filter(|log| log.running && !left.is_empty());
+    // A witness that is ahead gives no vote, and keeps the others from electing a copy that lacks its entries.
+    let is_ahead = is_witness_ahead(reports, database, left);
+    let witness = witness.filter(|_| !is_ahead).map(|log| log.replica);
     let count = |voters: &[ReplicaId]| {
         let live = left.iter().map(|copy| copy.replica).chain(witness);
-        (live.filter(|member| voters.contains(member)).count(), voters.len())
+        let live = live.filter(|member| voters.contains(member)).count();
+        (if is_ahead { live.min(voters.len() / 2) } else { live }, voters.len())
     };
     let known = best(left).filter(|best| !best.voters.is_empty()).map(|best| count(&best.voters));
     known.filter(|(live, all)| 2 * live <= *all).unwrap_or_else(|| count(&recorded))
+}
+
+/// Whether the witness has released entries that the best copy lacks, and so cannot bring it up to date.
+fn is_witness_ahead(reports: &Reports, database: &DatabaseRecord, left: &[Survivor]) -> bool {
+    let log = reports.witness(database).filter(|log| log.running);
+    log.zip(best(left)).is_some_and(|(log, best)| best.last.index < log.released)
 }
 
 /// Whether the copies that are left can elect one of them.

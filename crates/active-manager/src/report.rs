@@ -226,6 +226,10 @@ pub struct NodeReport {
     pub control_copy_disconnected: bool,
     /// Its disk has less free space than the reserve.
     pub disk_low: bool,
+    /// The databases whose copies there have used half of the reserve.
+    pub nearly_full: Vec<DatabaseId>,
+    /// It leads the control group, and has found that the automatic site failover would lose too much.
+    pub withholds_failover: bool,
     /// Clients reach it through other nodes.
     pub has_relayed_clients: bool,
     /// The messages in its replaced logs that their databases could not store.

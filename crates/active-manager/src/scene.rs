@@ -148,6 +148,8 @@ impl Scene {
             control_copy_runs: true,
             control_copy_disconnected: false,
             disk_low: false,
+            nearly_full: Vec::new(),
+            withholds_failover: false,
             has_relayed_clients: false,
             unmerged_messages: 0,
             clock_skew: Millis(0),

@@ -47,6 +47,8 @@ pub(crate) const CAN_MOVE: &str = "databases-can-move";
 const FAILOVER_LAG: Millis = Millis(5_000);
 /// Nodes ask each other once a second, so a node may have been reachable for this long after its last answer.
 const BETWEEN_QUESTIONS: Millis = Millis(1_000);
+/// How long an election in a database keeps a site from rejoining.
+const ELECTION_MAX: Millis = Millis(60_000);
 /// How long a site is silent before it is given up where every database has gone on without it.
 const OUTLASTED: Millis = Millis(20_000);
 /// How long a site is silent before its databases continue elsewhere, if that loses nothing.
@@ -607,14 +609,23 @@ pub(crate) fn failover_after(
 }
 
 /// The sites that were given up, of which more than half of the data nodes answer, and every copy on those that
-/// answer is whole. A database that serves nowhere waits for these very copies, and is not waited for. Neither is a
+/// answer is whole. A database that cannot elect a copy waits for these very ones, and is not waited for. Neither is a
 /// suspended copy, which does not recover by itself.
 pub fn whole_again(state: &ControlState, reports: &Reports) -> Vec<String> {
     let whole = |site: &str| {
         let nodes: BTreeSet<NodeId> = state.data_nodes(site).collect();
         let live: BTreeSet<NodeId> =
             nodes.iter().copied().filter(|node| reports.reaches(*node)).collect();
-        let copies = state.databases.iter().filter(|it| reports.active(it.id()).is_some());
+        let is_electing = |it: &DatabaseRecord| {
+            let mut left = survivors(reports, it);
+            left.retain(|copy| state.is_started(state.site_of(copy.node)));
+            reports.idle.get(&it.id()).is_some_and(|idle| *idle < ELECTION_MAX)
+                && has_majority(reports, it, &left)
+        };
+        let copies = state
+            .databases
+            .iter()
+            .filter(|it| reports.active(it.id()).is_some() || is_electing(it));
         let follows =
             |node: &NodeReport| node.control_copy_runs && node.reads.includes(state.dag.version());
         2 * live.len() > nodes.len()

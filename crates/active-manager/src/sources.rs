@@ -219,7 +219,9 @@ impl Case<'_> {
         let has_failed =
             |it: &&ReplicaRecord| reform::has_failed(state, reports, database.id(), it);
         let copies = database.replicas.iter().filter(|it| !it.left_behind && !has_failed(it));
-        let members = copies.chain(database.voting_witness().filter(|_| has_copy));
+        let is_member = |it: &&ReplicaRecord| state.node(it.node()).is_some() && !has_failed(it);
+        let members =
+            copies.chain(database.voting_witness().filter(is_member).filter(|_| has_copy));
         let away = members.map(ReplicaRecord::node).filter(|node| !reports.reaches(*node));
         let away: Vec<NodeId> = away.collect();
         // The failed voters may have been the only ones to have a change.

@@ -7,7 +7,6 @@ use active_manager::control::{AuditRow, ControlState, Operation, OperationState,
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_leader::operation::begun_by;
-use dag_leader::recovery::waiting;
 use dag_leader::{ELECTION, Plan};
 use dag_node::cluster::access::caller::involves;
 use dag_node::copies::reports::seeds;
@@ -87,9 +86,11 @@ pub fn operations(node: &Node) -> Result<api::ListOperationsResponse, Problem> {
     let state = node.control_state()?;
     // Only a running seed takes its progress from the copies, which are costly to list.
     let copies = if state.seeds.is_empty() { Vec::new() } else { node.explained_copies() };
+    let mut waits = node.leader_waits();
     let with_wait = |known| {
         let shown = operation(known, &copies);
-        api::Operation { outcome: waiting(node, &state, known).unwrap_or(shown.outcome), ..shown }
+        let wait = waits.remove(&shown.operation).filter(|_| shown.end_ms == 0);
+        api::Operation { outcome: wait.unwrap_or(shown.outcome), ..shown }
     };
     let operations = state.operations.iter().map(with_wait).collect();
     Ok(api::ListOperationsResponse { operations, age: Some(node.age()) })

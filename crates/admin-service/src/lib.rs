@@ -184,7 +184,7 @@ impl DagAdminService for AdminService {
         &self,
         _: Request<api::GetStatusRequest>,
     ) -> Result<Response<api::GetStatusResponse>, Status> {
-        Ok(Response::new(self.node.status()))
+        respond(self.node.current_status().await)
     }
 
     async fn get_counters(

@@ -61,6 +61,7 @@ type Refusals = Vec<(Known, Status)>;
 pub struct Admin {
     target: Target,
     memory: Arc<Mutex<Memory>>,
+    rejected: Arc<std::sync::OnceLock<String>>,
     /// All calls only read or plan, so an unanswered one leaves no doubt.
     changes_nothing: bool,
 }
@@ -103,7 +104,7 @@ impl Admin {
     /// All calls keep to this deadline.
     pub fn within(mut target: Target, deadline: Deadline) -> Self {
         target.way.deadline = deadline;
-        Self { target, memory: Arc::default(), changes_nothing: false }
+        Self { target, memory: Arc::default(), rejected: Arc::default(), changes_nothing: false }
     }
 
     /// The same nodes, for a command that does or does not only read and plan.
@@ -166,6 +167,10 @@ impl Admin {
             let best = self.survey().await?.responses.swap_remove(0);
             let is_member = best.state() == NodeState::Member;
             if is_member && !best.is_starting() {
+                if best.is_rejected() {
+                    let node = best.answered_by.as_ref().map_or("", |node| &node.name);
+                    self.rejected.get_or_init(|| node.to_owned());
+                }
                 return Ok(best);
             }
             if is_member && begun.elapsed() < patience {
@@ -181,6 +186,11 @@ impl Admin {
             let failure = Failure { reason: Some(reason.as_str()), gave_up: is_member, ..failure };
             return Err(failure.why(best.message).next(next));
         }
+    }
+
+    /// The node whose status was used although the other nodes reject it, as after its removal.
+    pub fn rejected_source(&self) -> Option<&String> {
+        self.rejected.get()
     }
 
     /// Asks every node once how the DAG is. Fails unless at least one responds.

@@ -101,7 +101,9 @@ impl OperationLine {
         if self.state == "Done" {
             return Ok(());
         }
-        let what = format!("Operation {} on {}: {}.", self.operation, self.object, self.state);
+        let object =
+            if self.object == active_manager::site::SITES { "the DAG" } else { &self.object };
+        let what = format!("Operation {} on {object}: {}.", self.operation, self.state);
         let mut failure = Failure::new(Exit::Refused, what);
         let reasons = recorded::reasons(&self.outcome);
         for why in reasons.iter().take(REASONS) {

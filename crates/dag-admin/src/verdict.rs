@@ -16,7 +16,8 @@ pub mod outlook;
 mod superseded;
 
 use dag_api::admin::v1::{
-    CopyAilment, CopyStatus, DatabaseCopy, GateState, GetStatusResponse, NodeState, SiteStatus,
+    CopyAilment, CopyStatus, DatabaseCopy, GateState, GetStatusResponse, Interruption, NodeState,
+    SiteStatus,
 };
 use dag_types::DatabaseId;
 use serde::Serialize;
@@ -30,6 +31,8 @@ use outlook::Outlook;
 
 /// An interruption that has lasted this long will not end by itself.
 const LONG_MS: u64 = 120_000;
+/// An election is no longer worth waiting for after this time.
+const ELECTION_MS: u64 = 30_000;
 /// Databases that a sentence names.
 const NAMED: usize = 3;
 const WAIT: &str = "dagctl status --wait-healthy";
@@ -263,7 +266,14 @@ fn judge(
     };
     // A node that has started during the interruption does not know when it began.
     let saw_it_begin = best.interruptions.iter().all(|it| it.last_active_node != 0);
-    let at_least = if saw_it_begin { "" } else { "at least " };
+    let is_shorter = |it: &Interruption| {
+        it.database_id != DatabaseId::CONTROL.0 && Some(it.since_ms + ELECTION_MS) < since_ms
+    };
+    let at_least = match saw_it_begin {
+        _ if best.interruptions.iter().any(is_shorter) => "up to ",
+        true => "",
+        false => "at least ",
+    };
     let since = since_ms.map_or_else(String::new, |ms| format!(" for {at_least}{}", span(ms)));
     let summary = format!("{what}{since}{because}");
     let is_heard = Outlook::of(best, responses).is_some_and(|it| it.gone.answer == "no");
@@ -275,7 +285,10 @@ fn judge(
         _ if needs_operator || since_ms >= Some(LONG_MS) => (State::Outage, first_action),
         _ if status::is_only_starting(best) => (State::Issue, Action::wait_for_start()),
         _ if has("NO_SECOND_DISK") => without_second_disk(best),
-        _ if has("WRITES_STALLED") => (State::Issue, first_action),
+        _ if has("WRITES_STALLED") || since_ms.is_none() && has("DISK_LOW") => {
+            (State::Issue, first_action)
+        }
+        _ if since_ms >= Some(ELECTION_MS) => (State::Issue, first_action),
         _ => (State::Issue, Action::wait("a copy should become active within seconds")),
     };
     (state, summary, action)
@@ -400,7 +413,8 @@ fn interruption(best: &GetStatusResponse) -> Option<(String, Option<u64>)> {
         return Some((format!("no service from {}", listed(&names)), since));
     }
     let is_stalled = |id: u64| {
-        best.warnings.iter().any(|it| status::stops_writes(&it.code) && it.database_id == id)
+        let mut own = best.warnings.iter().filter(|it| it.database_id == id);
+        own.any(|it| status::stops_writes(&it.code) || it.code == "DISK_LOW")
     };
     let impaired = best.copies.iter().filter(|copy| {
         let is_full = copy.ailment() == CopyAilment::LowDisk;

@@ -394,6 +394,19 @@ fn a_removed_node_does_not_advise_an_activation() {
     assert!(status.sites.iter().all(|site| sites::line(status, site).if_lost.is_none()));
 }
 
+#[test]
+fn nobody_is_told_to_wait_for_an_overdue_election_or_a_rolled_back_node() {
+    assert!(verdict(|it| it.stop(9_000)).action.wait);
+    let overdue = verdict(|it| it.stop(31_000)).action;
+    assert!(!overdue.wait && overdue.advice.contains("DATABASE_NOT_MOUNTED"), "{overdue:?}");
+    let Verdict { summary, action, .. } = verdict(|it| {
+        let message = format!("{}: a disk that was rolled back", GetStatusResponse::REJECTED);
+        it.find("GATE_CLOSED", (2, 0), "").also(GetStatusResponse { message, ..healthy(2, 1) })
+    });
+    assert!(summary.contains("a2 is rejected") && !action.wait, "{summary}");
+    assert!(action.advice.contains("dagctl node replace a2"), "{action:?}");
+}
+
 fn verdict_of(world: &World) -> Verdict {
     Verdict::of(&Survey { responses: world.0.clone(), unanswered: Vec::new() })
 }

@@ -390,6 +390,7 @@ impl Leader {
             if refused || cancelled || Instant::now() >= end {
                 return Err(StepError::Failed(problem));
             }
+            self.report_wait(at, &format!("{}: {}", planned.name, problem.message), Some(end));
             tokio::time::sleep(LOOK).await;
         }
     }
@@ -446,6 +447,9 @@ impl Leader {
             let Some(record) = state.database(database) else {
                 return Ok("the database no longer exists".into());
             };
+            if state.is_fenced(database) {
+                return Ok("its mailboxes are restored into another database".into());
+            }
             let copy = record.replica_on(node);
             let builds = state.seed(database, node).is_some();
             let has = copy.filter(|copy| copy.store().0[..] == planned.store[..] && !builds);
@@ -471,6 +475,11 @@ impl Leader {
                     planned.name, record.name
                 )));
             }
+            let cause = match self.node.current_active(database) {
+                Some(_) => "is being copied",
+                None => "has no active copy, which `dagctl status` explains",
+            };
+            self.report_wait(at, &format!("{} {cause}", record.name), None);
             if !builds {
                 let order = SeedCopy {
                     request_id: request_id.clone(),

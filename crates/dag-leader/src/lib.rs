@@ -38,7 +38,7 @@ pub mod policies;
 mod raise_version;
 mod reach;
 mod rebuild;
-pub mod recovery;
+mod recovery;
 mod reform;
 mod rehearsal;
 mod release;

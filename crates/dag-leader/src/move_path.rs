@@ -302,7 +302,7 @@ impl Leader {
                     self.order(Order::EndOperation(end), &at.caller).await?;
                     cancelled = true;
                 }
-                Some(_) => {}
+                Some(_) => self.report_wait(at, &format!("operation {part} builds the copy"), None),
                 None => return Err(StepError::failed("its operation record no longer exists")),
             }
             tokio::time::sleep(LOOK).await;

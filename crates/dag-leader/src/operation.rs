@@ -221,7 +221,9 @@ impl Leader {
                     if let Some(begin) = known.begin(begin) {
                         self.order(Order::BeginStep(begin), &at.caller).await?;
                     }
-                    let result = match steps.perform(self, at, number, &step).await {
+                    let performed = steps.perform(self, at, number, &step).await;
+                    self.node.waits.end(at.operation);
+                    let result = match performed {
                         Err(StepError::LetGo(why)) => return Err(why),
                         Err(StepError::Failed(why)) => Err(why),
                         Ok(outcome) => Ok(outcome),
@@ -335,6 +337,17 @@ impl Leader {
         }
     }
 
+    /// Reports for what the present step waits, and when it gives up.
+    pub(super) fn report_wait(&self, at: &Execution, cause: &str, end: Option<Instant>) {
+        let left = end.map(|end| end.saturating_duration_since(Instant::now()));
+        let end = left.map(|left| self.node.wall().0 + left.as_millis() as u64);
+        let text = match end.and_then(|ms| jiff::Timestamp::from_millisecond(ms as i64).ok()) {
+            Some(end) => format!("waiting until {end:.0} at most; {cause}"),
+            None => format!("waiting without a limit; {cause}"),
+        };
+        self.node.waits.set(at.operation, text);
+    }
+
     /// Waits until something is reached, while this node leads.
     pub(super) async fn until(
         &self,
@@ -354,6 +367,7 @@ impl Leader {
                 let text = format!("timed out after {seconds} s waiting until {what}");
                 return Err(StepError::failed(text));
             }
+            self.report_wait(at, &format!("it continues when {what}"), Some(end));
             tokio::time::sleep(LOOK).await;
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState};
+use active_manager::control::{ControlState, DatabaseRecord, OperationState};
 use active_manager::recovery::plan::{self, Salvages};
 use active_manager::recovery::step::{self, Origin, Start, Step};
 use active_manager::reform::survivors;
@@ -13,7 +13,6 @@ use active_manager::site::{Activation, serving};
 use active_manager::{recovery, reform};
 use dag_api::Problem;
 use dag_node::cluster::reports::STALE;
-use dag_node::node::Node;
 use dag_types::Millis;
 use futures::future::join_all;
 use tokio::time::Instant;
@@ -21,15 +20,14 @@ use tokio::time::Instant;
 use super::operation::{Execution, StepError, StepResult, part_of};
 use super::orders::{Leadership, refuse};
 use super::reform::Reform;
-use super::site::{Activate, ActivateStep};
+use super::site::Activate;
 use super::{Leader, Plan};
 
 /// How long databases may wait without a reform, beyond the takeover wait.
 const WAITING: Duration = Duration::from_secs(90);
-/// The same for a database that needs an operator. One of its nodes may still answer.
+/// How long a database that needs an operator is waited for. One of its nodes may still answer.
 const STOPPED: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(200);
-const LIFTING: &str = "a restriction is being lifted";
 const CAUSES_SHOWN: usize = 5;
 
 impl Leader {
@@ -85,18 +83,18 @@ impl Leader {
             let (served, idle): (Vec<_>, Vec<_>) =
                 (state.databases.iter().filter(|it| is_moved(it)))
                     .partition(|it| serving(&reports, it).is_some_and(is_current));
-            let (mut causes, mut patience) = (Vec::new(), STOPPED);
+            let (mut causes, mut patience, mut is_reading) = (Vec::new(), STOPPED, false);
             let all = if idle.is_empty() { "all " } else { "" };
             for database in idle {
                 let attempts = attempts.entry(database.database).or_default();
-                let wait = |nodes: &[_]| self.takeover_wait(&lead, nodes);
-                let step = step::next(state, &reports, database, (&consent, *attempts), wait);
+                let left = |nodes: &[_]| self.takeover_wait(&lead, nodes);
+                let step = step::next(state, &reports, database, (&consent, *attempts), left);
                 if !matches!(step, Step::Stop(_) | Step::Done) {
-                    patience = WAITING;
+                    patience = wait + WAITING;
                 }
                 // A salvage or a restore takes as long as reading its source, and has its own limits.
                 if is_being_read(state, database) {
-                    since = Instant::now();
+                    (since, is_reading) = (Instant::now(), true);
                 }
                 let cause = match step {
                     Step::Done => continue,
@@ -105,7 +103,7 @@ impl Leader {
                         for restriction in restrictions {
                             self.order_at(at, restriction.order).await?;
                         }
-                        LIFTING.into()
+                        "a restriction is being lifted".into()
                     }
                     Step::Begin(start) => {
                         *attempts += 1;
@@ -119,13 +117,15 @@ impl Leader {
             if causes.is_empty() {
                 return Ok(format!("{all}{served} databases are serving"));
             }
-            if since.elapsed() >= wait + patience {
+            if since.elapsed() >= patience {
                 let causes = causes.join("; ");
                 return Err(StepError::failed(format!(
                     "{served} databases are serving, and these are not; {causes}; `dagctl recover \
                      --plan` shows what is left to do"
                 )));
             }
+            causes.truncate(CAUSES_SHOWN);
+            self.report_wait(at, &causes.join("; "), (!is_reading).then_some(since + patience));
             tokio::time::sleep(LOOK).await;
         }
     }
@@ -139,7 +139,7 @@ impl Leader {
     ) -> Result<u64, Problem> {
         let request = format!("{}-{}-{attempt}", part_of(at.operation, database.database), at.term);
         let id_of = |wanted| if origin == wanted { id.clone() } else { String::new() };
-        let plan = Reform {
+        let mut plan = Reform {
             node: node.0,
             from_old_copy: origin == Origin::OldCopy,
             snapshot: id_of(Origin::Snapshot),
@@ -150,36 +150,11 @@ impl Leader {
             accepts_one_disk,
             ..Reform::of(state, database, &reform, &request)
         };
+        if origin == Origin::Snapshot {
+            plan.verdict = reform.reason;
+        }
         self.start(&request, Plan::Reform(plan), at.term, at.caller.clone()).await
     }
-}
-
-/// For what a recovery waits and until when, as this node sees it.
-pub fn waiting(node: &Node, state: &ControlState, known: &Operation) -> Option<String> {
-    let open = known.steps.last().filter(|step| !step.ended())?;
-    let Plan::Activate(plan) = Plan::of(known)? else { return None };
-    if open.what != plan.step_words(ActivateStep::GoOn) {
-        return None;
-    }
-    let (reports, consent) = (node.cluster_reports(STALE), plan.consent());
-    let cause = |database: &DatabaseRecord| {
-        let cause = match step::next(state, &reports, database, (&consent, 0), |_| Some(Millis(0)))
-        {
-            Step::Done => return None,
-            _ if is_being_read(state, database) => {
-                "its source is being read, which extends the time".into()
-            }
-            Step::Wait(cause) | Step::Stop(cause) => cause,
-            Step::Lift(_) => LIFTING.into(),
-            Step::Begin(_) => "the leases of the lost nodes have to expire".into(),
-        };
-        Some(format!("{}: {cause}", database.name))
-    };
-    let idle = state.databases.iter().filter(|it| is_moved(it) && serving(&reports, it).is_none());
-    let causes: Vec<String> = idle.filter_map(cause).take(CAUSES_SHOWN).collect();
-    let limit = node.member().ok()?.lease_times().takeover_wait().0 + WAITING.as_millis() as u64;
-    let end = jiff::Timestamp::from_millisecond((open.begun_ms + limit) as i64).ok()?;
-    (!causes.is_empty()).then(|| format!("waiting until {end:.0} at most; {}", causes.join("; ")))
 }
 
 fn is_being_read(state: &ControlState, database: &DatabaseRecord) -> bool {

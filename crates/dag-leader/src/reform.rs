@@ -426,10 +426,17 @@ impl Leader {
                 }
                 Err(StepError::Failed(it)) if it.facts.check.as_deref() == Some(BEING_READ) => {
                     end = end.max(Instant::now() + FORM);
+                    self.report_wait(at, "its source is being read", None);
                     let reading = reading_since.get_or_insert_with(Instant::now).elapsed();
                     planned.verifies &= !planned.is_urgent || reading < URGENT_READING;
                 }
                 Err(StepError::Failed(problem)) if passes(&problem) && Instant::now() < end => {
+                    let check = problem.facts.check.unwrap_or_default();
+                    self.report_wait(
+                        at,
+                        &format!("the check {check} does not pass yet"),
+                        Some(end),
+                    );
                     tokio::time::sleep(LOOK).await;
                 }
                 Err(error) => return Err(error),
@@ -461,7 +468,8 @@ impl Leader {
         }
         let best = found.best.ok_or_else(|| StepError::failed("no copy is left"))?;
         self.verify_source(at, planned, best.node, (database.generation(), best.replica)).await?;
-        let lossless = reform::has_every_entry(&lead.state, database, &left);
+        let lossless =
+            found.verdict == Verdict::Zero && reform::has_every_entry(&lead.state, database, &left);
         let chosen = self.choose(at, database, &left, (best.node, lossless)).await;
         // It may answer in a moment.
         chosen.map_err(|problem| StepError::Failed(problem.check("survivor")))?;
@@ -556,10 +564,18 @@ impl Leader {
             self.order_at(at, Order::AcceptOneDisk(consent)).await?;
         }
         loop {
-            self.record(at).await?;
+            let (Leadership { state, .. }, _) = self.record(at).await?;
             let reports = self.node.cluster_reports(STALE);
             if let Some(node) = reports.serving(id, next) {
                 return Ok(format!("mounted on node {node}"));
+            }
+            // It serves when that node returns. Until then, this operation must not block another recovery.
+            let mut voters = state.database(id).into_iter().flat_map(DatabaseRecord::voters);
+            if let Some(lost) = voters.find(|copy| !reports.reaches(copy.node())) {
+                let name = state.name_of(lost.node());
+                let text =
+                    format!("generation {next} was formed, but {name} has become unreachable");
+                return Err(StepError::failed(text));
             }
             if let Some(why) = first_copy_failed(&reports, id, next) {
                 let text = format!("the first copy of generation {next} failed: {why}");
@@ -570,6 +586,7 @@ impl Leader {
                 let text = format!("{text} {} s; `dagctl status` shows why", SERVE.as_secs());
                 return Err(StepError::failed(text));
             }
+            self.report_wait(at, &format!("{} is starting", planned.name), Some(end));
             tokio::time::sleep(LOOK).await;
         }
     }

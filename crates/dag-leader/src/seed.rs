@@ -245,7 +245,7 @@ fn steps(
     let (node, from) = (state.name_of(NodeId(order.node)), state.name_of(from));
     let place = match order.adds {
         true => "add the new copy to the database",
-        false => "replace the old copy with the new one",
+        false => "replace the old copy with the new one; the database lacks its vote until the end",
     };
     vec![
         format!("build a new copy of {} on {node} from the copy on {from}", database.name),

@@ -446,6 +446,7 @@ impl Leader {
             if is_confirmed(&lead.state, follows) {
                 return self.order_at(at, Order::ConfirmLink(ConfirmLink { term: at.term })).await;
             }
+            self.report_wait(at, "too few of the site's nodes follow the new control group", None);
             tokio::time::sleep(LOOK / 4).await;
         }
     }

@@ -7,6 +7,7 @@ use active_manager::site::{Failover, Ground, failover};
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
 use dag_node::cluster::reports::{PATIENCE, STALE};
+use dag_node::cluster::waits::SITE_FAILOVER;
 use dag_types::{Millis, NodeId};
 use futures::future::try_join_all;
 
@@ -47,7 +48,9 @@ impl Leader {
         if !loss.passed {
             let why = format!("{}, and {} is allowed; {}", loss.value, loss.limit, loss.advice);
             tracing::warn!(why, "the automatic site failover is withheld");
+            self.node.waits.set(SITE_FAILOVER, why);
             self.node.pause(RECONSIDER).await;
+            self.node.waits.end(SITE_FAILOVER);
             return Ok(());
         }
         let missing = if due.whole_until.is_some() { &loss.value } else { "no mail is missing" };

@@ -390,6 +390,7 @@ impl Leader {
             if Instant::now() >= end {
                 return Err(lost.unwrap_or_else(|| not_mounted(database, to)));
             }
+            self.report_wait(at, &format!("the copy on node {to} has not mounted yet"), Some(end));
             tokio::time::sleep(LOOK).await;
         }
         Ok(format!("mounted on node {to}"))

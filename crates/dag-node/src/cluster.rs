@@ -17,7 +17,7 @@
 //! | [`startup`], [`control_rebuild`] | Knows whether this node's control state can be trusted yet |
 //! | [`time`], [`timing`] | Compares the nodes' clocks, and adopts changed timeouts |
 //! | [`version`] | Rejects work while the DAG or a client is too old |
-//! | [`steps`] | Executes each step of a long operation once |
+//! | [`steps`], [`waits`] | Executes each step of a long operation once, and reports what it waits for |
 //! | [`notes`], [`failovers`] | Queues events for the control leader |
 
 pub mod absences;
@@ -47,6 +47,7 @@ pub mod steps;
 pub mod time;
 pub mod timing;
 pub mod version;
+pub mod waits;
 
 use std::collections::HashMap;
 use std::ops::Deref;
@@ -83,6 +84,7 @@ pub struct ClusterNode {
     pub control_rebuild: control_rebuild::ControlRebuild,
     pub time: time::Timekeeper,
     pub steps: steps::Steps,
+    pub waits: waits::Waits,
     /// The open connections of clients that reach this node through another one.
     pub relayed_connections: AtomicU64,
     /// The failovers to this node that the control log does not have yet.
@@ -131,6 +133,7 @@ impl ClusterNode {
             steps: steps::Steps::of(&store.root),
             relayed_connections: AtomicU64::new(0),
             failovers: Arc::default(),
+            waits: waits::Waits::default(),
             base: Arc::new(base),
         }
     }

@@ -59,6 +59,12 @@ pub async fn run(mut cli: Cli) -> Result {
     let work = waiting::limit(&deadline, Box::pin(carry_out(cli, &admin, &deadline)));
     let Ok(admin) = &admin else { return work.await };
     let done = if needs_others { waiting::tell(admin, form, work).await } else { work.await };
+    if let Some(node) = admin.rejected_source() {
+        crate::output::warn(&format!(
+            "warning: the other nodes reject {node}, so its view is out of date; ask them on their \
+             own machines"
+        ));
+    }
     match done {
         Ok(()) => Ok(()),
         Err(failure) => Err(identity::explain(failure, admin).await),

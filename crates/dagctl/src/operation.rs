@@ -46,7 +46,7 @@ impl Observer for Progress {
         for step in known.steps.iter().filter(|step| alone && step.end_ms > 0) {
             self.note(format!("{}: {}", readable(&step.what), readable(&step.outcome)));
         }
-        if running && known.kind == "ActivateSite" && !known.outcome.is_empty() {
+        if running && !known.outcome.is_empty() {
             self.note(readable(&known.outcome));
         }
         if is_failed_attempt(known) {

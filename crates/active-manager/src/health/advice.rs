@@ -22,7 +22,7 @@ use crate::takeover::{self, lost_argument};
 
 /// The silence after which a node counts as unreachable.
 const UNREACHABLE: Millis = Millis(4_000);
-/// An automatic site failover that is this late has been withheld.
+/// An automatic site failover that is this late is no longer expected.
 const OVERDUE: Millis = Millis(30_000);
 
 /// What separates the advice to bring nodes back from the recoveries that do without them.
@@ -344,7 +344,11 @@ pub fn site_failover_in(state: &ControlState, reports: &Reports) -> Option<Milli
     })?;
     let silent = expected.silent.iter().filter_map(|node| reports.node(*node));
     let silence = silent.map(|node| node.last_heard).min()?;
-    (silence < after + OVERDUE).then(|| after.saturating_sub(silence))
+    // The takeover wait counts for both the loss and its limit.
+    let is_withheld =
+        !expected.check_loss(Millis(reports.at_ms).saturating_sub(silence), Millis(0)).passed
+            || reports.nodes.iter().any(|node| node.reachable && node.withholds_failover);
+    (!is_withheld && silence < after + OVERDUE).then(|| after.saturating_sub(silence))
 }
 
 #[cfg(test)]

@@ -123,6 +123,12 @@ fn the_countdown_of_a_site_failover_ends_when_it_is_overdue() {
         [1, 2].into_iter().for_each(|node| scene.node(node).last_heard = Millis(silence));
         assert_eq!(left(&scene), wanted.map(Millis));
     }
+    [1, 2].into_iter().for_each(|node| scene.node(node).last_heard = Millis(10_000));
+    scene.node(3).withholds_failover = true;
+    assert_eq!(left(&scene), None, "the leader withholds it");
+    scene.node(3).withholds_failover = false;
+    scene.reports.at_ms = scene.now + 20_000;
+    assert_eq!(left(&scene), None, "ten seconds of mail are missing");
 }
 
 #[test]

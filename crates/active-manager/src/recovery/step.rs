@@ -205,6 +205,9 @@ pub fn next(
         return Step::Lift(obstacles);
     }
     if let Some(check) = reform.checks.iter().find(|check| !check.passed) {
+        if check.name == "takeover-wait" {
+            return Step::Wait("the leases of the lost nodes have to expire".into());
+        }
         return Step::Wait(format!(
             "{}: found {}; needed {}",
             check.name, check.value, check.limit

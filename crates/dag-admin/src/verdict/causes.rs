@@ -188,9 +188,10 @@ fn split(warning: &Warning) -> (&str, Action) {
             command: Some(warning.command.clone()).filter(|command| !command.is_empty()),
             site_to_activate: Some(warning.site_to_activate.clone())
                 .filter(|site| !site.is_empty()),
-            wait: CODES
-                .iter()
-                .any(|(code, name, _)| *name == warning.code && code.ends_by_itself()),
+            wait: warning.command.starts_with("dagctl ops wait ")
+                || CODES
+                    .iter()
+                    .any(|(code, name, _)| *name == warning.code && code.ends_by_itself()),
         },
     };
     (what, action)
@@ -403,7 +404,8 @@ fn absences(
     };
     let is_empty =
         |node| response_of(node).is_some_and(|it| it.state() == NodeState::Unprovisioned);
-    let missing = best.nodes.iter().filter(|node| !node.reachable || is_empty(node));
+    let is_refused = |node| response_of(node).is_some_and(GetStatusResponse::is_rolled_back);
+    let missing = best.nodes.iter().filter(|it| !it.reachable || is_empty(it) || is_refused(it));
     let mut missing: Vec<&NodeStatus> = missing.collect();
     let is_fatal = |it: &&Warning| stops_service(it) && it.code != "ACTIVATION_BLOCKED";
     let fatal = warnings.iter().copied().filter(is_fatal).min_by_key(|it| it.command.is_empty());
@@ -465,6 +467,13 @@ fn of_one(
                 Action::run(IF_UNMOUNTED, format!("dagctl node replace {name}")),
             )
         },
+        Some(own) if own.is_rolled_back() => new(
+            format!("{name} is rejected, because its disk is older than the one that it last had"),
+            Action::words(format!(
+                "if it has its latest disk again, restart it; otherwise move its data directory \
+                 aside, start it, and run `dagctl node replace {name}`"
+            )),
+        ),
         Some(own) if own.is_starting() => {
             new(format!("{name} is starting"), Action::wait_for_start())
         }

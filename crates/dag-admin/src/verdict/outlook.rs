@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use dag_api::admin::v1::{
-    DatabaseCopy, GateState, GetStatusResponse, NodeStatus, RehearsalLevel, RehearsalReport,
-    RehearsalResult, SiteStatus,
+    Database, DatabaseCopy, GateState, GetStatusResponse, NodeStatus, RehearsalLevel,
+    RehearsalReport, RehearsalResult, SiteStatus,
 };
 use serde::Serialize;
 use units::show::span_in_hours as span;
@@ -38,7 +38,7 @@ pub struct Outlook {
     pub missing: Answer,
     /// How long would the activation take? An estimate such as `about 11 s`, `no activation` or `unknown`.
     pub duration: Answer,
-    /// Can the other site carry the load? `no`, `not proven`, or `rehearsed` with the load that it carried.
+    /// Can the other site carry the load? `yes` while it does, `no`, `not proven`, or `rehearsed` with the load that it carried.
     pub capacity: Answer,
     /// What the last rehearsal measured of a planned switch to the other site. It is part of `duration`.
     #[serde(skip)]
@@ -174,7 +174,7 @@ fn duration(loss: Option<&Loss>) -> Answer {
     }
 }
 
-/// Without a record of the load, the answer is never yes.
+/// Without a record of the load, the answer is yes only for a site that carries it.
 fn capacity(best: &GetStatusResponse, site: &str, other: &str) -> Answer {
     let is_full =
         |id: u64| best.warnings.iter().any(|it| it.code == "DISK_LOW" && it.node_id == id);
@@ -187,6 +187,10 @@ fn capacity(best: &GetStatusResponse, site: &str, other: &str) -> Answer {
     };
     let nodes = sites::data_nodes(best, other);
     let usable: Vec<&NodeStatus> = nodes.clone().filter(|it| obstacle(it).is_none()).collect();
+    let is_there = |it: &Database| nodes.clone().any(|node| id(node) == it.active_node);
+    if !best.databases.is_empty() && best.databases.iter().all(is_there) {
+        return answer("yes", "it serves every database now");
+    }
     let both: Vec<u64> = sites::data_nodes(best, site).chain(nodes.clone()).map(id).collect();
     let load =
         best.databases.iter().filter(|it| it.active_node == 0 || both.contains(&it.active_node));

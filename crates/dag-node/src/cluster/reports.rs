@@ -80,6 +80,10 @@ pub struct Facts {
     pub insecure: bool,
     /// Its volume has less free space than its reserve.
     pub disk_low: bool,
+    /// The databases whose copies there have used half of the reserve.
+    pub nearly_full: Vec<DatabaseId>,
+    /// See [`super::waits`].
+    pub waits: BTreeMap<u64, String>,
     /// Clients reach it through other nodes.
     pub has_relayed_clients: bool,
     /// The messages in its replaced logs that their databases could not store.
@@ -138,6 +142,8 @@ impl Word {
             timeouts_index: said.timeouts_index,
             insecure: said.insecure,
             disk_low: said.disk_low,
+            nearly_full: said.nearly_full.iter().copied().map(DatabaseId).collect(),
+            waits: said.waits.clone().into_iter().collect(),
             has_relayed_clients: said.relayed_connections > 0,
             unmerged_messages: said.unmerged_messages,
             future_times: said

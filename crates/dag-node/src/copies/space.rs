@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use active_manager::disks::needed_but_full;
+use dag_types::DatabaseId;
 use dag_types::fitness::{DiskCondition, Flushing, Space};
 use storage::flusher::Pressure;
 
+use crate::cluster::reports::STALE;
 use crate::copies::CopyNode;
 use crate::request::admission::{FreeSpace, Volume};
 use crate::store::Store;
@@ -19,7 +22,8 @@ pub async fn run(node: Arc<CopyNode>) {
     loop {
         let measuring = node.clone();
         if let Some(space) = node.blocking(move || measure(&measuring.store)).await {
-            node.admission.measured(space);
+            node.admission
+                .measured(FreeSpace { without_majority: without_majority(&node), ..space });
         }
         let low = node.admission.low_volumes();
         match (low.first(), was_low) {
@@ -46,7 +50,18 @@ fn measure(store: &Store) -> FreeSpace {
     let copies: BTreeMap<_, _> = (store.copies().into_keys())
         .filter_map(|database| Some((database, volume(store.folder_of(database)?)?)))
         .collect();
-    FreeSpace { root: volume(store.root.folder().to_owned()), copies }
+    FreeSpace { root: volume(store.root.folder().to_owned()), copies, ..FreeSpace::default() }
+}
+
+fn without_majority(node: &CopyNode) -> Vec<DatabaseId> {
+    let (Ok(member), Some(state)) = (node.member(), node.control()) else { return Vec::new() };
+    let mut peers = member.peers.members().into_iter().filter_map(|(id, _)| node.reports.of(id));
+    if !peers.any(|report| report.facts.as_ref().is_some_and(|it| !it.nearly_full.is_empty())) {
+        return Vec::new();
+    }
+    let reports = node.cluster_reports(STALE);
+    let lacking = state.databases.iter().filter(|it| !needed_but_full(&reports, it).is_empty());
+    lacking.map(|database| database.id()).collect()
 }
 
 fn tell_groups(node: &CopyNode) {

@@ -4,11 +4,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use active_manager::health::Code;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
 
 use crate::cluster::Member;
+use crate::cluster::reports::STALE;
 use crate::copies::reports::copies::judge;
 use crate::node::Node;
 
@@ -21,15 +23,26 @@ impl Node {
         // Computed first, so that a change in between makes the next poll fetch the status again.
         let (digest, access_revision) = (self.status_digest(), self.access.revision());
         let whole = !request.summary_only && request.known_digest != digest;
-        let status = if whole {
-            // Mail does not wait while the status of hundreds of databases is built.
+        let status = if whole { self.current_status().await? } else { self.status_summary() };
+        Ok(api::PollStatusResponse { digest, status: Some(status), whole, access_revision })
+    }
+
+    /// The status. Reports from before and after a switchover look like a fault together, so they are renewed first.
+    pub async fn current_status(self: &Arc<Self>) -> Result<api::GetStatusResponse, Problem> {
+        // Mail does not wait while the status of hundreds of databases is built.
+        let build = async || {
             let node = self.clone();
             let stopping = || Problem::new(Reason::ShuttingDown, "this node is shutting down");
-            self.blocking(move || node.status()).await.ok_or_else(stopping)?
-        } else {
-            self.status_summary()
+            self.blocking(move || node.status()).await.ok_or_else(stopping)
         };
-        Ok(api::PollStatusResponse { digest, status: Some(status), whole, access_revision })
+        let status = build().await?;
+        let passing = [Code::CopyDisconnected, Code::DatabaseNotMounted, Code::DirectoryNotMounted];
+        let may_pass = |it: &api::Warning| passing.iter().any(|code| code.name() == it.code);
+        if status.nodes.iter().all(|it| it.reachable) && status.warnings.iter().any(may_pass) {
+            self.ask_all(STALE).await;
+            return build().await;
+        }
+        Ok(status)
     }
 
     fn status_digest(&self) -> u64 {
@@ -54,7 +67,8 @@ impl Node {
         }
         for (id, _) in member.peers.members() {
             let Some(report) = self.reports.of(id) else { continue };
-            (id.0, report.is_fresh(), report.facts.as_ref().map(|it| it.disk_low)).hash(hasher);
+            let space = report.facts.as_ref().map(|it| (it.disk_low, it.nearly_full.len()));
+            (id.0, report.is_fresh(), space).hash(hasher);
             for copy in &report.copies {
                 let seed = copy.seed.as_ref().map(|seed| (seed.phase, seed.failed));
                 (copy.replica_id, copy.status, copy.term, copy.ailment, seed).hash(hasher);

@@ -49,6 +49,8 @@ impl Node {
             version: VERSION.to_owned(),
             insecure: self.is_insecure(),
             disk_low: self.admission.disk_is_low(),
+            nearly_full: self.admission.nearly_full().iter().map(|id| id.0).collect(),
+            waits: self.waits.reported().into_iter().collect(),
             unmerged_messages: self.lost_tails.missing(),
             relayed_connections: self
                 .relayed_connections
@@ -396,7 +398,7 @@ fn is_redundant(found: &health::Finding, gates: &[api::GateStatus], told: &[api:
     let node = found.node.map_or(0, |node| node.0);
     match found.code {
         Code::CopyFailed | Code::GateClosed => true,
-        Code::DiskLow => {
+        Code::DiskLow if found.database.is_none() => {
             told.iter().any(|told| told.code == Code::DiskLow.name() && told.node_id == node)
         }
         Code::LineageDiffers => {

@@ -62,6 +62,9 @@ pub enum Refusal {
         /// What is kept back.
         reserve: u64,
     },
+    /// See [`FreeSpace::without_majority`].
+    #[error("the disks of the database's other voters are nearly full; free disk space there")]
+    VotersFull,
 }
 
 /// What a request is.
@@ -91,6 +94,8 @@ pub struct FreeSpace {
     pub root: Option<Volume>,
     /// That of each open copy.
     pub copies: BTreeMap<DatabaseId, Volume>,
+    /// The databases whose voters with room are no majority.
+    pub without_majority: Vec<DatabaseId>,
 }
 
 /// The node's budgets and what is in use of them.
@@ -167,6 +172,13 @@ impl Admission {
         !self.low_volumes().is_empty()
     }
 
+    /// The databases whose copies have used half of the reserve, as a passive one can.
+    pub fn nearly_full(&self) -> Vec<DatabaseId> {
+        let space = self.space.read().expect(UNPOISONED);
+        let full = space.copies.iter().filter(|(_, it)| it.free < self.budget.disk_reserve.0 / 2);
+        full.map(|(database, _)| *database).collect()
+    }
+
     /// Requests that are worked on, and the bytes that they hold.
     pub fn in_use(&self) -> (u64, u64) {
         let load = self.load.lock().expect(UNPOISONED);
@@ -182,8 +194,11 @@ impl Admission {
             Kind::Write => reserve,
             Kind::Relief => (reserve / 4).min(RELIEF_FLOOR_MAX),
         };
+        let lacks_majority =
+            || self.space.read().expect(UNPOISONED).without_majority.contains(&database);
         match self.free_bytes(database) {
             Some(free) if free < reserve => Err(Refusal::DiskLow { free, reserve }),
+            _ if kind == Kind::Write && lacks_majority() => Err(Refusal::VotersFull),
             _ => Ok(()),
         }
     }

@@ -61,3 +61,28 @@ async fn a_full_disk_fails_its_copies_and_they_come_back_when_there_is_room() ->
     ask::wait_healthy(&trial.cluster, Duration::from_secs(60))?;
     trial.end_after(work, 200).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mail_is_deferred_before_it_fills_the_disks_of_a_majority() -> anyhow::Result<()> {
+    const WITHIN: Duration = Duration::from_secs(30);
+    let mut cluster = Scratch::shape("three-node").set("budget.disk_reserve=200MiB").up().await?;
+    let volumes = Volumes::give(&mut cluster).await?;
+    cluster.dagctl(["dag", "create"])?;
+    cluster.dagctl(["db", "create", "DB1"])?;
+    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let (client, active) =
+        (trial::client(&cluster, Duration::from_secs(5))?, ask::active(&cluster, "DB1")?);
+    let passive: Vec<String> = cluster.names().into_iter().filter(|it| *it != active).collect();
+    for (number, node) in (0..).zip(&passive) {
+        deliver(&client, number, 4_096).await?;
+        volumes.leave(&cluster, node, 80 << 20)?;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+    let error = deliver(&client, 2, 4_096).await.expect_err("two of three disks are nearly full");
+    ensure!(error.to_string().contains(Reason::DiskLow.as_str()), "{error}");
+    let verdict = ask::status(&cluster)?["verdict"].clone();
+    let says = |field: &str, text| verdict[field].as_str().is_some_and(|it| it.contains(text));
+    ensure!(says("summary", "cannot store mail") && says("advice", "free disk"), "{verdict:#}");
+    volumes.free(&cluster, &passive[0])?;
+    Ok(deliver(&trial::client(&cluster, WITHIN)?, 2, 4_096).await?)
+}

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use cluster::damage::{files_below, flip_each};
-use cluster::{ask, node, setup, wait};
+use cluster::sites::{ALPHA, BETA};
+use cluster::{ask, mail, node, ops, setup, trial, wait};
 use local_cluster::mail::Dice;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -67,6 +68,25 @@ fn is_served(status: &Value) -> bool {
         && ask::items(&status["nodes"]).all(is_calm)
 }
 
+/// Returns the commands that the status has advised.
+pub async fn obey_until_served(cluster: &ScratchCluster) -> anyhow::Result<Vec<String>> {
+    let (mut typed, mut since) = (Vec::new(), Instant::now());
+    loop {
+        let status = wait::for_success(CALM, || ask::status(cluster))?;
+        match status["verdict"]["command"].as_str() {
+            _ if is_served(&status) => return Ok(typed),
+            Some(command) if status["verdict"]["wait"] != true => {
+                typed.push(command.to_owned());
+                ensure!(typed.len() <= COMMANDS_MAX, "{typed:?}");
+                obey(cluster, command)?;
+                since = Instant::now();
+            }
+            _ => ensure!(since.elapsed() < CALM, "{:#}", status["verdict"]),
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
+}
+
 async fn outages_end(shape: &str) -> anyhow::Result<()> {
     for seed in 0..CASES_PER_SHAPE {
         let mut cluster = setup::with_mailbox(Scratch::shape(shape), ADDRESS).await?;
@@ -78,21 +98,7 @@ async fn outages_end(shape: &str) -> anyhow::Result<()> {
         println!("{shape}, case {seed}: {outage}");
         // The nodes take this long to notice, and to begin what they do without an operator.
         tokio::time::sleep(Duration::from_secs(6)).await;
-        let (mut typed, mut since) = (Vec::new(), Instant::now());
-        loop {
-            let status = wait::for_success(CALM, || ask::status(&cluster))?;
-            match status["verdict"]["command"].as_str() {
-                _ if is_served(&status) => break,
-                Some(command) if status["verdict"]["wait"] != true => {
-                    typed.push(command.to_owned());
-                    ensure!(typed.len() <= COMMANDS_MAX, "{outage}: {typed:?}");
-                    obey(&cluster, command).context(outage.clone())?;
-                    since = Instant::now();
-                }
-                _ => ensure!(since.elapsed() < CALM, "{outage}: {:#}", status["verdict"]),
-            }
-            tokio::time::sleep(Duration::from_secs(2)).await;
-        }
+        let typed = obey_until_served(&cluster).await.context(outage.clone())?;
         println!("{shape}, case {seed}: {} commands", typed.len());
         deliver(&cluster, MAILS..MAILS + 1).await.context(outage.clone())?;
         expect_mails(&cluster, MAILS + 1).await.context(outage)?;
@@ -169,5 +175,86 @@ async fn an_election_does_not_fail_a_planned_move() -> anyhow::Result<()> {
     }
     let operations = ask::json(&cluster, "ops list")?;
     ensure!(operations.to_string().contains("interrupted the move"), "{operations:#}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_dies_during_a_failover_blocks_no_recovery() -> anyhow::Result<()> {
+    let mut cluster = setup::with_mailbox(Scratch::shape("two-site-witness"), ADDRESS).await?;
+    ask::json(&cluster, "db create DB2 DB3 DB4")?;
+    deliver(&cluster, 0..MAILS).await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    ask::expect_equal(&cluster, "DB1", 4)?;
+    cluster.kill_all(&ALPHA.names())?;
+    let is_starting = |it: &Value| ops::steps(it) == 2;
+    let reform = ops::wait_for_newest(&cluster, "ReformDatabase", "its last step", is_starting)?;
+    let source = if reform["steps"][1]["node_id"] == 3 { "b1" } else { "b2" };
+    cluster.kill(source)?;
+    wait::until(Duration::from_secs(45), || {
+        let all = ops::of_kind(&cluster, "ReformDatabase").unwrap_or_default();
+        let is_over = !all.is_empty() && all.iter().all(|it| it["ended"].is_string());
+        wait::expect(is_over, || format!("{all:#?}"))
+    })?;
+    obey_until_served(&cluster).await?;
+    expect_mails(&cluster, MAILS).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn votes_do_not_move_to_a_site_that_has_just_fallen_silent() -> anyhow::Result<()> {
+    let cluster = setup::with_mailbox(Scratch::shape("two-site"), ADDRESS).await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    let command = ALPHA.command(&cluster, "db move DB1 --to-site beta")?;
+    ask::plan(&cluster, &command)?;
+    BETA.nodes.iter().try_for_each(|node| cluster.pause(node))?;
+    ask::refused(&cluster, &command)?;
+    deliver(&cluster, 0..MAILS).await?;
+    BETA.nodes.iter().try_for_each(|node| cluster.resume(node))?;
+    ask::wait_healthy(&cluster, CALM)?;
+    expect_mails(&cluster, MAILS).await
+}
+
+/// The new copy is behind, so only the one that it replaces has the newest mail.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_loss_of_the_active_copy_at_the_end_of_a_reseed_loses_nothing() -> anyhow::Result<()> {
+    let mut cluster = setup::with_mailbox(Scratch::shape("two-servers"), ADDRESS).await?;
+    deliver(&cluster, 0..40).await?;
+    let (active, passive) = (ask::active(&cluster, "DB1")?, ask::passive(&cluster, "DB1")?);
+    let seed = ops::begin(&cluster, &format!("copy reseed DB1@{passive} --whole --limit 200KB/s"))?;
+    let mut sent = 40;
+    while ops::steps(&ops::show(&cluster, seed)?) < 2 {
+        deliver(&cluster, sent..sent + 5).await?;
+        sent += 5;
+    }
+    cluster.kill(&active)?;
+    node::wipe(&cluster, &active)?;
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    obey_until_served(&cluster).await?;
+    let client = trial::client(&cluster, CALM)?;
+    wait::until_async(CALM, async || {
+        let found = mail::list_inbox(&client, ADDRESS).await?.len() as u64;
+        wait::expect(found == sent, || format!("{found} of {sent} messages"))
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operation_says_for_what_it_waits_on_every_node() -> anyhow::Result<()> {
+    let mut cluster = setup::with_mailbox(Scratch::shape("two-site-witness"), ADDRESS).await?;
+    cluster::sites::make_asynchronous(&cluster)?;
+    cluster.kill_all(&ALPHA.names())?;
+    let plan = wait::for_success(CALM, || ask::plan(&cluster, "recover"))?;
+    let token = plan["token"].as_str().context("a token")?;
+    let mut recovery = ask::begin(&cluster, &format!("recover --apply {token}"))?;
+    let mut silent = vec!["b1", "b2", "w"];
+    wait::closely(CALM, || {
+        silent.retain(|name| {
+            let only = cluster.node(name).map(|it| format!("ops list --nodes {}", it.admin));
+            let listed = only.and_then(|command| ask::json(&cluster, &command));
+            !listed.is_ok_and(|it| it.to_string().contains("waiting until 2"))
+        });
+        wait::expect(silent.is_empty(), || format!("{silent:?} show no wait"))
+    })?;
+    ensure!(recovery.wait()?.success());
+    ensure!(!ask::json(&cluster, "ops list")?.to_string().contains("waiting until"));
     Ok(())
 }

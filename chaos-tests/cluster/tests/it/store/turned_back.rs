@@ -120,3 +120,29 @@ async fn disk_turned_back() -> anyhow::Result<()> {
     })?;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_servers_that_were_turned_back_are_recovered_as_advised() -> anyhow::Result<()> {
+    let mut cluster = setup::with_mailbox(Scratch::shape("two-servers"), ADDRESS).await?;
+    deliver(&cluster, "before", 30).await?;
+    ask::expect_equal(&cluster, "DB1", 2)?;
+    let servers = ["n1", "n2"].map(str::to_owned);
+    let kept = [snapshot(&cluster, "n1")?, snapshot(&cluster, "n2")?];
+    deliver(&cluster, "after", 30).await?;
+    // The witness releases what both servers have.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    cluster.kill_all(&servers)?;
+    servers.iter().zip(&kept).try_for_each(|(node, kept)| put_back(&cluster, node, kept))?;
+    cluster.restart(&servers).await?;
+    ask::wait_for(&cluster, "the advice to recover", CALM, |status| {
+        status["verdict"]["command"] == "dagctl recover --plan"
+    })?;
+    let plan = ask::plan(&cluster, "recover")?;
+    let line = ask::items(&plan["databases"]).find(|it| it["database"] == "DB1").context("DB1")?;
+    ensure!(line["missing"] != "NOTHING", "{plan:#}");
+    super::recover::obey_until_served(&cluster).await?;
+    deliver(&cluster, "later", 1).await?;
+    let inbox = mail::list_inbox(&client(&cluster, CALM)?, ADDRESS).await?;
+    ensure!(inbox.len() == 31 && inbox[30].uid > 60, "{:?}", inbox.last());
+    Ok(())
+}

@@ -112,6 +112,8 @@ impl CopyNode {
             commit: self.settings.commit.to_owned(),
             insecure: self.is_insecure(),
             disk_low: self.admission.disk_is_low(),
+            nearly_full: self.admission.nearly_full(),
+            waits: self.waits.reported(),
             has_relayed_clients: self.relayed_connections.load(Ordering::Relaxed) > 0,
             unmerged_messages: self.lost_tails.missing(),
             future_times: self.time.future_times(),
@@ -158,6 +160,10 @@ impl CopyNode {
             control_copy_runs: reachable,
             control_copy_disconnected: false,
             disk_low: facts.as_ref().is_some_and(|facts| facts.disk_low),
+            nearly_full: facts.as_ref().map(|it| it.nearly_full.clone()).unwrap_or_default(),
+            withholds_failover: facts
+                .as_ref()
+                .is_some_and(|it| it.waits.contains_key(&crate::cluster::waits::SITE_FAILOVER)),
             has_relayed_clients: facts.as_ref().is_some_and(|facts| facts.has_relayed_clients),
             unmerged_messages: facts.as_ref().map_or(0, |facts| facts.unmerged_messages),
             clock_skew: self.clock_skew(node),
