@@ -29,6 +29,8 @@ pub use backups::backup_age_limit_ms;
 const STANDS_STILL_MS: u64 = 15_000;
 /// For this long after a database has stopped, the reports of its copies may not fit together.
 const ELECTION_MS: u64 = 5_000;
+/// For this long, the copies of a new database may all be blank.
+const CREATION_MS: u64 = 30_000;
 /// An obstacle to indexing is reported once it has lasted this long.
 const INDEX_STALLED_MS: u64 = 600_000;
 
@@ -621,12 +623,12 @@ fn of_database(
 /// Whether a recovery's plan would find no majority. It goes by the voters that the copies know, and by their logs.
 fn cannot_elect(reports: &Reports, database: &DatabaseRecord) -> bool {
     let left = reform::survivors(reports, database);
+    let patience = if left.is_empty() { CREATION_MS } else { ELECTION_MS };
     let mut copies =
         database.replicas.iter().filter_map(|it| reports.copy(database.id(), it.node()));
     reports.active(database.id()).is_none()
-        && reports.idle.get(&database.id()).is_some_and(|idle| idle.0 >= ELECTION_MS)
+        && reports.idle.get(&database.id()).is_some_and(|idle| idle.0 >= patience)
         && !copies.any(|it| reports.reaches(it.node) && it.status == CopyStatus::Initializing)
-        && !left.is_empty()
         && !reform::has_majority(reports, database, &left)
 }
 

@@ -227,3 +227,40 @@ fn the_advice_to_wait_agrees_with_the_code() {
         assert_eq!(code.ends_by_itself(), advice.starts_with("no action is needed"), "{name}");
     }
 }
+
+#[test]
+fn voters_that_run_are_no_majority_if_the_copies_know_others() {
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
+    let database = scene.database("DB1");
+    let ids = [1, 2, 3].map(|node| database.replica_on(NodeId(node)).unwrap().id());
+    scene.lose(1);
+    for node in [2, 3] {
+        let copy = scene.copy("DB1", node);
+        copy.status = CopyStatus::DisconnectedAndHealthy;
+        (copy.replica, copy.last.term) = (ids[node as usize - 1], 1);
+        copy.group.voters = ids.into();
+    }
+    let is_lost = |scene: &mut Scene, idle| {
+        scene.reports.idle.insert(database.id(), Millis(idle));
+        codes(scene).contains(&Code::DatabaseMajorityLost)
+    };
+    assert!(!is_lost(&mut scene, 60_000));
+    // The third has been admitted, and the group has not given it its vote yet.
+    [2, 3].into_iter().for_each(|node| scene.copy("DB1", node).group.voters.truncate(2));
+    assert!(!is_lost(&mut scene, 1_000) && is_lost(&mut scene, 5_000));
+    [2, 3].into_iter().for_each(|node| scene.copy("DB1", node).last.term = 0);
+    assert!(!is_lost(&mut scene, 5_000) && is_lost(&mut scene, 30_000), "all are blank");
+}
+
+#[test]
+fn a_database_from_the_time_of_a_failover_is_at_home_after_the_failback() {
+    let mut scene = scene();
+    let mut link = scene.control.lineage[0].clone();
+    let database = scene.control.databases.iter_mut().find(|it| it.name == "DB1").unwrap();
+    database.replicas.sort_by_key(|copy| copy.node <= 2);
+    link.at_ms = database.created_at_ms;
+    scene.mount("DB1", 1);
+    assert!(codes(&scene).contains(&Code::NotInPreferredSite), "it was placed in B");
+    scene.control.lineage.push(link);
+    assert!(!codes(&scene).contains(&Code::NotInPreferredSite));
+}

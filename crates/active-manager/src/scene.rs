@@ -148,7 +148,7 @@ impl Scene {
             control_copy_runs: true,
             control_copy_disconnected: false,
             disk_low: false,
-            nearly_full: Vec::new(),
+            nearly_full: vec![],
             withholds_failover: false,
             has_relayed_clients: false,
             unmerged_messages: 0,

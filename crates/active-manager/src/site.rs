@@ -119,7 +119,7 @@ pub struct Planned {
     pub accepts_one_disk: bool,
     /// What earlier losses left missing.
     pub earlier: Vec<LossRecord>,
-    /// The reachable nodes whose failed copies may have mail that would be missing. They are merged once it serves.
+    /// The reachable nodes whose failed or replaced copies may have mail that would be missing. They are merged once it serves.
     pub failed_copies: Vec<NodeId>,
     /// The plan of its salvage, if that is its fate.
     pub salvage: Option<Reform>,
@@ -134,12 +134,15 @@ impl Planned {
     ) -> Self {
         let uses_copy = matches!(fate, Fate::GoesOn(..) | Fate::FromOldCopy(..) | Fate::Waits);
         let failed = failed_copies(state, reports, database);
+        let replaced = state.joining(database.id()).filter(|seed| seed.replaces != 0);
+        let replaced = replaced.map(|seed| seed.node()).filter(|node| reports.reaches(*node));
+        let failed = failed.map(|copy| copy.node).chain(replaced);
         let failed = failed.filter(|_| uses_copy && fate.may_lack_mail());
         let source = fate.source_node().filter(|_| fate.may_lack_mail());
         Self {
             database: database.id(),
             name: database.name.clone(),
-            failed_copies: failed.map(|copy| copy.node).collect(),
+            failed_copies: failed.collect(),
             is_paired: matches!(fate, Fate::GoesOn(_, Verdict::Zero, _))
                 && state.is_paired(database.id()),
             accepts_one_disk: source

@@ -119,6 +119,16 @@ fn a_site_is_whole_when_every_copy_on_its_living_nodes_is() {
     assert_eq!(whole_again(&scene.control, &scene.reports), ["A"]);
     scene.copy("DB1", 1).copy_queue = 1_000_000;
     assert!(whole_again(&scene.control, &scene.reports).is_empty());
+    let mut electing = scene.reports.clone();
+    for copy in electing.copies.iter_mut().filter(|it| it.database == DatabaseId(16)) {
+        copy.status = dag_types::CopyStatus::DisconnectedAndHealthy;
+        copy.group.voters.clear();
+    }
+    let mut state = scene.control.clone();
+    let record = state.databases.iter_mut().find(|it| it.database == 16).unwrap();
+    record.replicas.iter_mut().for_each(|copy| copy.voter = copy.node > 2);
+    electing.idle.insert(DatabaseId(16), Millis(2_000));
+    assert!(whole_again(&state, &electing).is_empty(), "an election hides no copy");
     scene.done(Order::SuspendCopy(CopySuspension { database: 16, node: 1, ..Default::default() }));
     assert_eq!(whole_again(&scene.control, &scene.reports), ["A"], "a suspended copy may lag");
     scene.lose(2);

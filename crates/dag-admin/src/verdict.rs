@@ -153,7 +153,7 @@ impl Verdict {
             (State::Well, ..) if !unanswered.is_empty() && !have_all_responded(best, responses) => {
                 unconfirmed(unanswered, asker)
             }
-            (State::Outage | State::Issue, ..) if best.is_rejected() => {
+            (State::Outage | State::Issue | State::Well, ..) if best.is_rejected() => {
                 return Self::rejected(best);
             }
             judged => judged,

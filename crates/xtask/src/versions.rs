@@ -16,8 +16,16 @@ const HOMES: &[&str] = &[
 ];
 
 /// The members of `DagVersion` that any file may name.
-const CURRENT: &[&str] =
-    &["SERVING", "RETENTION_FOR_ALL", "SPOOL", "MERGED_REVOCATIONS", "PAIRING", "TWO_DISKS", "of"];
+const CURRENT: &[&str] = &[
+    "SERVING",
+    "RETENTION_FOR_ALL",
+    "SPOOL",
+    "MERGED_REVOCATIONS",
+    "PAIRING",
+    "TWO_DISKS",
+    "NAMED_CONFLICTS",
+    "of",
+];
 
 /// Describes every older version that product code names outside its homes.
 pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {

@@ -141,7 +141,10 @@ impl<'a> Adviser<'a> {
         let Some(best) = ranked.iter().find(|it| it.command.is_some() && !it.is_unreadable) else {
             let text = match nodes {
                 Some(nodes) => format!("{}; no other source is known", nodes.words),
-                None => "no source is known".into(),
+                None => format!(
+                    "no source is known; if it has no mailboxes, run `dagctl db remove {}`",
+                    database.name
+                ),
             };
             return Some(Advice::words(format!("{text}; see docs/runbooks/database-lost.md")));
         };
@@ -288,9 +291,10 @@ fn running_recovery(state: &ControlState, absent: &[NodeId]) -> Option<Advice> {
         |node: &&NodeId| !state.is_lost(**node) && state.is_started(state.site_of(**node));
     let needed: Vec<NodeId> = absent.iter().filter(is_needed).copied().collect();
     let condition = match needed.is_empty() {
-        true => "a recovery is running; to follow it, ".into(),
+        true => "a recovery or a site activation is running; to follow it, ".into(),
         false => format!(
-            "start {} if you can, because the running recovery may wait for that; to follow it, ",
+            "start {} or repair the network, because the running operation may wait for that; to \
+             follow it, ",
             names(state, &needed)
         ),
     };

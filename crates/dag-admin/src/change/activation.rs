@@ -73,6 +73,9 @@ pub struct Activated {
     /// Too few of the site's nodes respond, so the rest describes nothing that can happen.
     #[serde(skip)]
     pub is_unreachable: bool,
+    /// A database cannot move to the site.
+    #[serde(skip)]
+    pub is_blocked: bool,
     /// Its goal is only that every database serves.
     #[serde(skip)]
     pub is_recovery: bool,
@@ -178,6 +181,10 @@ impl Activated {
             active: false,
             was_so: answer.was_so,
             is_unreachable: answer.checks.iter().any(|it| it.name == "site-answers" && !it.passed),
+            is_blocked: answer
+                .checks
+                .iter()
+                .any(|it| it.name == "databases-can-move" && !it.passed),
             lost: answer.lost.clone(),
             databases: answer
                 .databases
@@ -246,7 +253,7 @@ impl Activated {
         };
         let merged = failed(false).map(|copies| {
             format!(
-                "Failed copies of {copies} may have newer mail. What is readable of them is merged \
+                "Failed or replaced copies of {copies} may have newer mail. What is readable of them is merged \
                  automatically, and `dagctl site status` shows the result."
             )
         });
@@ -312,6 +319,9 @@ impl Activated {
         let Self { site, former, .. } = self;
         if self.is_unreachable {
             return format!("{site} cannot take over: too few of its nodes respond.");
+        }
+        if self.is_blocked {
+            return format!("{site} cannot take over now, because not every database can move.");
         }
         let count = |fate: &str| self.databases.iter().filter(|line| line.fate == fate).count();
         let (lost, forked) = (self.lost.join(", "), self.forked.join(", "));

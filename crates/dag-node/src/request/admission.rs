@@ -256,7 +256,11 @@ mod tests {
     fn space(root: u64, copies: &[(DatabaseId, &str, u64)]) -> FreeSpace {
         let volume = |path: &str, free| Volume { path: path.into(), free };
         let copies = copies.iter().map(|(database, path, free)| (*database, volume(path, *free)));
-        FreeSpace { root: Some(volume("/root", root)), copies: copies.collect() }
+        FreeSpace {
+            root: Some(volume("/root", root)),
+            copies: copies.collect(),
+            ..Default::default()
+        }
     }
 
     fn refused(admission: &Admission, database: DatabaseId, bytes: u64) -> Refusal {

@@ -227,7 +227,7 @@ mod tests {
             "8.4 s",
             "old copies are left of DB5.",
             "no copy of DB3,",
-            "Failed copies of DB1 (",
+            "Failed or replaced copies of DB1 (",
         ] {
             assert!(page.contains(words), "{words}: {page}");
         }

@@ -113,3 +113,18 @@ fn a_command_that_is_not_traced_is_what_it_always_was() {
     let folder = command(create_folder(ANNA, 0, "x").into());
     assert!(!folder.traced);
 }
+
+#[test]
+fn a_change_of_rights_is_traced_from_version_13() {
+    use mailbox::command::{FlagAction, SetRights, id_bytes};
+    let mut world = anna_and_ben();
+    for (version, rights) in [(12, mailbox::rights::READ), (13, mailbox::rights::LOOKUP)] {
+        let (mailbox_id, action) = (id_bytes(id(ANNA)), FlagAction::Add.into());
+        let set = SetRights { mailbox_id, folder: 1, identifier: "ben".into(), action, rights };
+        let command = Command::new(format!("set-{version}"), Millis(world.now_ms), set.into());
+        world.apply(&Command { version, ..command.traced() });
+    }
+    let found = find(&world, &TraceFilter::default());
+    let details = Vec::from_iter(found.iter().map(|it| &*it.record.places[0].detail));
+    assert_eq!(details, ["ben gains l"]);
+}

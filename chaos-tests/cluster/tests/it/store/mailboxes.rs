@@ -454,7 +454,7 @@ async fn a_share_that_was_withdrawn_after_a_snapshot_stays_withdrawn() -> anyhow
 #[tokio::test(flavor = "multi_thread")]
 async fn the_trace_of_a_primary_address_includes_its_aliases() -> anyhow::Result<()> {
     let cluster = setup::with_mailbox(Scratch::shape("three-node"), ANN).await?;
-    let (alias, mail) = ("sales@example.org", client(&cluster, CALM)?);
+    let (alias, mail) = ("accounts@example.org", client(&cluster, CALM)?);
     cluster.dagctl(["mailbox", "add-address", ANN, alias])?;
     for (id, address) in [("one", ANN), ("two", alias)] {
         deliver_one(&mail, id, address, "Subject: hello\r\n\r\n").await?;

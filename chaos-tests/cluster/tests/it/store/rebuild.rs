@@ -100,7 +100,8 @@ async fn a_damaged_directory_copy_is_rebuilt_and_the_mail_stays() -> anyhow::Res
 
 /// Follows the advice that a damaged node gives, and expects all mail afterwards.
 fn expect_recovery(mail: &mut Correspondent, damaged: &str, command: &str) -> anyhow::Result<()> {
-    let (cluster, advised) = (&mail.front.cluster, ["dagctl", command, "--plan"].join(" "));
+    let (cluster, advised) =
+        (&mail.front.cluster, format!("{} --plan", command.replace("dag ", "dagctl ")));
     let warnings = wait::for_success(CALM, || {
         let warnings = ask::status_at(cluster, damaged)?["warnings"].to_string();
         ensure!(

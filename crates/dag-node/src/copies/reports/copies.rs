@@ -71,7 +71,7 @@ fn with_control_failure(
         }
         (None, Some(state)) if state.nodes.len() > 1 => {
             "keep the data directory: the copy is rebuilt automatically while the control group \
-             has a majority, and otherwise by `dagctl dag recover`"
+             has a majority, and otherwise by `dagctl recover`"
         }
         (None, _) => {
             "keep the data directory, and start a node that has a healthy copy of the control \

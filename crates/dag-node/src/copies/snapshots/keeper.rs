@@ -18,11 +18,23 @@ use crate::copies::lost_tail::KEEPER;
 
 /// Between two rounds.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// How often the running copies are counted in that time.
+const LOOKS: u32 = 10;
 
 /// Looks after snapshots until the node is stopped; blocks its thread.
 pub async fn run(node: Arc<CopyNode>) {
     let mut unreadable = std::collections::BTreeSet::new();
-    while node.pause(INTERVAL).await {
+    let (mut looks, mut running) = (0_u32, None);
+    while node.pause(INTERVAL / LOOKS).await {
+        // A recovery's plan has to know the snapshots as soon as a copy has stopped, or has failed to start.
+        let now = node.member().ok().map(|member| member.registry.groups().len());
+        if std::mem::replace(&mut running, now) != now {
+            note_newest(&node, &node.snapshots.shelves(&node));
+        }
+        looks = (looks + 1) % LOOKS;
+        if looks != 0 {
+            continue;
+        }
         node.snapshots.close_idle();
         if let Some(state) = node.control() {
             fenced::save_all(&node, &state, &mut unreadable).await;

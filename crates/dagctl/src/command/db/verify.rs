@@ -135,6 +135,8 @@ fn show(results: &[Verified]) -> String {
         })
     });
     let copies = table(["COPY", "MARK", "STATE", "DIGEST", "VERDICT", "MESSAGE"], rows);
-    let mailboxes = results.iter().filter_map(|result| result.deep.as_ref()).map(deep::show);
+    let mailboxes = results.iter().filter_map(|result| {
+        Some(format!("{}: {}", result.copies.database, deep::show(result.deep.as_ref()?)))
+    });
     mailboxes.fold(copies, |text, found| format!("{text}\n{found}"))
 }

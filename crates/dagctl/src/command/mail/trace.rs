@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dag_admin::losses::{Loss, Merge};
 use dag_admin::trace::{self, CONCURRENT, Reading, Search, name, uids, without_brackets};
-use dag_api::admin::v1::GetStatusResponse;
+use dag_api::admin::v1::{GetStatusResponse, ListMailboxesRequest};
 use dag_api::mailbox::v1::{
     MailboxRef, MessageState, SearchMessageTraceRequest, TraceEvent, TraceEventKind,
 };
@@ -13,7 +13,7 @@ use dag_types::DatabaseId;
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
 
-use crate::admin::Admin;
+use crate::admin::{Admin, Client};
 use crate::command::mailbox::{database_in, name_in};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -95,7 +95,7 @@ pub async fn run(args: &TraceArgs, admin: &Admin, form: Form) -> Result {
     let status = &admin.get_status().await?;
     let search = &Search::new(admin, status);
     let databases = databases(search, status, args, &mut request).await?;
-    let (request, aliases) = (&request, &aliases(search, &request.recipient).await);
+    let (request, aliases) = (&request, &aliases(search, &request.recipient, admin).await);
     let read =
         |database| async move { (database, events(search, database, request, aliases).await) };
     let all: Vec<_> = stream::iter(databases).map(read).buffered(CONCURRENT).collect().await;
@@ -133,12 +133,20 @@ pub async fn run(args: &TraceArgs, admin: &Admin, form: Form) -> Result {
 }
 
 /// The mailbox whose primary address this is, and its other addresses.
-async fn aliases(search: &Search<'_>, address: &str) -> Option<(MailboxRef, Vec<String>)> {
+async fn aliases(
+    search: &Search<'_>,
+    address: &str,
+    admin: &Admin,
+) -> Option<(MailboxRef, Vec<String>)> {
     search.active(DatabaseId::DIRECTORY).filter(|_| !address.is_empty())?;
     let place = search.locate(address).await.ok()?.value;
-    let (mailbox, _) = search.mailbox(&place).await.ok()?.value;
-    let (primary, others) = mailbox.addresses.split_first()?;
-    (primary.eq_ignore_ascii_case(address) && !others.is_empty()).then(|| (place, others.to_vec()))
+    let mut others = search.mailbox(&place).await.ok()?.value.0.addresses;
+    others.retain(|other| !other.eq_ignore_ascii_case(address));
+    let request =
+        ListMailboxesRequest { mailbox_id: place.mailbox_id.clone(), ..Default::default() };
+    let listed = admin.ask("Cannot list the mailbox.", &request, Client::list_mailboxes).await;
+    let is_primary = listed.ok()?.mailboxes.first()?.address.eq_ignore_ascii_case(address);
+    (is_primary && !others.is_empty()).then_some((place, others))
 }
 
 async fn events(
