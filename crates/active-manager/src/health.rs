@@ -756,6 +756,8 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
         (None | Some(Ailment::LowDisk | Ailment::FailingDisk), _) => {}
         (Some(ailment), CopyStatus::Mounted) => say(Code::WritesStalled, format!("{ailment}")),
         (Some(slow @ Ailment::SlowDisk), _) => say(Code::DiskSlow, format!("{slow}")),
+        // A leader without a majority, which is reported for its database.
+        (Some(Ailment::Unreplicated), CopyStatus::Mounting) => {}
         (Some(Ailment::Unreplicated), _) => {
             say(
                 Code::CopyDisconnected,

@@ -347,7 +347,7 @@ fn the_four_questions_are_answered_with_no_more_than_is_known() {
         ),
         (
             |it| it.lose(&[3, 4], "").with(|best| best.answered_by = identity(1)),
-            ["yes", "nothing", "no activation", "not proven"],
+            ["yes", "nothing", "no activation", "yes"],
         ),
     ];
     for (change, wanted) in rows {

@@ -44,7 +44,7 @@ fn a_lost_site_is_one_cause_with_its_loss_and_its_button() {
         "Mail after 2 Dec 2025, 09:41:05",
         "alpha Unreachable a1 last contact 6 min ago",
         "no link beta Ready",
-        "DB2 1,500 No service Was active Unreachable Waiting Waiting after 2 Dec 2025, 09:41:05",
+        "DB2 1,500 No service after 2 Dec 2025, 09:41:05 Was active Unreachable Waiting Waiting",
     ];
     shows(&sample::snapshot(vec![without_alpha(3, 2)]), &wanted, &["Served"]);
 }
