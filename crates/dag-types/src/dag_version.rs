@@ -29,6 +29,8 @@ impl DagVersion {
     pub const TWO_DISKS: Self = Self(5);
     /// A merge's report names the messages that both sites have changed.
     pub const NAMED_CONFLICTS: Self = Self(5);
+    /// The directory's index of shares has the rights on each folder.
+    pub const RECORDED_RIGHTS: Self = Self(5);
 
     /// The version that a stored number stands for; 0 is the first.
     pub fn of(stored: u32) -> Self {

@@ -2,11 +2,12 @@
 //!
 //! It is only a hint of where to look. The rights in the mailbox's database decide.
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::change::{Change, Fault};
+use dag_types::change::{Change, Fault, read};
 use dag_types::{MailboxId, StateView};
 
 use crate::accounts::name_id;
@@ -22,9 +23,13 @@ pub const GROUP: &str = "holdfast:group:";
 /// An entry: the hash of an identifier, and the mailbox that has given it a right.
 pub type Entry = [u8; 32];
 
-/// An entry has no content besides its key.
+/// The content of an entry, which outlasts a restore of the mailbox's database.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct ShareRecord {}
+pub struct ShareRecord {
+    /// The identifier's rights by folder. Empty: they are not recorded. From DAG version 5.
+    #[prost(btree_map = "uint32, uint32", tag = "1")]
+    pub rights: BTreeMap<u32, u32>,
+}
 
 /// Adds and removes entries.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -35,6 +40,9 @@ pub struct IndexShares {
     /// The same.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub remove: Vec<Bytes>,
+    /// The contents of the first entries in `add`. From DAG version 5.
+    #[prost(message, repeated, tag = "3")]
+    pub records: Vec<ShareRecord>,
 }
 
 /// None for a negative right, and for an identifier that only another front end knows.
@@ -60,8 +68,18 @@ pub(crate) fn index<V: StateView>(
 ) -> Verdict<V::Error> {
     let is_entry = |it: &&Bytes| it.len() == size_of::<Entry>();
     order.remove.iter().filter(is_entry).for_each(|it| change.delete(key(it)));
-    order.add.iter().filter(is_entry).for_each(|it| change.put(key(it), &ShareRecord {}));
+    for (at, entry) in order.add.iter().enumerate().filter(|(_, it)| is_entry(it)) {
+        change.put(key(entry), order.records.get(at).unwrap_or(&ShareRecord::default()));
+    }
     Ok(Ok(Outcome::Altered(Altered::default())))
+}
+
+/// The content of an entry, if that exists.
+pub fn record<V: StateView>(
+    view: &V,
+    entry: &Entry,
+) -> Result<Option<ShareRecord>, Fault<V::Error>> {
+    read(view, &key(entry), "a share")
 }
 
 /// The first entries that start with these bytes.

@@ -181,7 +181,7 @@ impl MailboxServer {
             directory.ok().and_then(|it| shares::starting_with(&View(&*it), &entry, 1).ok());
         if known.is_none_or(|it| it.is_empty()) {
             let order =
-                IndexShares { add: vec![Bytes::copy_from_slice(&entry)], remove: Vec::new() };
+                IndexShares { add: vec![Bytes::copy_from_slice(&entry)], ..Default::default() };
             drop(
                 self.anywhere.directory(Order::IndexShares(order), Instant::now() + PATIENCE).await,
             );

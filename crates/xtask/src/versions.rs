@@ -24,6 +24,7 @@ const CURRENT: &[&str] = &[
     "PAIRING",
     "TWO_DISKS",
     "NAMED_CONFLICTS",
+    "RECORDED_RIGHTS",
     "of",
 ];
 

@@ -4,18 +4,20 @@
 //! go, such as a merge, a restore, a purge, or a grant while the directory was down. After a restore from a snapshot
 //! or a salvage, the index is the newer of the two, and the rights follow it instead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dag_api::Problem;
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::Order;
-use directory::shares::{self, Entry, IndexShares};
+use directory::shares::{self, Entry, IndexShares, ShareRecord};
 use mailbox::command::{FlagAction, SetRights, id_bytes};
 use mailbox::keys::table;
 use mailbox::query;
+use mailbox::records::RightsEntry;
+use prost::Message as _;
 use storage::state::StateRead;
 use tokio::time::Instant;
 
@@ -29,6 +31,8 @@ use crate::store::machine::View;
 const STEP: Duration = Duration::from_secs(2);
 /// Entries that one comparison adds, and that it removes.
 const CHANGED: usize = 5_000;
+/// The bytes of rights after which a comparison adds no further entry.
+const RECORD_BYTES_MAX: usize = 512 << 10;
 
 type Views = Vec<(DatabaseId, Arc<dyn StateRead>)>;
 
@@ -54,13 +58,21 @@ pub(super) async fn compare(
     {
         return Ok(BTreeSet::new());
     }
-    let found = node.blocking(move || differences(&views, View(&*directory)));
-    let [missing, unused] = found.await.ok_or_else(status::shutting_down)??;
+    let records_rights = control.is_some_and(|it| it.dag.version() >= DagVersion::RECORDED_RIGHTS);
+    let found = node.blocking(move || differences(&views, View(&*directory), records_rights));
+    let (outdated, unused) = found.await.ok_or_else(status::shutting_down)??;
     let bytes = |entry: &Entry| Bytes::copy_from_slice(entry);
-    let order = IndexShares {
-        add: missing.iter().take(CHANGED).map(bytes).collect(),
-        remove: unused.intersection(doubtful).take(CHANGED).map(bytes).collect(),
-    };
+    let remove = unused.intersection(doubtful).take(CHANGED).map(bytes).collect();
+    let mut order = IndexShares { remove, ..IndexShares::default() };
+    let mut size = 0;
+    for (entry, record) in outdated.into_iter().take(CHANGED) {
+        size += record.encoded_len();
+        order.add.push(bytes(&entry));
+        order.records.extend(records_rights.then_some(record));
+        if size > RECORD_BYTES_MAX {
+            break;
+        }
+    }
     if order != IndexShares::default() {
         let anywhere = Anywhere::new(node);
         anywhere.directory(Order::IndexShares(order), Instant::now() + STEP).await?;
@@ -79,14 +91,13 @@ pub(super) async fn index(anywhere: &Anywhere, view: Arc<dyn StateRead>, id: Mai
         entries.filter_map(|it| shares::entry(&it.identifier, id)).take(CHANGED).collect();
     if !entries.is_empty() {
         let add = entries.iter().map(|entry| Bytes::copy_from_slice(entry)).collect();
-        let order = Order::IndexShares(IndexShares { add, remove: Vec::new() });
+        let order = Order::IndexShares(IndexShares { add, ..IndexShares::default() });
         // If this fails, the next comparison adds them.
         drop(anywhere.directory(order, Instant::now() + STEP).await);
     }
 }
 
-/// Withdraws the rights in `rows` that have no entry in the index, because their users have lost all rights on that
-/// mailbox since. `only` limits this to one mailbox.
+/// Withdraws the rights in `rows` that the index no longer has. `only` limits this to one mailbox.
 pub(super) async fn withdraw_unlisted(
     anywhere: &Anywhere,
     (database, rows): (DatabaseId, Arc<dyn StateRead>),
@@ -102,6 +113,7 @@ pub(super) async fn withdraw_unlisted(
     let find = move || {
         let start = only.map(|id| [&[table::RIGHTS][..], &id.0].concat());
         let (mut unlisted, mut next) = (Vec::new(), Some(Bytes::from(start.unwrap_or_default())));
+        let mut records = BTreeMap::new();
         while let Some(after) = next.take() {
             let page = query::list_rights(&View(&*rows), &after);
             let page = page.map_err(|fault| status::fault(&fault, database))?;
@@ -109,18 +121,21 @@ pub(super) async fn withdraw_unlisted(
                 if only.is_some_and(|id| id != owner) {
                     return Ok(unlisted);
                 }
-                for identifier in rights.entries.into_iter().map(|it| it.identifier) {
+                for RightsEntry { identifier, rights } in rights.entries {
                     let Some(entry) = shares::entry(&identifier, owner) else { continue };
-                    let found = shares::starting_with(&View(&*directory), &entry, 1);
-                    if found.map_err(|fault| status::directory_fault(&fault))?.is_empty() {
-                        let (mailbox_id, action) = (id_bytes(owner), FlagAction::Replace.into());
-                        unlisted.push(SetRights {
-                            mailbox_id,
-                            folder,
-                            identifier,
-                            action,
-                            rights: 0,
+                    if let btree_map::Entry::Vacant(unread) = records.entry(entry) {
+                        let found = shares::record(&View(&*directory), &entry);
+                        unread.insert(found.map_err(|fault| status::directory_fault(&fault))?);
+                    }
+                    let kept =
+                        records[&entry].as_ref().map_or(0, |it| match it.rights.is_empty() {
+                            true => rights,
+                            false => rights & it.rights.get(&folder).unwrap_or(&0),
                         });
+                    if kept != rights {
+                        let (mailbox_id, action) = (id_bytes(owner), FlagAction::Replace.into());
+                        let rights = kept;
+                        unlisted.push(SetRights { mailbox_id, folder, identifier, action, rights });
                     }
                 }
             }
@@ -134,33 +149,48 @@ pub(super) async fn withdraw_unlisted(
     Ok(())
 }
 
-/// The entries that are missing, and those without a right.
-fn differences(views: &Views, directory: View<'_>) -> Result<[BTreeSet<Entry>; 2], Problem> {
-    let mut wanted = BTreeSet::new();
+/// The entries that are missing or have other rights, and those without a right.
+fn differences(
+    views: &Views,
+    directory: View<'_>,
+    records_rights: bool,
+) -> Result<(Vec<(Entry, ShareRecord)>, BTreeSet<Entry>), Problem> {
+    let fault = |fault| status::directory_fault(&fault);
+    let home = |entry: &Entry| {
+        let owner = directory::query::by_id(&directory, shares::owner(entry)).map_err(fault)?;
+        Ok::<_, Problem>(owner.map(|it| it.database()))
+    };
+    let (mut used, mut outdated) = (BTreeSet::new(), Vec::new());
     for (database, view) in views {
+        let mut wanted = BTreeMap::<Entry, ShareRecord>::new();
         let mut next = Some(Bytes::new());
         while let Some(after) = next {
             let page = query::list_rights(&View(&**view), &after);
             let page = page.map_err(|fault| status::fault(&fault, *database))?;
-            for (owner, _, rights) in page.items {
-                let entries = rights.entries.iter();
-                wanted.extend(entries.filter_map(|it| shares::entry(&it.identifier, owner)));
+            for (owner, folder, table) in page.items {
+                for RightsEntry { identifier, rights } in table.entries {
+                    let Some(entry) = shares::entry(&identifier, owner) else { continue };
+                    let record = wanted.entry(entry).or_default();
+                    record.rights.extend(records_rights.then_some((folder, rights)));
+                }
             }
             next = page.next;
         }
-    }
-    let fault = |fault| status::directory_fault(&fault);
-    let indexed = shares::starting_with(&directory, &[], usize::MAX).map_err(fault)?;
-    let (indexed, mut unused) = (BTreeSet::from_iter(indexed), BTreeSet::new());
-    for entry in indexed.difference(&wanted) {
-        let owner = directory::query::by_id(&directory, shares::owner(entry)).map_err(fault)?;
-        if owner.is_none_or(|it| views.iter().any(|(here, _)| *here == it.database())) {
-            unused.insert(*entry);
+        used.extend(wanted.keys().copied());
+        for (entry, record) in wanted {
+            let known = shares::record(&directory, &entry).map_err(fault)?;
+            // A mailbox that was purged or has moved away keeps its rights until it has been swept.
+            if known.as_ref() != Some(&record) && home(&entry)? == Some(*database) {
+                outdated.push((entry, record));
+            }
         }
     }
-    // A purged mailbox keeps its rights until it has been swept.
-    let is_listed = |entry: &Entry| directory::query::by_id(&directory, shares::owner(entry));
-    let mut missing = &wanted - &indexed;
-    missing.retain(|entry| matches!(is_listed(entry), Ok(Some(_))));
-    Ok([missing, unused])
+    let mut unused = BTreeSet::new();
+    for entry in shares::starting_with(&directory, &[], usize::MAX).map_err(fault)? {
+        let is_here = |home| views.iter().any(|(here, _)| *here == home);
+        if !used.contains(&entry) && home(&entry)?.is_none_or(is_here) {
+            unused.insert(entry);
+        }
+    }
+    Ok((outdated, unused))
 }

@@ -425,19 +425,22 @@ async fn a_mailbox_moves_again_at_once() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_share_that_was_withdrawn_after_a_snapshot_stays_withdrawn() -> anyhow::Result<()> {
+async fn a_share_that_was_withdrawn_or_narrowed_after_a_snapshot_stays_so() -> anyhow::Result<()> {
     let mut cluster = setup::with_databases(Scratch::shape("three-node"), "DB1 DB2").await?;
     cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
     let [ben, cat] = ["ben@example.org", "cat@example.org"];
     for user in [ben, cat] {
         cluster.dagctl(["mailbox", "create", user, "--db", "DB2"])?;
-        ask::json(&cluster, &format!("mailbox share {ANN} --with {user} --rights read"))?;
+        ask::json(&cluster, &format!("mailbox share {ANN} --with {user} --rights write"))?;
     }
     let taken = ask::json(&cluster, "snapshot create DB1")?;
     let snapshot = taken["snapshot_id"].as_str().context("a snapshot has an id")?;
     ask::json(&cluster, &format!("mailbox share {ANN} --with {ben} --rights none"))?;
     let trace = ask::json(&cluster, &format!("mail trace --mailbox {ANN}"))?.to_string();
     ensure!(trace.contains(&format!("{ben} loses all rights")), "{trace}");
+    ask::json(&cluster, &format!("mailbox share {ANN} --with {cat} --rights read"))?;
+    let narrowed = ask::json(&cluster, &format!("mailbox share {ANN}"))?.to_string();
+    ensure!(narrowed.contains(cat) && !narrowed.contains(ben), "{narrowed}");
     // The directory follows within two comparisons.
     tokio::time::sleep(Duration::from_secs(25)).await;
     for target in ["", "--to DB2"] {
@@ -445,7 +448,7 @@ async fn a_share_that_was_withdrawn_after_a_snapshot_stays_withdrawn() -> anyhow
         insist(&cluster, &format!("db restore DB1 --from-snapshot {snapshot} {target} --apply"))?;
         wait::until(CALM, || {
             let shares = ask::json(&cluster, &format!("mailbox share {ANN}"))?.to_string();
-            wait::expect(shares.contains(cat) && !shares.contains(ben), || shares.clone())
+            wait::expect(shares == narrowed, || shares.clone())
         })?;
     }
     Ok(())
