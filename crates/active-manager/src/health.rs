@@ -623,7 +623,8 @@ fn of_database(
 /// Whether a recovery's plan would find no majority. It goes by the voters that the copies know, and by their logs.
 fn cannot_elect(reports: &Reports, database: &DatabaseRecord) -> bool {
     let left = reform::survivors(reports, database);
-    let patience = if left.is_empty() { CREATION_MS } else { ELECTION_MS };
+    let is_new = database.reforming != 0 || reports.at_ms < database.created_at_ms + CREATION_MS;
+    let patience = if left.is_empty() && is_new { CREATION_MS } else { ELECTION_MS };
     let mut copies =
         database.replicas.iter().filter_map(|it| reports.copy(database.id(), it.node()));
     reports.active(database.id()).is_none()

@@ -9,15 +9,14 @@
 //! - **The counters jump above the later generations**, each of which may have jumped itself.
 
 use alloc::format;
-use alloc::string::String;
 
 use dag_types::{DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId, Series};
 
+use crate::check::Check;
 use crate::control::{ControlState, DatabaseRecord, LineageLink, LinkKind, SeedPhase};
 use crate::raising;
-use crate::reform::{self, Reform, Survivor, Verdict};
+use crate::reform::{self, Reform, Survivor};
 use crate::report::Reports;
-use crate::seed;
 
 /// How many generation numbers belong to one link of the lineage; see [`Series`].
 const GENERATIONS_PER_LINK: u32 = 100;
@@ -141,60 +140,47 @@ pub fn whole_until(state: &ControlState, old: &OldCopy) -> Option<Millis> {
 ///
 /// The control log has the number of reforms under the last link, and the losses that are not merged yet. Each
 /// link in between counts once, and one more is added for a reform that this side never heard of.
-pub fn missed_generations(state: &ControlState, database: &DatabaseRecord, old: &OldCopy) -> u32 {
+pub fn missed_generations(state: &ControlState, database: &DatabaseRecord, old: Generation) -> u32 {
     let current = database.generation();
     let last_link = current.0 - current.0 % GENERATIONS_PER_LINK;
-    let between = (old.generation.0 + 1)..last_link;
+    let between = (old.0 + 1)..last_link;
     let links = state.lineage.iter().filter(|link| between.contains(&first_generation(link).0));
-    let reforms = current.0.saturating_sub(last_link.max(old.generation.0));
+    let reforms = current.0.saturating_sub(last_link.max(old.0));
     let recorded = state.open_losses(database.id()).len() as u32;
     (links.count() as u32 + reforms).max(recorded).max(1) + 1
 }
 
-/// Plans a reform from an old copy. `wait` is what is left of the takeover wait for the nodes of
+/// Plans a reform from the [`last_resort`]. `wait` is what is left of the takeover wait for the nodes of
 /// [`crate::restore::missing`], or none if this node cannot say.
 pub fn plan_reform(
     state: &ControlState,
     reports: &Reports,
     database: &DatabaseRecord,
     wait: Option<Millis>,
-    (node, old): (NodeId, OldCopy),
 ) -> Reform {
-    let missing = crate::restore::missing(reports, database);
-    let checks = alloc::vec![
-        seed::control_majority(reports),
-        reform::not_mounted(state, reports, database),
-        raising::nodes_can_serve(state, reports),
-        reform::may_serve(state, database, node),
-        reform::gates_closed(state, reports, &missing),
-        reform::takeover_wait(state, &missing, wait),
-        reform::survivor_gate(state, reports, node),
-        reform::nothing_runs(state, database),
-    ];
-    let reason: String = format!(
+    let (case, away) =
+        ((state, reports, database), (crate::restore::missing(reports, database), wait));
+    let Some((node, old)) = last_resort(state, reports, database) else {
+        let value = "a current copy has returned, or the old one is gone".into();
+        let check = Check::new("survivor", false, value, "an old copy and no other");
+        return Reform::new(case, None, away, [check]);
+    };
+    let reason = format!(
         "no current copy is left, and the copy on {} is from generation {}: everything that \
          later generations acknowledged is missing until a node that has it returns",
         state.name_of(node),
         old.generation
     );
-    let missing_after = whole_until(state, &old);
-    let verdict = Verdict::Unknown;
-    let loss = (&verdict, missing_after.is_some());
-    let token = reform::token(state, database, Some(&old.replica.0.to_be_bytes()), &missing, loss);
-    let best = Some(Survivor { node, replica: old.replica, last: old.last, ..Survivor::default() });
-    Reform {
-        checks,
-        best,
-        verdict,
+    let best = Survivor { node, replica: old.replica, last: old.last, ..Survivor::default() };
+    let plan = Reform {
         reason,
-        estimated_loss: None,
-        missing_after,
-        missing,
+        generation: old.generation,
+        missing_after: whole_until(state, &old),
         merges: true,
         accepts_one_disk: crate::disks::finds_no_second(state, reports, database, node),
-        no_loss_found: false,
-        token,
-    }
+        ..Reform::new(case, Some(best), away, [raising::nodes_can_serve(state, reports)])
+    };
+    plan.sealed(state, database, &old.replica.0.to_be_bytes())
 }
 
 #[cfg(test)]

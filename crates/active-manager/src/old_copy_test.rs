@@ -105,8 +105,9 @@ fn the_stated_time_is_not_later_than_an_unfenced_activation() {
 #[test]
 fn every_later_generation_is_counted() {
     let mut scene = scene();
-    let missed =
-        |scene: &Scene| missed_generations(&scene.control, &scene.database("DB1"), &old(1, 1));
+    let missed = |scene: &Scene| {
+        missed_generations(&scene.control, &scene.database("DB1"), old(1, 1).generation)
+    };
     assert_eq!(missed(&scene), 2);
     scene.done(Order::ReformDatabase(ReformDatabase { operation: 9, ..reform_on(&scene, 3) }));
     assert_eq!(missed(&scene), 3);

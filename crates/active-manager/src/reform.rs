@@ -16,12 +16,12 @@
 //! - **A paired database** also loses nothing that was acknowledged if all missing members are in one site that was
 //!   declared lost. Clients may still have read later changes, so its counters jump.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use dag_types::{CopyStatus, DatabaseId, LogId, Millis, NodeId, ReplicaId};
+use dag_types::{CopyStatus, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId};
 use prost::Message as _;
 
 use crate::check::Check;
@@ -29,7 +29,8 @@ use crate::control::pairing::counted;
 use crate::control::{ActivationPolicy, ControlState, DatabaseRecord, ReplicaRecord};
 use crate::disks::finds_no_second;
 use crate::report::{CopyReport, GateReport, Reports};
-use crate::{recovery, salvage, seed};
+use crate::restore::SnapshotPlace;
+use crate::{old_copy, recovery, restore, salvage, seed};
 
 /// How long the missing nodes are silent, beyond the takeover wait, before a database is formed anew
 /// without anybody asking, where that loses nothing.
@@ -65,21 +66,36 @@ impl Survivor {
 }
 
 /// What may be lost of what was acknowledged.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Verdict {
     /// Nothing.
     Zero,
     /// Nobody knows.
+    #[default]
     Unknown,
 }
 
-/// What forming a database anew takes, and what comes of it.
+/// What the next generation is made of.
 #[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Basis {
+    /// The best surviving copy.
+    Copy,
+    /// The best copy of an earlier generation.
+    OldCopy,
+    Snapshot(SnapshotPlace),
+    /// What is readable of a failed copy, with the loss of the plan that has this token.
+    Salvage(String),
+}
+
+/// What forming a database anew takes, and what comes of it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reform {
     /// All checks, also those that hold.
     pub checks: Vec<Check>,
-    /// The copy that the new generation is made of; none where no copy is left.
+    /// The source of the new generation, if there is one. A snapshot has only its node.
     pub best: Option<Survivor>,
+    /// The generation of that copy.
+    pub generation: Generation,
     /// What may be lost.
     pub verdict: Verdict,
     /// Why, for people.
@@ -102,6 +118,43 @@ pub struct Reform {
 }
 
 impl Reform {
+    /// A plan with the checks that every basis needs, and with its `own`. `wait` is what is left of the takeover wait.
+    pub(crate) fn new(
+        (state, reports, database): (&ControlState, &Reports, &DatabaseRecord),
+        best: Option<Survivor>,
+        (missing, wait): (Vec<NodeId>, Option<Millis>),
+        own: impl IntoIterator<Item = Check>,
+    ) -> Self {
+        let node = best.as_ref().map(|best| best.node);
+        let mut checks =
+            alloc::vec![seed::control_majority(reports), not_mounted(state, reports, database)];
+        checks.extend(own);
+        checks.extend(node.map(|node| may_serve(state, database, node)));
+        checks.push(gates_closed(state, reports, &missing));
+        checks.push(takeover_wait(state, &missing, wait));
+        checks.extend(node.map(|node| survivor_gate(state, reports, node)));
+        checks.push(nothing_runs(state, database));
+        Self { checks, best, generation: database.generation(), missing, ..Self::default() }
+    }
+
+    /// Adds the token, which covers everything that the plan rests on. `made_of` identifies the source.
+    pub(crate) fn sealed(
+        self,
+        state: &ControlState,
+        database: &DatabaseRecord,
+        made_of: &[u8],
+    ) -> Self {
+        let mut hasher = blake3::Hasher::new();
+        let lineage = state.last_lineage();
+        hasher.update(&lineage.epoch.to_be_bytes()).update(&lineage.activation.0);
+        hasher.update(&database.encode_to_vec()).update(made_of);
+        for node in &self.missing {
+            hasher.update(&node.0.to_be_bytes());
+        }
+        hasher.update(&[self.verdict == Verdict::Zero, self.missing_after.is_some()].map(u8::from));
+        Self { token: format!("r1-{}", &hasher.finalize().to_hex()[..16]), ..self }
+    }
+
     /// Whether nothing forbids it.
     pub fn is_possible(&self) -> bool {
         self.best.is_some() && self.checks.iter().all(|check| check.passed)
@@ -190,7 +243,27 @@ pub fn cannot_serve(
         || reports.reaches(copy.node()) && reports.copy(database, copy.node()).is_some_and(is_blank)
 }
 
-/// Plans it. `left`: the copies that are left. `wait`: what is left of the takeover wait for
+/// Plans a reform from any basis, without reading it. `left` are the copies that run, and `wait` gives what is left of
+/// the takeover wait for some nodes.
+pub fn plan(
+    (state, reports, database): (&ControlState, &Reports, &DatabaseRecord),
+    basis: &Basis,
+    left: &[Survivor],
+    wait: impl Fn(&[NodeId]) -> Option<Millis>,
+) -> Reform {
+    let wait = wait(&match basis {
+        Basis::Copy => missing(state, reports, database, left),
+        _ => restore::missing(reports, database),
+    });
+    match basis {
+        Basis::Copy => plan_reform(state, reports, database, left, wait),
+        Basis::OldCopy => old_copy::plan_reform(state, reports, database, wait),
+        Basis::Snapshot(from) => restore::plan_restore(state, reports, database, wait, *from),
+        Basis::Salvage(_) => salvage::plan_salvage(state, reports, database, left, wait, &[]),
+    }
+}
+
+/// Plans a reform from a copy. `left`: the copies that are left. `wait`: what is left of the takeover wait for
 /// [`missing`]; none where this node cannot say.
 pub fn plan_reform(
     state: &ControlState,
@@ -229,36 +302,22 @@ pub fn plan_reform(
             "; what is readable of the failed copy on {failed} is merged afterwards"
         ));
     }
-    let mut checks = alloc::vec![seed::control_majority(reports)];
-    checks.push(not_mounted(state, reports, database));
-    checks.push(majority_lost(reports, database, left));
-    checks.push(survivor(state, best.as_ref()));
+    let mut checks =
+        alloc::vec![majority_lost(reports, database, left), survivor(state, best.as_ref())];
     checks.extend(none_to_resume(state, database, &to_resume(state, reports, database, left)));
-    checks.extend(best.as_ref().map(|best| may_serve(state, database, best.node)));
-    checks.push(gates_closed(state, reports, &missing));
-    checks.push(takeover_wait(state, &missing, wait));
-    checks.extend(best.as_ref().map(|best| survivor_gate(state, reports, best.node)));
-    checks.push(nothing_runs(state, database));
-    let made_of = best.as_ref().map(|best| best.replica.0.to_be_bytes());
-    let estimated_loss = estimate.map(|estimate| estimate.lacks);
-    let missing_after = best.as_ref().filter(|_| verdict == Verdict::Unknown);
-    let missing_after = missing_after.and_then(|best| whole_until(left, best));
-    let loss = (&verdict, missing_after.is_some());
-    let token = token(state, database, made_of.as_ref().map(<[u8; 8]>::as_slice), &missing, loss);
-    Reform {
-        accepts_one_disk: verdict == Verdict::Unknown
-            && best.as_ref().is_some_and(|it| finds_no_second(state, reports, database, it.node)),
-        checks,
-        best,
+    let lossy = best.as_ref().filter(|_| verdict == Verdict::Unknown);
+    let made_of = best.as_ref().map_or(0, |best| best.replica.0);
+    let plan = Reform {
+        accepts_one_disk: lossy
+            .is_some_and(|it| finds_no_second(state, reports, database, it.node)),
+        missing_after: lossy.and_then(|best| whole_until(left, best)),
+        estimated_loss: estimate.map(|estimate| estimate.lacks),
         verdict,
         reason,
-        estimated_loss,
-        missing_after,
-        missing,
         merges,
-        no_loss_found: false,
-        token,
-    }
+        ..Reform::new((state, reports, database), best, (missing, wait), checks)
+    };
+    plan.sealed(state, database, &made_of.to_be_bytes())
 }
 
 /// The copies that are left, by the last words of their nodes. A seeded copy counts as soon as it runs in its
@@ -439,7 +498,7 @@ fn none_to_resume(
 }
 
 /// The one copy that a database goes on from must be able to lead.
-pub(crate) fn may_serve(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Check {
+fn may_serve(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Check {
     let blocked = ActivationPolicy::Blocked as i32;
     let copy = state.copy_policy(database.id(), node);
     let obstacle = if copy.suspended || copy.activation_suspended {
@@ -464,7 +523,7 @@ pub(crate) fn may_serve(state: &ControlState, database: &DatabaseRecord, node: N
         .advice(advice)
 }
 
-pub(crate) fn gates_closed(state: &ControlState, reports: &Reports, missing: &[NodeId]) -> Check {
+fn gates_closed(state: &ControlState, reports: &Reports, missing: &[NodeId]) -> Check {
     let open = |node: &&NodeId| {
         reports.node(**node).is_some_and(|known| {
             known.reachable && matches!(known.gate, GateReport::Open(_) | GateReport::Unknown)
@@ -568,13 +627,16 @@ fn verdict(
     let gone: Vec<NodeId> =
         voters.iter().filter(|copy| !is_left(copy, left)).map(|copy| copy.node()).collect();
     let needed = voters.len() / 2 + 1;
-    let mut known: Vec<ReplicaId> = voters.iter().map(|copy| copy.id()).collect();
-    known.sort();
+    let known: BTreeSet<ReplicaId> = voters.iter().map(|copy| copy.id()).collect();
     // What the control log wants may be ahead of what the group itself agreed to.
     let agrees = |left: &&Survivor| {
-        let mut own = left.voters.clone();
-        own.sort();
-        own == known && !left.joint
+        // A replaced voter stopped before its successor was compared, so every later majority is one without it.
+        let successor = |voter: &ReplicaId| {
+            let replaces = |it: &ReplicaRecord| it.replaced.as_ref().map(|old| old.id());
+            voters.iter().find(|it| replaces(it) == Some(*voter)).map(|it| it.id())
+        };
+        let own = BTreeSet::from_iter(left.voters.iter().map(|it| successor(it).unwrap_or(*it)));
+        own == known && (!left.joint || left.voters.iter().any(|it| successor(it).is_some()))
     };
     if gone.len() >= needed {
         let reason = format!(
@@ -624,29 +686,6 @@ fn estimate(reports: &Reports, database: &DatabaseRecord, best: &Survivor) -> Op
     let ends = heard.filter_map(|copy| (copy.node != best.node).then_some(copy.last.index));
     let end = ends.max().filter(|last| *last > 0)?;
     Some(Estimate { end, lacks: end.saturating_sub(best.last.index) })
-}
-
-/// Over everything that a plan rests on; `made_of`: the copy, or the snapshot; `time_known`: the plan says before
-/// which time nothing is missing.
-pub(crate) fn token(
-    state: &ControlState,
-    database: &DatabaseRecord,
-    made_of: Option<&[u8]>,
-    missing: &[NodeId],
-    (verdict, time_known): (&Verdict, bool),
-) -> String {
-    let mut hasher = blake3::Hasher::new();
-    let lineage = state.last_lineage();
-    hasher.update(&lineage.epoch.to_be_bytes()).update(&lineage.activation.0);
-    hasher.update(&database.encode_to_vec());
-    hasher.update(made_of.unwrap_or_default());
-    for node in missing {
-        hasher.update(&node.0.to_be_bytes());
-    }
-    hasher.update(&[u8::from(*verdict == Verdict::Zero), u8::from(time_known)]);
-    let head = hasher.finalize();
-    let hex = head.as_bytes()[..8].iter().map(|byte| format!("{byte:02x}"));
-    format!("r1-{}", hex.collect::<String>())
 }
 
 #[cfg(test)]

@@ -12,9 +12,8 @@ use dag_types::{Generation, Millis, NodeId};
 
 use crate::check::Check;
 use crate::control::{ControlState, DatabaseRecord, ReplicaRecord};
-use crate::reform::{self, Reform, Verdict};
+use crate::reform::{self, Reform, Survivor};
 use crate::report::{Reports, SalvageSummary};
-use crate::seed;
 
 /// A snapshot, and where it lies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,17 +39,7 @@ pub fn plan_restore(
     from: SnapshotPlace,
 ) -> Reform {
     let missing = missing(reports, database);
-    let checks = alloc::vec![
-        seed::control_majority(reports),
-        reform::not_mounted(state, reports, database),
-        no_copy_left(state, reports, database),
-        holder(state, database, from.node),
-        reform::may_serve(state, database, from.node),
-        reform::gates_closed(state, reports, &missing),
-        reform::takeover_wait(state, &missing, wait),
-        reform::survivor_gate(state, reports, from.node),
-        reform::nothing_runs(state, database),
-    ];
+    let checks = [no_copy_left(state, reports, database), holder(state, database, from.node)];
     let mut reason =
         String::from("mail received and changes made after the snapshot was taken are lost");
     let (away, _) = reports.split_empty(&missing);
@@ -61,23 +50,10 @@ pub fn plan_restore(
              node first if you can"
         ));
     }
-    let verdict = Verdict::Unknown;
-    let made_of = from.snapshot.to_be_bytes();
-    let token = reform::token(state, database, Some(&made_of), &missing, (&verdict, false));
-    let (estimated_loss, missing_after) = (None, None);
-    Reform {
-        checks,
-        best: None,
-        verdict,
-        reason,
-        estimated_loss,
-        missing_after,
-        missing,
-        merges: !away.is_empty(),
-        accepts_one_disk: false,
-        no_loss_found: false,
-        token,
-    }
+    let source = Survivor { node: from.node, ..Survivor::default() };
+    let plan = Reform::new((state, reports, database), Some(source), (missing, wait), checks);
+    let plan = Reform { reason, merges: !away.is_empty(), ..plan };
+    plan.sealed(state, database, &from.snapshot.to_be_bytes())
 }
 
 /// The checks before a database is fenced so that its mailboxes can be restored elsewhere. `wait` is as above.

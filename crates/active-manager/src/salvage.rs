@@ -18,7 +18,7 @@ use crate::control::{ControlState, DatabaseRecord, ReplicaRecord};
 use crate::raising;
 use crate::reform::{self, Reform, Survivor, Verdict};
 use crate::report::{CopyReport, Reports};
-use crate::{restore, seed};
+use crate::restore;
 
 /// What is readable of one failed copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -119,45 +119,33 @@ pub(crate) fn is_ahead(last: LogId, left: &[Survivor]) -> bool {
     left.iter().all(|it| it.last < last)
 }
 
-/// The checks that need no copy to be read. `left` are the copies that have not failed; before the next generation is
+/// Plans it from `all` copies that were read. `left` are the copies that have not failed; before the next generation is
 /// ordered, they must be those that are held. `wait` is what is left of the takeover wait for [`restore::missing`].
-pub fn preconditions(
-    state: &ControlState,
-    reports: &Reports,
-    database: &DatabaseRecord,
-    left: &[Survivor],
-    wait: Option<Millis>,
-) -> Vec<Check> {
-    let missing = restore::missing(reports, database);
-    alloc::vec![
-        seed::control_majority(reports),
-        reform::not_mounted(state, reports, database),
-        no_complete_copy(state, reports, database, left),
-        raising::nodes_can_serve(state, reports),
-        reform::gates_closed(state, reports, &missing),
-        reform::takeover_wait(state, &missing, wait),
-        reform::nothing_runs(state, database),
-    ]
-}
-
-/// Plans it with the [`preconditions`], from the copies that were read.
 pub fn plan_salvage(
     state: &ControlState,
     reports: &Reports,
     database: &DatabaseRecord,
     left: &[Survivor],
-    mut checks: Vec<Check>,
+    wait: Option<Millis>,
     all: &[Remains],
 ) -> Reform {
     let ahead: Vec<Remains> = all.iter().filter(|it| is_ahead(it.last, left)).copied().collect();
     let (missing, chosen) = (restore::missing(reports, database), best(&ahead).or(best(all)));
+    let (away, empty) = reports.split_empty(&missing);
+    let source = chosen.map(|&Remains { node, replica, last, .. }| Survivor {
+        node,
+        replica,
+        last,
+        ..Survivor::default()
+    });
+    let checks = [
+        no_complete_copy(state, reports, database, left),
+        raising::nodes_can_serve(state, reports),
+    ];
+    let mut plan = Reform::new((state, reports, database), source, (missing, wait), checks);
     let mut reason = String::from("no copy has been read");
     let mut accepted = String::new();
-    let (away, empty) = reports.split_empty(&missing);
-    let (mut merges, mut no_loss_found) = (false, false);
     if let Some(it) = chosen {
-        checks.push(reform::may_serve(state, database, it.node));
-        checks.push(reform::survivor_gate(state, reports, it.node));
         let entries = it.missing_entries(all);
         let losses = losses(database, it, entries);
         let name = state.name_of(it.node);
@@ -166,14 +154,16 @@ pub fn plan_salvage(
             false => format!("the copy on {name} loses least; {}", losses.join("; ")),
         };
         accepted = format!("{it:?} {entries}");
+        plan.generation = it.generation;
+        plan.estimated_loss = Some(entries);
         if !left.is_empty() {
-            checks.push(ahead_of_survivors(state, database, it, left));
+            plan.checks.push(ahead_of_survivors(state, database, it, left));
             reason.push_str(&format!("; the copy on {} is rebuilt", names_of(state, left)));
         }
         let compared = all.len() + left.len();
-        no_loss_found = losses.is_empty() && compared == database.replicas.len();
+        plan.no_loss_found = losses.is_empty() && compared == database.replicas.len();
         let others_may_help = compared > 1 && (entries > 0 || it.rows_lost);
-        merges = others_may_help || !away.is_empty();
+        plan.merges = others_may_help || !away.is_empty();
         if others_may_help {
             reason.push_str("; the messages that another copy still has are merged afterwards");
         }
@@ -189,29 +179,7 @@ pub fn plan_salvage(
         let gone = reform::names(state, &empty);
         reason.push_str(&format!("; the copy on {gone} is gone, and may have had later changes"));
     }
-    let verdict = Verdict::Unknown;
-    let token =
-        reform::token(state, database, Some(accepted.as_bytes()), &missing, (&verdict, false));
-    let best = chosen.map(|it| Survivor {
-        node: it.node,
-        replica: it.replica,
-        last: it.last,
-        ..Survivor::default()
-    });
-    let estimated_loss = chosen.map(|it| it.missing_entries(all));
-    Reform {
-        checks,
-        best,
-        verdict,
-        reason,
-        estimated_loss,
-        missing_after: None,
-        missing,
-        merges,
-        accepts_one_disk: false,
-        no_loss_found,
-        token,
-    }
+    Reform { reason, ..plan }.sealed(state, database, accepted.as_bytes())
 }
 
 fn ahead_of_survivors(

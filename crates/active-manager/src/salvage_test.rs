@@ -29,8 +29,7 @@ fn a_salvage_needs_every_copy_to_be_accounted_for_and_its_token_names_the_loss()
     let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
     let plan = |scene: &Scene, remains| {
         let (state, reports, database) = (&scene.control, &scene.reports, scene.database("DB1"));
-        let checks = preconditions(state, reports, &database, &[], Some(Millis(0)));
-        plan_salvage(state, reports, &database, &[], checks, &[remains])
+        plan_salvage(state, reports, &database, &[], Some(Millis(0)), &[remains])
     };
     let is_left = |it: &Check| it.name == "no-copy-left" && !it.passed;
     for node in 1..=3 {
@@ -90,8 +89,7 @@ fn a_running_copy_gives_way_only_to_a_failed_one_that_is_ahead() {
     }
     let plan = |scene: &Scene, left: &[Survivor], all: &[Remains]| {
         let (state, reports) = (&scene.control, &scene.reports);
-        let checks = preconditions(state, reports, &database, left, Some(Millis(0)));
-        let plan = plan_salvage(state, reports, &database, left, checks, all);
+        let plan = plan_salvage(state, reports, &database, left, Some(Millis(0)), all);
         let failing = plan.checks.iter().filter(|it| !it.passed).map(|it| it.name);
         (plan.best.map(|it| it.node.0), failing.collect::<Vec<_>>())
     };
@@ -120,7 +118,7 @@ fn the_other_copies_are_merged_if_they_may_have_what_the_salvaged_one_lacks() {
     let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
     let database = scene.database("DB1");
     let plan = |scene: &Scene, all: &[Remains]| {
-        let plan = plan_salvage(&scene.control, &scene.reports, &database, &[], Vec::new(), all);
+        let plan = plan_salvage(&scene.control, &scene.reports, &database, &[], None, all);
         (plan.merges, plan.no_loss_found, plan.reason)
     };
     let whole_one = whole(0);

@@ -5,17 +5,20 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use dag_types::{CopyStatus, NodeId, ReplicaId};
+use dag_types::{CopyStatus, Millis, NodeId, ReplicaId};
 
 use crate::check::refusal;
 use crate::control::{
-    ControlState, FailedCheck, OperationState, SeedPhase, SeedRecord, move_object,
+    ControlState, DatabaseRecord, FailedCheck, OperationState, ReplicaRecord, SeedPhase,
+    SeedRecord, move_object,
 };
 use crate::report::{CopyReport, Reports, SeedProgress};
-use crate::seed;
+use crate::{reform, seed};
 
 /// Entries that a copy may lack when it is compared: it applies them while the mark is on its way.
 const NEAR: u64 = 2000;
+/// How long the other voters may fail to elect a leader, although they all respond, before a seed is undone.
+const ELECTION_PATIENCE: Millis = Millis(10_000);
 
 /// What a seed needs next.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,6 +31,8 @@ pub enum NextPhase {
         outcome: String,
         /// See [`Reports::settled_voters`].
         voters: Vec<u64>,
+        /// The copy that gives up its place runs and is up to date.
+        is_old_healthy: bool,
     },
     /// Its content is compared with the active copy's.
     Compare,
@@ -76,7 +81,13 @@ fn built(
         None | Some(SeedProgress::Working) => NextPhase::Wait,
         Some(SeedProgress::Failed(why)) => NextPhase::GiveUp(why.clone()),
         Some(SeedProgress::Built(how)) => match place(state, reports, seed) {
-            Ok(voters) => NextPhase::Advance { outcome: format!("{how}, verified"), voters },
+            Ok(voters) => NextPhase::Advance {
+                outcome: format!("{how}, verified"),
+                voters,
+                is_old_healthy: copy.group.term > 0
+                    && !copy.has_failed()
+                    && copy.copy_queue <= NEAR,
+            },
             Err(_) => NextPhase::Wait,
         },
     }
@@ -109,6 +120,32 @@ pub fn place(
         let value = "the group is changing its voters";
         FailedCheck::new("voters-settled", &subject, value, "no change in progress")
             .advice("the seed continues automatically when the change is complete")
+    })
+}
+
+/// The seeded copy that has to give its place back: its database is down, still counts the replaced copy as a voter,
+/// and has a majority with that vote.
+pub fn to_undo<'a>(
+    state: &ControlState,
+    reports: &Reports,
+    database: &'a DatabaseRecord,
+) -> Option<&'a ReplicaRecord> {
+    if reports.active(database.id()).is_some() || !reform::nothing_runs(state, database).passed {
+        return None;
+    }
+    let left = reform::survivors(reports, database);
+    let voters = &reform::best(&left)?.voters;
+    let witness = reports.witness(database).filter(|log| log.running).map(|log| log.replica);
+    let responding = left.iter().map(|copy| copy.replica).chain(witness);
+    let votes = responding.filter(|member| voters.contains(member)).count();
+    let is_stuck = reports.idle.get(&database.id()).is_some_and(|it| *it >= ELECTION_PATIENCE);
+    if votes < voters.len() / 2 || (votes > voters.len() / 2 && !is_stuck) {
+        return None;
+    }
+    database.replicas.iter().find(|new| {
+        new.replaced.as_ref().is_some_and(|old| voters.contains(&old.id()))
+            && reform::is_left(new, &left)
+            && left.iter().all(|copy| !copy.voters.contains(&new.id()))
     })
 }
 

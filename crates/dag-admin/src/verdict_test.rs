@@ -400,8 +400,9 @@ fn nobody_is_told_to_wait_for_an_overdue_election_or_a_rolled_back_node() {
     let overdue = verdict(|it| it.stop(31_000)).action;
     assert!(!overdue.wait && overdue.advice.contains("DATABASE_NOT_MOUNTED"), "{overdue:?}");
     let Verdict { summary, action, .. } = verdict(|it| {
-        let message = format!("{}: a disk that was rolled back", GetStatusResponse::REJECTED);
-        it.find("GATE_CLOSED", (2, 0), "").also(GetStatusResponse { message, ..healthy(2, 1) })
+        let message = GetStatusResponse::REJECTED.into();
+        let own = GetStatusResponse { message, rolled_back: true, ..healthy(2, 1) };
+        it.find("GATE_CLOSED", (2, 0), "").also(own)
     });
     assert!(summary.contains("a2 is rejected") && !action.wait, "{summary}");
     assert!(action.advice.contains("dagctl node replace a2"), "{action:?}");

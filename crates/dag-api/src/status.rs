@@ -14,11 +14,6 @@ impl GetStatusResponse {
         self.message.starts_with(Self::REJECTED)
     }
 
-    /// Whether the cause of that is a disk that was rolled back.
-    pub fn is_rolled_back(&self) -> bool {
-        self.is_rejected() && self.message.contains("rolled back")
-    }
-
     /// Whether the responding node is a member that cannot tell yet what exists and who is reachable. A node of an
     /// older release does not say so, but lists no copies until it has read its control log.
     pub fn is_starting(&self) -> bool {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use active_manager::control::{ControlState, DatabaseRecord, OperationState};
 use active_manager::recovery::plan::{self, Salvages};
-use active_manager::recovery::step::{self, Origin, Start, Step};
-use active_manager::reform::survivors;
+use active_manager::recovery::step::{self, Start, Step};
+use active_manager::reform::{Basis, survivors};
 use active_manager::rehearsal::journey::is_moved;
 use active_manager::report::Reports;
 use active_manager::site::{Activation, serving};
@@ -134,25 +134,18 @@ impl Leader {
         &self,
         at: &Execution,
         (state, database): (&ControlState, &DatabaseRecord),
-        Start { origin, node, id, accepts_one_disk, reform }: Start,
+        Start { basis, node, accepts_one_disk, reform }: Start,
         attempt: u32,
     ) -> Result<u64, Problem> {
         let request = format!("{}-{}-{attempt}", part_of(at.operation, database.database), at.term);
-        let id_of = |wanted| if origin == wanted { id.clone() } else { String::new() };
-        let mut plan = Reform {
+        let plan = Reform {
             node: node.0,
-            from_old_copy: origin == Origin::OldCopy,
-            snapshot: id_of(Origin::Snapshot),
-            salvage: id_of(Origin::Salvage),
             // A damaged copy fails and is not chosen again. No other obstacle to reading it may prolong the outage.
             verifies: attempt as usize <= database.replicas.len(),
-            is_urgent: matches!(origin, Origin::Copy | Origin::OldCopy),
+            is_urgent: matches!(basis, Basis::Copy | Basis::OldCopy),
             accepts_one_disk,
-            ..Reform::of(state, database, &reform, &request)
+            ..Reform::of(state, database, (&basis, &reform), &request)
         };
-        if origin == Origin::Snapshot {
-            plan.verdict = reform.reason;
-        }
         self.start(&request, Plan::Reform(plan), at.term, at.caller.clone()).await
     }
 }

@@ -12,49 +12,39 @@
 //! Until the record of the next generation stands nothing has changed but that copies stand still,
 //! and a hold ends with its operation. Where it is known that nothing is lost, nobody has to ask.
 
+mod formation;
+
 use std::time::Duration;
 
-use active_manager::control::command::{EndReform, ReformDatabase};
+use active_manager::control::command::EndReform;
 use active_manager::control::pairing::AcceptOneDisk;
-use active_manager::control::{
-    ControlState, DatabaseRecord, Operation, OperationState, Order, openings_of,
-};
+use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState, Order};
 use active_manager::course::{Next, Row};
+use active_manager::old_copy::last_resort;
 use active_manager::reform::{
-    self, LostSince, Survivor, Verdict, in_started_sites, plan_reform, survivors,
+    self, Basis, LostSince, Survivor, Verdict, in_started_sites, survivors,
 };
 use active_manager::report::{CopyReport, Reports};
 use active_manager::restore::SnapshotPlace;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::cluster::reports::STALE;
-use dag_node::copies::held::SUSPENDED_AND_HELD;
-use dag_node::copies::reports::cluster::whole;
 use dag_node::request::named::named;
-use dag_types::{CopyStatus, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId};
+use dag_types::{CopyStatus, DatabaseId, Generation, Millis, NodeId};
 use seeding::snapshot::SnapshotId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::operation::{Execution, StepError, StepResult, Steps, begun_by};
-use super::orders::{Leadership, peer_error, refuse, show_checks};
-use super::source::{self, BEING_READ};
+use super::orders::{Leadership, refuse, show_checks};
+use super::source::{self, Examined};
 use super::{Caller, Leader, Look, Plan};
 
-/// How long a node may take to stop a copy.
-const HOLD: Duration = Duration::from_secs(8);
-/// How long all copies may take to stand still, beyond the takeover wait of a new control leader.
-const FORM: Duration = Duration::from_secs(30);
 /// How long the first copy of a generation may take until it serves.
 const SERVE: Duration = Duration::from_secs(120);
-/// How long an urgent reform keeps waiting for a source that is being read.
-const URGENT_READING: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(200);
 /// What a plan says if its token includes that consent.
 pub(super) const ONE_DISK: &str = "accept new mail on one disk until a second copy is level";
-/// Nodes that were heard a moment ago, and a leader that took office a moment ago, pass.
-const PASSING: [&str; 5] =
-    ["takeover-wait", "gates-closed", "survivor", "survivor-gate", "no-copy-left"];
 
 /// A database whose majority is lost, and that goes on from one copy, or from a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +103,7 @@ impl Reform {
     pub(super) fn of(
         state: &ControlState,
         database: &DatabaseRecord,
-        found: &reform::Reform,
+        (basis, found): (&Basis, &reform::Reform),
         request: &str,
     ) -> Self {
         Self {
@@ -128,14 +118,28 @@ impl Reform {
                 None => format!("{}: {}", verdict_words(&found.verdict), found.reason),
                 after => format!("it is missing {}", missing_words(&found.verdict, after)),
             },
-            snapshot: String::new(),
+            snapshot: match basis {
+                Basis::Snapshot(place) => SnapshotId(place.snapshot).to_string(),
+                _ => String::new(),
+            },
             next: state.next_generation(database).0,
-            from_old_copy: false,
-            salvage: String::new(),
-            verifies: false,
+            from_old_copy: *basis == Basis::OldCopy,
+            salvage: if let Basis::Salvage(token) = basis { token.clone() } else { String::new() },
+            verifies: true,
             is_urgent: false,
             accepts_one_disk: found.accepts_one_disk,
             last: found.best.as_ref().map_or((0, 0), |best| (best.last.term, best.last.index)),
+        }
+    }
+
+    fn basis(&self) -> Basis {
+        match self.snapshot.parse() {
+            Ok(SnapshotId(snapshot)) => {
+                Basis::Snapshot(SnapshotPlace { node: NodeId(self.node), snapshot })
+            }
+            Err(_) if self.from_old_copy => Basis::OldCopy,
+            Err(_) if self.salvage.is_empty() => Basis::Copy,
+            Err(_) => Basis::Salvage(self.salvage.clone()),
         }
     }
 
@@ -151,11 +155,11 @@ impl Reform {
     pub(super) fn words(&self) -> String {
         let Self { name, node, verdict, .. } = self;
         let next = self.next_generation();
-        let copy = match (self.from_old_copy, self.salvage.is_empty()) {
-            _ if !self.snapshot.is_empty() => "snapshot",
-            (true, _) => "old copy",
-            (false, true) => "copy",
-            (false, false) => "failed copy",
+        let copy = match self.basis() {
+            Basis::Snapshot(_) => "snapshot",
+            Basis::OldCopy => "old copy",
+            Basis::Copy => "copy",
+            Basis::Salvage(_) => "failed copy",
         };
         format!("{name} is reformed from the {copy} on node {node} in generation {next}: {verdict}")
     }
@@ -187,14 +191,14 @@ impl Reform {
     fn examination(
         &self,
         (operation, control_term): (u64, u64),
-        (generation, replica): (Generation, ReplicaId),
+        found: &reform::Reform,
     ) -> api::ExamineSourceRequest {
         api::ExamineSourceRequest {
             database_id: self.database,
             control_term,
             operation,
-            generation: generation.0,
-            replica_id: replica.0,
+            generation: found.generation.0,
+            replica_id: found.best.as_ref().map_or(0, |best| best.replica.0),
             snapshot_id: self.snapshot.clone(),
             salvage: false,
         }
@@ -258,28 +262,22 @@ impl Steps for Reform {
     }
 }
 
-/// What the first copy of a generation is made of, once everything allows it.
-pub(super) struct Ready {
-    /// The order that puts the generation on record.
-    pub order: Order,
-    /// What came of it, for people.
-    pub outcome: String,
-}
-
-/// The snapshot that a request names; none: a database goes on from its best copy.
-fn snapshot_of(request: &api::ReformDatabaseRequest) -> Result<Option<SnapshotPlace>, Problem> {
-    if request.snapshot_id.is_empty() {
-        return Ok(None);
+/// The basis that a request asks for. One that names none gets the best current copy, or else the best old one.
+fn basis_of(request: &api::ReformDatabaseRequest, has_last_resort: bool) -> Result<Basis, Problem> {
+    let invalid = |text: String| Problem::new(Reason::InvalidRequest, text);
+    match (request.snapshot_id.as_str(), request.salvage) {
+        ("", true) => Ok(Basis::Salvage(request.token.clone())),
+        ("", false) => Ok(if has_last_resort { Basis::OldCopy } else { Basis::Copy }),
+        (_, true) => {
+            Err(invalid("a salvage does not use a snapshot; specify only one of them".into()))
+        }
+        (id, false) => {
+            let SnapshotId(snapshot) = id.parse().map_err(|_| {
+                invalid(format!("{id} is not a valid snapshot ID")).next("dagctl snapshot list")
+            })?;
+            Ok(Basis::Snapshot(SnapshotPlace { node: NodeId(request.snapshot_node_id), snapshot }))
+        }
     }
-    let (id, node) = (snapshot_id(&request.snapshot_id)?, NodeId(request.snapshot_node_id));
-    Ok(Some(SnapshotPlace { node, snapshot: id.0 }))
-}
-
-pub(super) fn snapshot_id(text: &str) -> Result<SnapshotId, Problem> {
-    text.parse().map_err(|_| {
-        let text = format!("{text} is not a valid snapshot ID");
-        Problem::new(Reason::InvalidRequest, text).next("dagctl snapshot list")
-    })
 }
 
 impl Leader {
@@ -296,46 +294,20 @@ impl Leader {
         }
         let database = named(&lead.state, &request.database_name)?.clone();
         let reports = self.node.ask_all(STALE).await;
-        let last_resort = self.plan_last_resort(&lead, &reports, &database);
-        let generation = last_resort.as_ref().map_or(database.generation(), |it| it.1.1.generation);
-        let mut examined = None;
-        let (mut found, plan) = match (snapshot_of(&request)?, last_resort) {
-            (Some(_), _) if request.salvage => {
-                let text = "a salvage does not use a snapshot; specify only one of them";
-                return Err(Problem::new(Reason::InvalidRequest, text));
-            }
-            (None, _) if request.salvage => {
-                let left = survivors(&reports, &database);
-                let found;
-                (found, examined) = self.plan_salvage(&lead, &reports, &database, &left).await;
-                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
-                let salvage = found.token.clone();
-                (found, Reform { salvage, ..plan })
-            }
-            (Some(from), _) => {
-                let found = self.plan_restore(&lead, &reports, &database, from);
-                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
-                let snapshot = SnapshotId(from.snapshot).to_string();
-                (found, Reform { node: from.node.0, snapshot, ..plan })
-            }
-            (None, Some((found, _))) => {
-                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
-                (found, Reform { from_old_copy: true, ..plan })
-            }
-            (None, None) => {
-                let left = in_started_sites(&lead.state, survivors(&reports, &database));
-                let found = self.plan_reform(&lead, &reports, &database, &left);
-                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
-                (found, plan)
-            }
-        };
-        let plan = Reform { verifies: true, ..plan };
+        let mut basis =
+            basis_of(&request, last_resort(&lead.state, &reports, &database).is_some())?;
+        let left = survivors(&reports, &database);
+        let (mut found, mut examined) =
+            self.plan_from(&lead, &reports, &database, (&basis, left)).await;
+        if let Basis::Salvage(token) = &mut basis {
+            token.clone_from(&found.token);
+        }
+        let plan = Reform::of(&lead.state, &database, (&basis, &found), &request.request_id);
         // The operation reads its source itself, and a plan must not get in its way.
         let is_idle = found.checks.iter().all(|it| it.passed || it.name != "operation-running");
         let has_source = plan.node != 0 && source::is_needed(&found.checks);
         if request.plan_only && !request.salvage && is_idle && has_source {
-            let replica = found.best.as_ref().map(|best| best.replica).unwrap_or_default();
-            let examination = plan.examination((0, lead.term), (generation, replica));
+            let examination = plan.examination((0, lead.term), &found);
             let source = self.examine(NodeId(plan.node), examination).await;
             found.checks.push(source.check(&plan.without_source()));
             examined = Some(source);
@@ -354,32 +326,20 @@ impl Leader {
         Ok(api::ReformDatabaseResponse { operation, ..response })
     }
 
-    /// The plan for these copies, by how things stand now.
-    pub(super) fn plan_reform(
+    /// The plan as things stand now. Only a salvage has its source read for that.
+    async fn plan_from(
         &self,
         lead: &Leadership,
         reports: &Reports,
         database: &DatabaseRecord,
-        left: &[Survivor],
-    ) -> reform::Reform {
-        let missing = reform::missing(&lead.state, reports, database, left);
-        let wait = self.takeover_wait(lead, &missing);
-        plan_reform(&lead.state, reports, database, left, wait)
-    }
-
-    /// Lets the operation go on once its source on a node has been read and found usable.
-    pub(super) async fn verify_source(
-        &self,
-        at: &Execution,
-        planned: &Reform,
-        node: NodeId,
-        copy: (Generation, ReplicaId),
-    ) -> Result<(), StepError> {
-        if !planned.verifies {
-            return Ok(());
+        (basis, left): (&Basis, Vec<Survivor>),
+    ) -> (reform::Reform, Option<Examined>) {
+        if matches!(basis, Basis::Salvage(_)) {
+            return self.plan_salvage(lead, reports, database, &left).await;
         }
-        let examination = planned.examination((at.operation, at.term), copy);
-        self.examine(node, examination).await.require(&planned.without_source())
+        let left = in_started_sites(&lead.state, left);
+        let wait = |nodes: &[_]| self.takeover_wait(lead, nodes);
+        (reform::plan((&lead.state, reports, database), basis, &left, wait), None)
     }
 
     /// What is left until the gates of these nodes are surely closed; none where this node cannot say.
@@ -390,170 +350,6 @@ impl Leader {
         }
         let fenced = self.node.fence(nodes);
         fenced.filter(|fenced| fenced.term == lead.term).map(|fenced| fenced.left)
-    }
-
-    /// Puts the next generation on record as soon as everything allows it.
-    async fn form_generation(&self, at: &Execution, planned: &Reform) -> StepResult {
-        let wait = self.node.member()?.lease_times().takeover_wait();
-        let mut end = Instant::now() + Duration::from_millis(wait.0) + FORM;
-        let (planned, mut reading_since) = (&mut planned.clone(), None);
-        loop {
-            let (lead, known) = self.record(at).await?;
-            let Some(database) = lead.state.database(planned.id()) else {
-                return Err(StepError::failed(format!("{} no longer exists", planned.name)));
-            };
-            if database.generation() >= planned.next_generation() {
-                return Ok(format!("generation {} is formed", planned.next_generation()));
-            }
-            if known.state() == OperationState::Cancelling {
-                let text = format!("cancelled; {} is unchanged", planned.name);
-                return Err(StepError::failed(text));
-            }
-            let ready = match planned.snapshot.is_empty() {
-                true if !planned.salvage.is_empty() => {
-                    self.prepare_salvage(at, planned, &lead, database).await
-                }
-                true if planned.from_old_copy => {
-                    self.prepare_old_copy(at, planned, &lead, database).await
-                }
-                true => self.prepare_copy(at, planned, &lead, database).await,
-                false => self.prepare_snapshot(at, planned, &lead, database).await,
-            };
-            match ready {
-                Ok(ready) => {
-                    self.order_at(at, ready.order).await?;
-                    return Ok(ready.outcome);
-                }
-                Err(StepError::Failed(it)) if it.facts.check.as_deref() == Some(BEING_READ) => {
-                    end = end.max(Instant::now() + FORM);
-                    self.report_wait(at, "its source is being read", None);
-                    let reading = reading_since.get_or_insert_with(Instant::now).elapsed();
-                    planned.verifies &= !planned.is_urgent || reading < URGENT_READING;
-                }
-                Err(StepError::Failed(problem)) if passes(&problem) && Instant::now() < end => {
-                    let check = problem.facts.check.unwrap_or_default();
-                    self.report_wait(
-                        at,
-                        &format!("the check {check} does not pass yet"),
-                        Some(end),
-                    );
-                    tokio::time::sleep(LOOK).await;
-                }
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// Has all copies that are left stopped, and chooses the best of them.
-    async fn prepare_copy(
-        &self,
-        at: &Execution,
-        planned: &Reform,
-        lead: &Leadership,
-        database: &DatabaseRecord,
-    ) -> Result<Ready, StepError> {
-        let reports = self.node.ask_all(STALE).await;
-        let left = in_started_sites(&lead.state, self.hold_all(at, database, &reports).await);
-        let found = self.plan_reform(lead, &reports, database, &left);
-        check_all(&found)?;
-        for copy in reform::suspended(&lead.state, &reports, database) {
-            self.hold_suspended(at, database, copy.node()).await?;
-        }
-        let is_as_good = |copy: &Survivor| {
-            copy.node.0 == planned.node || (copy.last.term, copy.last.index) >= planned.last
-        };
-        if found.verdict != Verdict::Zero && (planned.lossless || !left.iter().any(is_as_good)) {
-            let text = format!("the DAG has changed since the plan was created: {}", found.reason);
-            return Err(StepError::failed(text));
-        }
-        let best = found.best.ok_or_else(|| StepError::failed("no copy is left"))?;
-        self.verify_source(at, planned, best.node, (database.generation(), best.replica)).await?;
-        let lossless =
-            found.verdict == Verdict::Zero && reform::has_every_entry(&lead.state, database, &left);
-        let chosen = self.choose(at, database, &left, (best.node, lossless)).await;
-        // It may answer in a moment.
-        chosen.map_err(|problem| StepError::Failed(problem.check("survivor")))?;
-        let mut order = planned.order(at, &lead.state, database, (best.node, best.replica.0));
-        if found.merges {
-            order.missing_after_ms = Some(found.missing_after.map_or(0, |after| after.0));
-        }
-        let outcome = format!(
-            "generation {} from node {}, whose log ends at {}; loss: {}",
-            planned.next_generation(),
-            best.node,
-            best.last,
-            missing_words(&found.verdict, found.missing_after)
-        );
-        Ok(Ready { order: Order::ReformDatabase(order), outcome })
-    }
-
-    /// Tells the node of the chosen copy what all copies know together. It makes the next generation once
-    /// that is on record.
-    async fn choose(
-        &self,
-        at: &Execution,
-        database: &DatabaseRecord,
-        left: &[Survivor],
-        (node, lossless): (NodeId, bool),
-    ) -> Result<(), Problem> {
-        let committed = left.iter().filter_map(|left| left.committed).max_by_key(|id| id.index);
-        let committed = committed.map(api::LogEntryId::from);
-        let chosen = Some(api::ChosenCopy { committed, lossless });
-        let request = api::HoldCopyRequest { chosen, ..hold_of(at, database) };
-        self.hold_at(node, request).await.map(drop)
-    }
-
-    /// Has every copy stopped whose node answers; gives how they stand.
-    pub(super) async fn hold_all(
-        &self,
-        at: &Execution,
-        database: &DatabaseRecord,
-        reports: &Reports,
-    ) -> Vec<Survivor> {
-        let nodes = database.replicas.iter().map(|copy| copy.node());
-        let asking = nodes.filter(|node| reports.reaches(*node)).map(|node| async move {
-            match self.hold_at(node, hold_of(at, database)).await {
-                Ok(held) => Some(survivor(node, held)),
-                Err(refused) => {
-                    let why = refused.message;
-                    tracing::info!(
-                        db = %database.database, peer = %node, why,
-                        "a copy is not available for the reform"
-                    );
-                    None
-                }
-            }
-        });
-        futures::future::join_all(asking).await.into_iter().flatten().collect()
-    }
-
-    /// A suspended copy is behind an open gate, so it could serve the old generation if somebody resumed it now.
-    async fn hold_suspended(
-        &self,
-        at: &Execution,
-        database: &DatabaseRecord,
-        node: NodeId,
-    ) -> Result<(), StepError> {
-        let refusal = self.hold_at(node, hold_of(at, database)).await.err();
-        if refusal.is_some_and(|it| it.facts.check.as_deref() == Some(SUSPENDED_AND_HELD)) {
-            return Ok(());
-        }
-        let text = format!("node {node} has not confirmed that its suspended copy stays closed");
-        Err(StepError::Failed(Problem::new(Reason::CheckFailed, text).check("gates-closed")))
-    }
-
-    async fn hold_at(
-        &self,
-        node: NodeId,
-        request: api::HoldCopyRequest,
-    ) -> Result<api::HoldCopyResponse, Problem> {
-        if node == self.node.id() {
-            return self.node.hold_copy(request).await;
-        }
-        let mut request = tonic::Request::new(request);
-        request.set_timeout(HOLD);
-        let answer = self.node.admin_client(node)?.hold_copy(request).await;
-        answer.map(tonic::Response::into_inner).map_err(|refused| peer_error(node, &refused))
     }
 
     async fn await_generation(&self, at: &Execution, planned: &Reform) -> StepResult {
@@ -598,8 +394,7 @@ impl Leader {
             return;
         }
         let (request, Some(state)) = (self.node.new_id(), self.node.control()) else { return };
-        let plan = Reform::of(&state, &database, &found, &request);
-        let plan = Plan::Reform(Reform { verifies: true, ..plan });
+        let plan = Plan::Reform(Reform::of(&state, &database, (&Basis::Copy, &found), &request));
         tracing::warn!(db = %database.database, "the database lost its majority but no mail; \
             reforming it automatically");
         let caller = Caller::node(&self.node, "a majority of its voters was lost");
@@ -622,65 +417,6 @@ pub(super) fn look(look: &Look<'_>, lost: &mut LostSince) {
     for (database, found) in reform::due_by_itself(state, reports, lost, now) {
         let work = leader.clone().reform_by_itself(database.clone(), found, term);
         under_way.once(&leader.node, reform::object(database.database), work);
-    }
-}
-
-impl Reform {
-    /// The order that begins the next generation with the copy on a node.
-    pub(super) fn order(
-        &self,
-        at: &Execution,
-        state: &ControlState,
-        database: &DatabaseRecord,
-        (node, replica): (NodeId, u64),
-    ) -> ReformDatabase {
-        let others: Vec<NodeId> = database.replicas.iter().map(|copy| copy.node()).collect();
-        ReformDatabase {
-            database: self.database,
-            generation: self.generation,
-            node: node.0,
-            replica,
-            openings: openings_of(state, &others),
-            operation: at.operation,
-            term: at.term,
-            missing_after_ms: None,
-        }
-    }
-}
-
-/// Whether a check may hold in a moment.
-fn passes(problem: &Problem) -> bool {
-    problem.facts.check.as_deref().is_some_and(|check| PASSING.contains(&check))
-}
-
-/// The first check that does not hold, but for the one that finds this very operation.
-pub(super) fn check_all(found: &reform::Reform) -> Result<(), StepError> {
-    let mut checks = found.checks.iter().filter(|check| check.name != "operation-running");
-    let Some(check) = checks.find(|check| !check.passed) else { return Ok(()) };
-    let text = format!("{}: found {}; needed {}", check.name, check.value, check.limit);
-    Err(StepError::Failed(Problem::new(Reason::CheckFailed, text).check(check.name)))
-}
-
-fn hold_of(at: &Execution, database: &DatabaseRecord) -> api::HoldCopyRequest {
-    api::HoldCopyRequest {
-        database_id: database.database,
-        generation: database.generation,
-        operation: at.operation,
-        control_term: at.term,
-        chosen: None,
-    }
-}
-
-fn survivor(node: NodeId, held: api::HoldCopyResponse) -> Survivor {
-    Survivor {
-        node,
-        replica: ReplicaId(held.replica_id),
-        last: LogId { term: held.last_log_term, index: held.last_log_index },
-        committed: held.committed.map(LogId::from),
-        terms: held.terms.into_iter().map(LogId::from).collect(),
-        voters: held.voters.into_iter().map(ReplicaId).collect(),
-        joint: held.joint,
-        whole: held.whole_until.and_then(whole),
     }
 }
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use active_manager::control::command::{AdvanceSeed, EndSeed, RemoveCopy, SeedCopy};
 use active_manager::control::{
-    ControlState, DatabaseRecord, Order, Outcome, SeedRecord, copy_object,
+    ControlState, DatabaseRecord, Order, Outcome, ReplicaRecord, SeedRecord, copy_object,
 };
 use active_manager::movement::PlanToken;
 use active_manager::seed::{self, FailedSince, SeedKind};
-use active_manager::seed_course::{MarkedCopy, NextPhase, next, verdict};
+use active_manager::seed_course::{MarkedCopy, NextPhase, next, to_undo, verdict};
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
 use dag_node::cluster::reports::STALE;
@@ -245,7 +245,7 @@ fn steps(
     let (node, from) = (state.name_of(NodeId(order.node)), state.name_of(from));
     let place = match order.adds {
         true => "add the new copy to the database",
-        false => "replace the old copy with the new one; the database lacks its vote until the end",
+        false => "replace the old copy, which returns if its vote is needed before the end",
     };
     vec![
         format!("build a new copy of {} on {node} from the copy on {from}", database.name),
@@ -282,8 +282,9 @@ pub(super) fn look(look: &Look<'_>, failed: &mut Waiting) {
         let about = copy_object(database, node);
         match next(state, reports, seed) {
             NextPhase::Wait => {}
-            NextPhase::Advance { outcome, voters } => {
-                let order = AdvanceSeed { database, node, replica, term, outcome, voters };
+            NextPhase::Advance { outcome, voters, is_old_healthy } => {
+                let order =
+                    AdvanceSeed { database, node, replica, term, outcome, voters, is_old_healthy };
                 look.order(about, Order::AdvanceSeed(order), String::new());
             }
             NextPhase::Compare => {
@@ -297,6 +298,17 @@ pub(super) fn look(look: &Look<'_>, failed: &mut Waiting) {
                 look.order(about, end_of(seed, term, false, why), String::new());
             }
         }
+    }
+    for record in &state.databases {
+        let Some(&ReplicaRecord { node, replica, .. }) = to_undo(state, reports, record) else {
+            continue;
+        };
+        let why = format!("{} needed the vote of the previous copy", record.name);
+        let outcome = format!("undone, because {why}; repeat it when `dagctl status` is healthy");
+        let database = record.database;
+        let order = EndSeed { database, node, replica, term, succeeded: false, outcome };
+        // A comparison of this copy may be waiting for the lost node, so this has a name of its own.
+        look.order(format!("replica {replica}"), Order::UndoSeed(order), why);
     }
     let now = leader.node.boottime().0;
     let seen: BTreeSet<_> = seed::failed_copies(reports).collect();

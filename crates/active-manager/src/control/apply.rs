@@ -64,6 +64,7 @@ pub fn apply<V: StateView>(
         Order::SeedCopy(order) => seed::begin(&mut change, at, command, order),
         Order::AdvanceSeed(order) => seed::advance(&mut change, at, command, order),
         Order::EndSeed(order) => seed::end(&mut change, at, command, order),
+        Order::UndoSeed(order) => seed::undo(&mut change, at, command, order),
         Order::RemoveCopy(order) => seed::remove(&mut change, order),
         Order::RetireNode(order) => members::retire(&mut change, at, order),
         Order::PlaceControlVoters(order) => members::place_voters(&mut change, at, order),

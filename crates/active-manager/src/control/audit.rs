@@ -175,6 +175,7 @@ fn audited(order: &Order) -> (&'static str, String) {
             ("admit copy", copy(order.database, order.node))
         }
         Order::EndSeed(order) => ("give seed up", copy(order.database, order.node)),
+        Order::UndoSeed(order) => ("undo seed", copy(order.database, order.node)),
         Order::RemoveCopy(order) => ("remove copy", copy(order.database, order.node)),
         Order::RetireNode(order) if order.stays => ("keep node", format!("node {}", order.node)),
         Order::RetireNode(order) => ("retire node", format!("node {}", order.node)),

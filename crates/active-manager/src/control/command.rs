@@ -44,7 +44,7 @@ pub struct Command {
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
                 43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92, 100, 101, 110, \
                 120, 121, \
-                130, 131, 132, 137, 138, 142, 152, 162, 172, 173, 180, 181"
+                130, 131, 132, 137, 138, 142, 152, 162, 172, 173, 180, 181, 182"
     )]
     pub order: Option<Order>,
 }
@@ -238,6 +238,9 @@ pub enum Order {
     /// Databases may acknowledge new mail from one disk, or no longer. From DAG version 5.
     #[prost(message, tag = "181")]
     AcceptOneDisk(super::pairing::AcceptOneDisk),
+    /// A seeded copy gives its place back to the voter that it replaced. From DAG version 5.
+    #[prost(message, tag = "182")]
+    UndoSeed(EndSeed),
 }
 
 /// See [`Order::SetRestoring`].
@@ -644,9 +647,12 @@ pub struct AdvanceSeed {
     /// earlier version.
     #[prost(uint64, repeated, tag = "6")]
     pub voters: Vec<u64>,
+    /// The copy that gives up its place runs and is up to date. From DAG version 5.
+    #[prost(bool, tag = "7")]
+    pub is_old_healthy: bool,
 }
 
-/// See [`Order::EndSeed`].
+/// See [`Order::EndSeed`] and [`Order::UndoSeed`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct EndSeed {
     /// The database.

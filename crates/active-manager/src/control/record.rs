@@ -31,6 +31,7 @@
 //!
 //! Numbers in keys are big endian, so that keys sort as numbers do.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -386,6 +387,10 @@ pub struct ReplicaRecord {
     /// It replaces a failed copy of the control group on the same store. From DAG version 4.
     #[prost(bool, tag = "17")]
     pub rebuilt: bool,
+    /// The healthy voter whose place it took. That one returns if the group needs its vote before this one has
+    /// inherited it. From DAG version 5.
+    #[prost(message, optional, boxed, tag = "18")]
+    pub replaced: Option<Box<ReplicaRecord>>,
 }
 
 impl ReplicaRecord {

@@ -7,7 +7,8 @@
 //! ```
 //! The record is what shall be, and every node does its part of it at every look: the target builds
 //! and puts in place, the active copy's node changes the members, the control leader compares and
-//! commits the next phase. So any of them may die at any moment, and the next one goes on.
+//! commits the next phase. So any of them may die at any moment, and the next one goes on. If the group loses its
+//! majority before the new copy votes, the old one returns; see [`crate::seed_course::to_undo`].
 
 use alloc::string::String;
 use alloc::vec::Vec;

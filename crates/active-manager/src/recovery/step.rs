@@ -9,11 +9,11 @@ use dag_types::{CopyStatus, LogId, Millis, NodeId};
 
 use super::restriction::{Restriction, in_the_way, restrictions};
 use crate::control::{ControlState, DatabaseRecord};
-use crate::reform::{self, Reform, Verdict, in_started_sites, survivors};
+use crate::old_copy;
+use crate::reform::{self, Basis, Reform, Verdict, in_started_sites, survivors};
 use crate::report::Reports;
-use crate::restore::{self, SnapshotPlace};
+use crate::restore::SnapshotPlace;
 use crate::site::{Activation, Fate, Planned, fate};
-use crate::{old_copy, salvage};
 
 /// What the token of a plan accepts. It is stored with the operation.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -52,7 +52,7 @@ struct AcceptedLoss {
 /// What a database continues from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
-pub enum Origin {
+enum Origin {
     Copy = 0,
     OldCopy = 1,
     Salvage = 2,
@@ -78,11 +78,9 @@ pub enum Step {
 /// A reform that can begin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
-    pub origin: Origin,
+    pub basis: Basis,
     /// The node that has the source.
     pub node: NodeId,
-    /// The ID of the snapshot in hexadecimal, or the token of the salvage.
-    pub id: String,
     pub accepts_one_disk: bool,
     pub reform: Reform,
 }
@@ -136,14 +134,14 @@ impl AcceptedLoss {
     }
 
     /// Whether a current or an old copy loses no more than was accepted.
-    fn covers(&self, origin: Origin, reform: &Reform) -> bool {
+    fn covers(&self, basis: &Basis, reform: &Reform) -> bool {
         let Some(best) = &reform.best else { return false };
         let is_as_long = best.last >= LogId { term: self.last_term, index: self.last_index };
         let is_as_recent = reform.missing_after.map_or(0, |time| time.0) >= self.whole_until_ms;
-        match (self.origin(), origin) {
-            (Origin::Copy, Origin::Copy) => best.node.0 == self.node || is_as_long || is_as_recent,
-            (Origin::OldCopy, Origin::OldCopy) => best.node.0 == self.node || is_as_recent,
-            (_, Origin::Copy) => is_as_recent,
+        match (self.origin(), basis) {
+            (Origin::Copy, Basis::Copy) => best.node.0 == self.node || is_as_long || is_as_recent,
+            (Origin::OldCopy, Basis::OldCopy) => best.node.0 == self.node || is_as_recent,
+            (_, Basis::Copy) => is_as_recent,
             _ => false,
         }
     }
@@ -170,33 +168,24 @@ pub fn next(
     let from_copies = fate(state, reports, database, (&state.dag.primary_site, &[]), true);
     let node = accepted.map_or_else(NodeId::default, |it| NodeId(it.node));
     let id = accepted.map(|it| it.id.clone()).unwrap_or_default();
-    let absent = restore::missing(reports, database);
-    let (origin, fate, reform) = match (planned, from_copies) {
+    let (basis, fate) = match (planned, from_copies) {
         (_, Fate::Serves(_) | Fate::Moves(_)) => return Step::Wait("it is starting".into()),
         (Some(Origin::Salvage), fate) if fate.may_lack_mail() => {
-            let checks = salvage::preconditions(state, reports, database, &left, wait(&absent));
-            let reform = salvage::plan_salvage(state, reports, database, &left, checks, &[]);
-            let reason = "the loss is the one that the plan has listed".into();
-            (Origin::Salvage, Fate::Salvaged(node), Reform { reason, ..reform })
+            (Basis::Salvage(id), Fate::Salvaged(node))
         }
-        (_, fate @ Fate::GoesOn(..)) => {
-            let wait = wait(&reform::missing(state, reports, database, &left));
-            (Origin::Copy, fate, reform::plan_reform(state, reports, database, &left, wait))
-        }
+        (_, fate @ Fate::GoesOn(..)) => (Basis::Copy, fate),
         (Some(Origin::Snapshot), _) => {
             let snapshot = u128::from_str_radix(&id, 16).unwrap_or_default();
             let place = SnapshotPlace { node, snapshot };
-            let reform = restore::plan_restore(state, reports, database, wait(&absent), place);
-            (Origin::Snapshot, Fate::FromSnapshot(place, Millis(0)), reform)
+            (Basis::Snapshot(place), Fate::FromSnapshot(place, Millis(0)))
         }
-        (_, fate) => match old_copy::last_resort(state, reports, database) {
-            Some(from) => {
-                let reform = old_copy::plan_reform(state, reports, database, wait(&absent), from);
-                (Origin::OldCopy, fate, reform)
-            }
-            None => return without_source(state, reports, database),
-        },
+        (_, fate @ Fate::FromOldCopy(..)) => (Basis::OldCopy, fate),
+        _ => return without_source(state, reports, database),
     };
+    let mut reform = reform::plan((state, reports, database), &basis, &left, wait);
+    if matches!(basis, Basis::Salvage(_)) {
+        reform.reason = "the loss is the one that the plan has listed".into();
+    }
     let obstacles = in_the_way(state, reports, database, &fate);
     if let Some(new) = obstacles.iter().find(|it| !consent.lifts.contains(&it.command)) {
         return Step::Stop(format!("{}, which the plan did not override", new.what));
@@ -213,11 +202,11 @@ pub fn next(
             check.name, check.value, check.limit
         ));
     }
-    let is_read_first = matches!(origin, Origin::Salvage | Origin::Snapshot);
+    let is_read_first = matches!(basis, Basis::Salvage(_) | Basis::Snapshot(_));
     if is_read_first && attempts > 0 {
         return Step::Stop("its planned source could not be used".into());
     }
-    let is_covered = accepted.is_some_and(|it| is_read_first || it.covers(origin, &reform));
+    let is_covered = accepted.is_some_and(|it| is_read_first || it.covers(&basis, &reform));
     if reform.verdict != Verdict::Zero && !is_covered {
         return Step::Stop(format!(
             "it would lose more than the plan has stated: {}",
@@ -226,7 +215,7 @@ pub fn next(
     }
     let node = reform.best.as_ref().map_or(node, |best| best.node);
     let accepts_one_disk = accepted.is_some_and(|it| it.one_disk);
-    Step::Begin(Box::new(Start { origin, node, id, accepts_one_disk, reform }))
+    Step::Begin(Box::new(Start { basis, node, accepts_one_disk, reform }))
 }
 
 fn without_source(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> Step {

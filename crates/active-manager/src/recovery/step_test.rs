@@ -17,7 +17,7 @@ use crate::health::advice::Adviser;
 use crate::health::{Code, findings};
 use crate::recovery::{self, plan, restrictions_with_limit};
 use crate::report::{GateReport, SalvageSummary};
-use crate::salvage::Remains;
+use crate::salvage::{self, Remains};
 use crate::scene::{Scene, TERM};
 use crate::site::{SITES, plan_activation, serving};
 use crate::{takeover, tolerance};
@@ -218,7 +218,7 @@ fn read_failed_copies(scene: &mut Scene) -> plan::Salvages {
         let left = survivors(reports, &database);
         salvages.insert(
             database.id(),
-            salvage::plan_salvage(state, reports, &database, &left, vec![], &remains),
+            salvage::plan_salvage(state, reports, &database, &left, None, &remains),
         );
     }
     salvages
@@ -325,7 +325,7 @@ fn recover(scene: &mut Scene, command: &str) {
                 Step::Begin(start) => {
                     let is_lossless = start.reform.verdict == Verdict::Zero;
                     assert!(is_lossless || it.fate.may_lack_mail(), "{start:?} for {it:?}");
-                    if start.origin == Origin::Copy && !is_lossless {
+                    if start.basis == Basis::Copy && !is_lossless {
                         assert!(
                             start.reform.missing_after >= it.fate.whole_until(),
                             "{start:?} for {it:?}"

@@ -280,11 +280,7 @@ impl Activated {
         let lacks_accounts = |line: &DatabaseLine| {
             line.database == "directory" && matches!(line.missing, "AFTER" | "UNKNOWN")
         };
-        let accounts = self.databases.iter().any(lacks_accounts).then(|| {
-            "Recent changes of accounts may be undone until they are recovered: an old password or \
-             a disabled account can then log in again."
-                .into()
-        });
+        let accounts = self.databases.iter().any(lacks_accounts);
         let alone = (!self.single_voter.is_empty()).then(|| {
             format!(
                 "{} has only one copy of {}. New mail then needs the other site or a witness as its \
@@ -310,7 +306,7 @@ impl Activated {
             .chain(alone)
             .chain(may_return.then(|| recovery.into()))
             .chain(self.may_lack_mail().then(|| crate::plan::RIGHTS_RETURN.into()))
-            .chain(accounts)
+            .chain(accounts.then(|| crate::plan::ACCOUNTS_RETURN.into()))
             .collect()
     }
 

@@ -182,7 +182,9 @@ fn split(warning: &Warning) -> (&str, Action) {
         None => message.split_once("; ").unwrap_or((message, "")),
     };
     let action = match &*warning.code {
-        "GATE_CLOSED" => Action::run("to see why, ", "dagctl gate explain".to_owned()),
+        "GATE_CLOSED" if warning.command.is_empty() => {
+            Action::run("to see why, ", "dagctl gate explain".to_owned())
+        }
         _ => Action {
             advice: advice.to_owned(),
             command: Some(warning.command.clone()).filter(|command| !command.is_empty()),
@@ -404,7 +406,7 @@ fn absences(
     };
     let is_empty =
         |node| response_of(node).is_some_and(|it| it.state() == NodeState::Unprovisioned);
-    let is_refused = |node| response_of(node).is_some_and(GetStatusResponse::is_rolled_back);
+    let is_refused = |node| response_of(node).is_some_and(|it| it.rolled_back);
     let missing = best.nodes.iter().filter(|it| !it.reachable || is_empty(it) || is_refused(it));
     let mut missing: Vec<&NodeStatus> = missing.collect();
     let is_fatal = |it: &&Warning| stops_service(it) && it.code != "ACTIVATION_BLOCKED";
@@ -467,7 +469,7 @@ fn of_one(
                 Action::run(IF_UNMOUNTED, format!("dagctl node replace {name}")),
             )
         },
-        Some(own) if own.is_rolled_back() => new(
+        Some(own) if own.rolled_back => new(
             format!("{name} is rejected, because its disk is older than the one that it last had"),
             Action::words(format!(
                 "if it has its latest disk again, restart it; otherwise move its data directory \

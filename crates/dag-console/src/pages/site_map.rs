@@ -94,6 +94,10 @@ fn node<'a>(dag: &Dag, node: &Node<'a>) -> Member<'a> {
         notes.push("control leader".to_owned());
     }
     notes.extend(Some(node.status.maintenance.clone()).filter(|it| !it.is_empty()));
+    let merges = dag.status.merges.iter().filter(|it| it.node_id == node.id && !it.released);
+    notes.extend(merges.filter(|it| it.messages > 0).map(|it| {
+        format!("{} recovered", units::show::counted(it.messages, "message", "messages"))
+    }));
     let is_unanswered = dag.snapshot.unanswered.iter().any(|it| it.node == node.name);
     if is_unanswered && node.status.reachable && dag.is_live {
         notes.push("no response to this console".to_owned());

@@ -6,6 +6,7 @@ use active_manager::control::DatabaseRecord;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, NodeId, ReadableVersions};
+use replication::peer::Refusal;
 
 use super::ClusterNode;
 use crate::formation::Stage;
@@ -130,7 +131,7 @@ impl ClusterNode {
         }
     }
 
-    pub(crate) fn not_counted(&self) -> Option<(NodeId, String)> {
+    pub(crate) fn not_counted(&self) -> Option<(NodeId, Refusal)> {
         self.member().ok()?.peers.not_counted()
     }
 

@@ -34,7 +34,7 @@ pub struct Peers {
     /// Hears of newer chains.
     gate: OnceLock<Arc<NodeGate>>,
     /// Who said last that this node does not count, why, and when.
-    not_counted: Mutex<Option<(Instant, NodeId, String)>>,
+    not_counted: Mutex<Option<(Instant, NodeId, Refusal)>>,
 }
 
 /// How long that is told after it was said.
@@ -246,7 +246,7 @@ impl Peers {
     }
 
     /// Who does not count this node, and why, where somebody said so a moment ago.
-    pub fn not_counted(&self) -> Option<(NodeId, String)> {
+    pub fn not_counted(&self) -> Option<(NodeId, Refusal)> {
         let said = self.not_counted.lock().expect(UNPOISONED).clone();
         said.filter(|(at, ..)| at.elapsed() < TOLD_FOR).map(|(_, peer, why)| (peer, why))
     }
@@ -268,11 +268,10 @@ impl PeerRegistry for Peers {
     }
 
     fn not_counted_by(&self, peer: NodeId, why: &Refusal) {
-        let why = why.to_string();
         let before = self.not_counted();
         *self.not_counted.lock().expect(UNPOISONED) = Some((Instant::now(), peer, why.clone()));
         if before.is_none() {
-            tracing::warn!(%peer, why, "a peer does not accept this node as a member");
+            tracing::warn!(%peer, %why, "a peer does not accept this node as a member");
         }
     }
 
@@ -462,6 +461,6 @@ mod tests {
         peers.not_counted_by(NodeId(2), &Refusal::UnknownStore);
         let (peer, why) = peers.not_counted().expect("said a moment ago");
         assert_eq!(peer, NodeId(2));
-        assert!(why.contains("is not the registered one"), "{why}");
+        assert_eq!(why, Refusal::UnknownStore);
     }
 }

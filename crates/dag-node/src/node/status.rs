@@ -11,6 +11,7 @@ use dag_format::links;
 use dag_types::{DatabaseId, Millis, NodeId};
 use prost::Message as _;
 use replication::peer::PeerRegistry as _;
+use replication::peer::Refusal;
 
 use crate::cluster::identity::VERSION;
 use crate::cluster::reports::{STALE, gates};
@@ -121,6 +122,7 @@ impl Node {
             state: self.state().into(),
             message: self.message(&stage),
             starting: self.is_starting(),
+            rolled_back: matches!(self.not_counted(), Some((_, Refusal::OlderBoot { .. }))),
             absences: self.absences.all(),
             ..api::GetStatusResponse::default()
         };

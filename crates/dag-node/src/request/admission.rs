@@ -63,8 +63,15 @@ pub enum Refusal {
         reserve: u64,
     },
     /// See [`FreeSpace::without_majority`].
-    #[error("the disks of the database's other voters are nearly full; free disk space there")]
-    VotersFull,
+    #[error(
+        "the database has no majority of voters with at least {} of free disk space; free some on \
+         the nodes that `dagctl status` names",
+        units::show::bytes(*.needed)
+    )]
+    VotersFull {
+        /// What each voter of a majority must have.
+        needed: u64,
+    },
 }
 
 /// What a request is.
@@ -198,7 +205,9 @@ impl Admission {
             || self.space.read().expect(UNPOISONED).without_majority.contains(&database);
         match self.free_bytes(database) {
             Some(free) if free < reserve => Err(Refusal::DiskLow { free, reserve }),
-            _ if kind == Kind::Write && lacks_majority() => Err(Refusal::VotersFull),
+            _ if kind == Kind::Write && lacks_majority() => {
+                Err(Refusal::VotersFull { needed: reserve / 2 })
+            }
             _ => Ok(()),
         }
     }

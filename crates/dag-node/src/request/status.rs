@@ -115,7 +115,7 @@ pub fn admission(refusal: &admission::Refusal) -> Problem {
         admission::Refusal::DiskLow { free, reserve } => {
             problem(Reason::DiskLow).limit(*free, *reserve).retry_after(LATER)
         }
-        admission::Refusal::VotersFull => problem(Reason::DiskLow).retry_after(LATER),
+        admission::Refusal::VotersFull { .. } => problem(Reason::DiskLow).retry_after(LATER),
     }
 }
 

@@ -12,6 +12,7 @@ use dag_format::envelope::{Body, Envelope};
 use dag_types::witness::level_among;
 use dag_types::{Mutant, ReplicaId};
 use futures::StreamExt as _;
+use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -70,25 +71,32 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         voters: &BTreeSet<ReplicaId>,
         deadline: Instant,
     ) -> Result<(), MembersError> {
-        let is_begun = self.voter_sets().is_some_and(|sets| sets.contains(voters));
-        let is_checked =
-            self.leading().is_some() && !is_begun && !Mutant::VoteBeforeLevel.planted();
-        if is_checked && !self.reaches_majority_of(voters).await {
-            let detail = "no majority of the new voters responds; check their nodes and links";
-            return Err(MembersError::Refused { detail: detail.to_owned() });
+        let mut sets = self.voter_sets().unwrap_or_default();
+        if self.leading().is_some() && !sets.contains(voters) && !Mutant::VoteBeforeLevel.planted()
+        {
+            // A change that has begun cannot be withdrawn, and nothing commits until both sets have a majority.
+            sets.push(voters.clone());
+            try_join_all(sets.iter().map(|set| self.require_majority_of(set))).await?;
         }
         let voters: BTreeSet<u64> = voters.iter().map(|replica| replica.0).collect();
         let _no_writes = self.level(&voters).await?;
         self.change(ChangeMembers::ReplaceAllVoters(voters), true, deadline).await
     }
 
-    async fn reaches_majority_of(&self, voters: &BTreeSet<ReplicaId>) -> bool {
+    async fn require_majority_of(&self, voters: &BTreeSet<ReplicaId>) -> Result<(), MembersError> {
         let members = self.status().members;
         let asking = members.iter().filter(|it| voters.contains(&it.replica)).map(async |it| {
             it.replica == self.replica() || self.readiness_of(it, None).await.is_some()
         });
+        let needed = voters.len() / 2 + 1;
         let answers = FuturesUnordered::from_iter(asking).filter(|answer| ready(*answer));
-        answers.skip(voters.len() / 2).next().await.is_some()
+        let found = answers.take(needed).count().await;
+        let detail = format!(
+            "{found} of {} voters respond, and {needed} are needed; `dagctl status` names the \
+             nodes and links that are down",
+            voters.len()
+        );
+        if found < needed { Err(MembersError::Refused { detail }) } else { Ok(()) }
     }
 
     pub async fn remove_learners(

@@ -215,26 +215,33 @@ async fn votes_do_not_move_to_a_site_that_has_just_fallen_silent() -> anyhow::Re
 
 /// The new copy is behind, so only the one that it replaces has the newest mail.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_loss_of_the_active_copy_at_the_end_of_a_reseed_loses_nothing() -> anyhow::Result<()> {
-    let mut cluster = setup::with_mailbox(Scratch::shape("two-servers"), ADDRESS).await?;
-    deliver(&cluster, 0..40).await?;
-    let (active, passive) = (ask::active(&cluster, "DB1")?, ask::passive(&cluster, "DB1")?);
-    let seed = ops::begin(&cluster, &format!("copy reseed DB1@{passive} --whole --limit 200KB/s"))?;
-    let mut sent = 40;
-    while ops::steps(&ops::show(&cluster, seed)?) < 2 {
-        deliver(&cluster, sent..sent + 5).await?;
-        sent += 5;
+async fn one_failure_at_the_end_of_a_reseed_needs_no_operator() -> anyhow::Result<()> {
+    for (shape, loses_active) in
+        [("two-servers", true), ("two-servers", false), ("three-node", true)]
+    {
+        let mut cluster = setup::with_mailbox(Scratch::shape(shape), ADDRESS).await?;
+        deliver(&cluster, 0..40).await?;
+        let (active, passive) = (ask::active(&cluster, "DB1")?, ask::passive(&cluster, "DB1")?);
+        let log = cluster.node(&passive)?.log.clone();
+        let starts = || std::fs::read_to_string(&log).map(|it| it.matches("copy started").count());
+        let before = starts()?;
+        ops::begin(&cluster, &format!("copy reseed DB1@{passive} --whole --limit 200KB/s"))?;
+        deliver(&cluster, 40..45).await?;
+        let began = Instant::now();
+        while starts()? == before {
+            ensure!(began.elapsed() < CALM, "the new copy has not started");
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let lost = if loses_active { &active } else { "w" };
+        cluster.kill(lost)?;
+        node::wipe(&cluster, lost)?;
+        deliver(&cluster, 45..46).await.context(format!("{shape} without {lost}"))?;
+        let client = trial::client(&cluster, CALM)?;
+        ensure!(mail::list_inbox(&client, ADDRESS).await?.len() == 46);
+        let operations = ask::json(&cluster, "ops list")?.to_string();
+        ensure!(operations.contains("needed the vote of the previous copy"), "{operations}");
     }
-    cluster.kill(&active)?;
-    node::wipe(&cluster, &active)?;
-    tokio::time::sleep(Duration::from_secs(6)).await;
-    obey_until_served(&cluster).await?;
-    let client = trial::client(&cluster, CALM)?;
-    wait::until_async(CALM, async || {
-        let found = mail::list_inbox(&client, ADDRESS).await?.len() as u64;
-        wait::expect(found == sent, || format!("{found} of {sent} messages"))
-    })
-    .await
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

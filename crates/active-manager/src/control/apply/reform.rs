@@ -215,6 +215,7 @@ fn next_copy(
         from_generation,
         salvaged: chosen && matches!(origin, Origin::OldCopy { salvaged: true, .. }),
         rebuilt: false,
+        replaced: None,
     }
 }
 

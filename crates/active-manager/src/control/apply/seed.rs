@@ -3,12 +3,13 @@
 //! Only what the log itself can tell is checked here. Whether a source is healthy and a majority
 //! stays is checked by whoever proposes, with reports in hand ([`crate::seed`]).
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use dag_types::change::{Change, Fault};
-use dag_types::{DatabaseId, LogId, NodeId, StateView, StoreId, request};
+use dag_types::{DagVersion, DatabaseId, LogId, NodeId, StateView, StoreId, request};
 use prost::Message;
 
 use super::activation::decided;
@@ -254,7 +255,7 @@ fn find<V: StateView>(
     Ok(Found { state, seed, operation })
 }
 
-/// The new copy takes the place of the old one. From here on the seed only goes forward.
+/// The new copy takes the place of the old one.
 pub(super) fn advance<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
@@ -286,7 +287,10 @@ pub(super) fn advance<V: StateView>(
         Some(old) => {
             // The database may have moved to another site since the seed began.
             seed.voter = old.voter;
-            *old = new;
+            let can_return =
+                old.voter && order.is_old_healthy && state.dag.version() >= DagVersion::TWO_DISKS;
+            let replaced = ReplicaRecord { replaced: None, ..old.clone() };
+            *old = ReplicaRecord { replaced: can_return.then(|| Box::new(replaced)), ..new };
         }
         None => database.replicas.push(new),
     }
@@ -382,6 +386,29 @@ pub(super) fn end<V: StateView>(
     operation.ended_ms = command.at_ms.max(1);
     operations::put(change, &operation);
     change.delete(SeedRecord::key(seed.database, seed.node));
+    Ok(Verdict::changed())
+}
+
+/// Returns a replaced voter to its place. It has kept its log and its vote, so for Raft it was only away.
+pub(super) fn undo<V: StateView>(
+    change: &mut Change<'_, V>,
+    at: LogId,
+    command: &Command,
+    order: &EndSeed,
+) -> Ruling<V> {
+    operations::check_term(&format!("the seed of replica {}", order.replica), at, order.term)?;
+    let state = read_state(change)?;
+    let mut database = seedable(&state, order.database)?.clone();
+    nothing_runs(&state, move_object(order.database))?;
+    let new = database.replicas.iter_mut().find(|copy| copy.replica == order.replica);
+    let Some((old, new)) = new.and_then(|new| Some((new.replaced.take()?, new))) else {
+        return Ok(Verdict::was_so());
+    };
+    *new = *old;
+    put_database(change, &database);
+    if let Some(seed) = state.seed(database.id(), NodeId(order.node)) {
+        super::reform::give_up(change, command, seed, &order.outcome)?;
+    }
     Ok(Verdict::changed())
 }
 

@@ -24,6 +24,7 @@ fn advance(node: u64, replica: u64, term: u64) -> Order {
         term,
         outcome,
         voters: Vec::new(),
+        is_old_healthy: true,
     })
 }
 
@@ -57,6 +58,84 @@ fn a_seed_has_an_id_of_its_own_and_the_old_copy_goes_on_until_the_new_one_is_bui
     let operation = &scene.control.operations[0];
     assert_eq!(operation.state(), OperationState::Done);
     assert!(operation.steps.len() == 2 && operation.steps.iter().all(|step| step.succeeded));
+}
+
+/// The old copy has stopped, and every copy still counts it as a voter.
+fn joining(shape: &str, is_old_healthy: bool) -> (Scene, SeedRecord, DatabaseRecord) {
+    let mut scene = Scene::new(shape, &["DB1"]);
+    let before = scene.database("DB1");
+    scene.run(seed("r1", 2, false));
+    let seed = scene.control.seeds[0].clone();
+    let Order::AdvanceSeed(order) = advance(2, seed.replica, TERM) else { unreachable!() };
+    scene.done(Order::AdvanceSeed(AdvanceSeed { is_old_healthy, ..order }));
+    for member in scene.database("DB1").replicas {
+        let copy = scene.copy("DB1", member.node);
+        copy.replica = member.id();
+        copy.last = LogId { term: 1, index: 9 };
+        copy.group.voters = before.voters().map(ReplicaRecord::id).collect();
+    }
+    (scene, seed, before)
+}
+
+fn lose(scene: &mut Scene, node: u64) {
+    scene.mount("DB1", 0);
+    scene.lose(node);
+    let is_witness = scene.control.node(NodeId(node)).unwrap().witness;
+    scene.reports.witness_logs.iter_mut().for_each(|log| log.running = !is_witness);
+}
+
+fn to_undo(scene: &Scene) -> Option<u64> {
+    let database = scene.database("DB1");
+    seed_course::to_undo(&scene.control, &scene.reports, &database).map(|it| it.replica)
+}
+
+#[test]
+fn a_replaced_voter_returns_if_any_other_fails_before_the_new_copy_votes() {
+    for shape in ["A1 A2 A3", "A1 A2 C3w"] {
+        for (lost, is_admitted) in [(1, false), (3, false), (1, true), (3, true)] {
+            let (mut scene, seed, before) = joining(shape, true);
+            if is_admitted {
+                scene.done(end(2, seed.replica, true));
+            }
+            assert_eq!(to_undo(&scene), None);
+            lose(&mut scene, lost);
+            assert_eq!(to_undo(&scene), Some(seed.replica), "{shape} without {lost}");
+            let Order::EndSeed(order) = end(2, seed.replica, false) else { unreachable!() };
+            scene.done(Order::UndoSeed(order));
+            assert_eq!(scene.database("DB1"), before);
+            assert!(scene.control.seeds.is_empty() && scene.control.running().next().is_none());
+        }
+    }
+}
+
+#[test]
+fn a_failure_while_the_new_copy_gets_its_vote_ends_in_an_automatic_reform() {
+    for (shape, lost) in [("A1 A2 A3", 1), ("A1 A2 A3", 3), ("A1 A2 C3w", 3)] {
+        let (mut scene, seed, _) = joining(shape, true);
+        scene.done(end(2, seed.replica, true));
+        for copy in &mut scene.reports.copies {
+            copy.group.voters.push(seed.replica());
+            copy.group.joint = true;
+        }
+        lose(&mut scene, lost);
+        assert_eq!(to_undo(&scene), None);
+        let mut since = [(DatabaseId(DB1), 0)].into();
+        let due = crate::reform::due_by_itself(&scene.control, &scene.reports, &mut since, 60_000);
+        assert_eq!(due.len(), 1, "{shape} without {lost}");
+    }
+}
+
+#[test]
+fn a_seed_is_not_undone_unless_that_restores_the_majority() {
+    let (mut scene, ..) = joining("A1 A2 A3", false);
+    lose(&mut scene, 1);
+    assert_eq!(to_undo(&scene), None, "the old copy had failed");
+    let (mut scene, seed, _) = joining("A1 A2 A3", true);
+    lose(&mut scene, 1);
+    scene.copy("DB1", 3).group.voters.push(seed.replica());
+    assert_eq!(to_undo(&scene), None, "the new copy is getting its vote");
+    scene.lose(3);
+    assert_eq!(to_undo(&scene), None, "no other voter is left");
 }
 
 #[test]

@@ -341,7 +341,7 @@ fn for_database(
                 actions,
             );
         }
-        (own, Some(running)) if database != DatabaseId::CONTROL && is_gone(state, own, running) => {
+        (_, Some(running)) if database != DatabaseId::CONTROL && is_gone(state, running) => {
             return actions.push(Action::Stop { database });
         }
         _ => return,
@@ -372,15 +372,11 @@ fn demoted(state: &ControlState, record: &DatabaseRecord, running: &Running) -> 
         .then_some(Action::LeaveControlToVoters)
 }
 
-/// Whether the copy that runs here has left its place. Ids are given out in order, so a control log
-/// that names an older copy, or has not given this one out yet, is only behind. But a branch that was given up
-/// may have given out any number before the last link's.
-fn is_gone(state: &ControlState, own: Option<&ReplicaRecord>, running: &Running) -> bool {
-    let series = Series::of(state.last_lineage()).map_or(0, Series::first_number);
-    match own {
-        Some(own) => running.replica < own.id() || running.replica.0 < series,
-        None => running.replica.0 < state.next_replica,
-    }
+/// Whether a running copy that the control log does not name has left its place. A control log that has not given
+/// out its ID yet, or in which it is still being built, is only behind.
+fn is_gone(state: &ControlState, running: &Running) -> bool {
+    running.replica.0 < state.next_replica
+        && state.seeds.iter().all(|seed| seed.replica() != running.replica)
 }
 
 fn places(record: &DatabaseRecord, wanted: impl Fn(&ReplicaRecord) -> bool) -> Vec<Place> {

@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant};
 
 use active_manager::sources::Source;
+use dag_admin::plan::{ACCOUNTS_RETURN, RIGHTS_RETURN};
 use dag_admin::recoveries::{better, is_unmeasured, lines};
 use dag_api::admin::v1::{
     GetStatusResponse, LossVerdict, ReformDatabaseRequest, ReformDatabaseResponse,
@@ -88,7 +89,9 @@ impl Forming {
     /// A line for the plan, unless nothing is lost.
     pub(super) fn caveat(&self) -> String {
         let goes_back = !self.formed && (self.verdict != "ZERO" || self.taken.is_some());
-        if goes_back { format!("\n{}", dag_admin::plan::RIGHTS_RETURN) } else { String::new() }
+        let is_directory = self.database.eq_ignore_ascii_case("directory");
+        let caveat = if is_directory { ACCOUNTS_RETURN } else { RIGHTS_RETURN };
+        if goes_back { format!("\n{caveat}") } else { String::new() }
     }
 
     /// Looks for sources that lose less than the copy.

@@ -4,7 +4,7 @@
 //! Each database is still checked, judged and formed by itself, by the control leader: what is said
 //! here of all of them is made of those answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use dag_admin::operation::follow_all;
@@ -277,7 +277,7 @@ fn show(all: &All) -> String {
              advanced position that any copy last reported.",
         );
     }
-    text.extend(all.databases.iter().map(|line| line.change.object.caveat()).max());
+    text.extend(BTreeSet::from_iter(all.databases.iter().map(|it| it.change.object.caveat())));
     for line in &all.databases {
         text.push_str(&dag_admin::recoveries::lines(&line.change.object.better_sources));
     }

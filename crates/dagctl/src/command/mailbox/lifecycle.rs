@@ -1,5 +1,7 @@
 //! `dagctl mailbox delete`, `undelete`, `purge`, `add-address`, `remove-address` and `move`.
 
+use std::time::{Duration, Instant};
+
 use dag_admin::connect::{cannot, connect};
 use dag_admin::plan::unmounted_warning;
 use dag_admin::words::quoted;
@@ -21,6 +23,8 @@ use crate::failure::{Failure, Result};
 use crate::output::Form;
 use crate::time::time;
 use crate::waiting::wait_until_over;
+
+const MOVE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where a mailbox goes.
 #[derive(Debug, clap::Args)]
@@ -221,18 +225,20 @@ pub async fn relocate(args: MoveArgs, admin: &Admin, form: Form) -> Result {
     let client = connect(admin).await?;
     let look = async || ask(&client, &args.mailbox, target, true).await;
     // A move that has ended for the user rejects the next one until its old rows are removed.
-    let begin = async || match ask(&client, &args.mailbox, target, false).await {
-        Err(it) if it.check.as_deref() == Some("not-moving") => match look().await? {
-            last if last.moving_to_database_id == 0 => Ok(Err(last.trouble)),
-            _ => Err(it),
-        },
-        begun => begun.map(Ok),
+    let end = Instant::now() + admin.patience();
+    let state = loop {
+        match ask(&client, &args.mailbox, target, false).await {
+            Err(it)
+                if it.check.as_deref() == Some("not-moving")
+                    && Instant::now() < end
+                    && look().await?.moving_to_database_id == 0 =>
+            {
+                form.say("waiting until the previous move has removed its old rows");
+                tokio::time::sleep(MOVE_RETRY_INTERVAL).await;
+            }
+            begun => break begun?,
+        }
     };
-    let cause = |trouble: &String| format!("the previous move is removing its old rows. {trouble}");
-    let awaited = |begun: &std::result::Result<_, String>| begun.as_ref().err().map(cause);
-    let begun = wait_until_over(begin().await?, awaited, begin, admin, form).await;
-    let state = begun.map_err(|it| Failure { what: "The move has not begun.".into(), ..it })?;
-    let state = state.unwrap_or_default();
     let left = |state: &MoveMailboxResponse| {
         (state.moving_to_database_id != 0 && !args.no_wait).then(|| progress(state))
     };
