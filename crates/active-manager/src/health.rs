@@ -596,7 +596,10 @@ fn of_database(
         say(Code::DatabaseRedundancy, redundancy(reports, database, tolerance.sound_copies.len()));
     }
     match tolerance.can_lose {
-        _ if !is_blocked && !tolerance.is_majority_lost() && cannot_elect(reports, database) => {
+        _ if !is_blocked
+            && !tolerance.is_majority_lost()
+            && cannot_elect(state, reports, database) =>
+        {
             say(
                 Code::DatabaseMajorityLost,
                 format!(
@@ -621,9 +624,14 @@ fn of_database(
 }
 
 /// Whether a recovery's plan would find no majority. It goes by the voters that the copies know, and by their logs.
-fn cannot_elect(reports: &Reports, database: &DatabaseRecord) -> bool {
+fn cannot_elect(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> bool {
     let left = reform::survivors(reports, database);
-    let is_new = database.reforming != 0 || reports.at_ms < database.created_at_ms + CREATION_MS;
+    let founder = database.replicas.first();
+    let is_founded = reports.at_ms < database.created_at_ms + CREATION_MS
+        && founder.is_some_and(|it| {
+            reports.reaches(it.node()) && !reform::has_failed(state, reports, database.id(), it)
+        });
+    let is_new = database.reforming != 0 || is_founded;
     let patience = if left.is_empty() && is_new { CREATION_MS } else { ELECTION_MS };
     let mut copies =
         database.replicas.iter().filter_map(|it| reports.copy(database.id(), it.node()));

@@ -477,7 +477,7 @@ fn majority_lost(reports: &Reports, database: &DatabaseRecord, left: &[Survivor]
 
 fn survivor(state: &ControlState, best: Option<&Survivor>) -> Check {
     let value = match best {
-        None => "no copy responds".into(),
+        None => "no copy that has data responds".into(),
         Some(best) => format!("{}, whose log ends at {}", state.name_of(best.node), best.last),
     };
     Check::new("survivor", best.is_some(), value, "a surviving copy").advice(

@@ -288,6 +288,10 @@ fn judge(
         _ if has("WRITES_STALLED") || since_ms.is_none() && has("DISK_LOW") => {
             (State::Issue, first_action)
         }
+        // The network keeps that gate closed.
+        _ if first.is_some_and(|it| it.code == "GATE_CLOSED" && it.action.command.is_none()) => {
+            (State::Issue, first_action)
+        }
         _ if since_ms >= Some(ELECTION_MS) => (State::Issue, first_action),
         _ => (State::Issue, Action::wait("a copy should become active within seconds")),
     };

@@ -452,7 +452,9 @@ impl Leader {
             }
             let copy = record.replica_on(node);
             let builds = state.seed(database, node).is_some();
-            let has = copy.filter(|copy| copy.store().0[..] == planned.store[..] && !builds);
+            let has = copy.filter(|copy| {
+                copy.store().0[..] == planned.store[..] && !builds && !copy.left_behind
+            });
             if let Some(copy) = has {
                 return match copy.unfit.as_str() {
                     "" => Ok("built".into()),
@@ -482,7 +484,8 @@ impl Leader {
             self.report_wait(at, &format!("{} {cause}", record.name), None);
             if !builds {
                 let order = SeedCopy {
-                    request_id: request_id.clone(),
+                    // A reform ends the seeds of the old generation.
+                    request_id: format!("{request_id}-{}", record.generation),
                     database: database.0,
                     node: node.0,
                     adds: copy.is_none(),

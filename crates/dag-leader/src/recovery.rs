@@ -33,9 +33,7 @@ const CAUSES_SHOWN: usize = 5;
 impl Leader {
     /// The site of a recovery that names none.
     pub(super) async fn site_to_recover(&self, state: &ControlState) -> Result<String, Problem> {
-        let began = Instant::now();
-        self.node.ask_all(STALE).await;
-        let reports = self.node.cluster_reports(began.elapsed() + LOOK);
+        let reports = self.node.ask_all_now().await;
         refuse(&[plan::side_is_named(state, &reports)], "the DAG")?;
         Ok(recovery::site(state, &reports).unwrap_or(&state.dag.primary_site).clone())
     }

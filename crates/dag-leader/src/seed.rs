@@ -160,6 +160,23 @@ impl Leader {
         Ok(api::RemoveCopyResponse {})
     }
 
+    /// Lets a built copy take its place. A voter that has just failed still counts as reachable, so all are asked first.
+    async fn advance(self, seed: SeedRecord, term: u64) {
+        let (reports, Some(state)) = (self.node.ask_all_now().await, self.node.control()) else {
+            return;
+        };
+        let NextPhase::Advance { outcome, voters, is_old_healthy } = next(&state, &reports, &seed)
+        else {
+            return;
+        };
+        let SeedRecord { database, node, replica, .. } = seed;
+        let order = AdvanceSeed { database, node, replica, term, outcome, voters, is_old_healthy };
+        let caller = Caller::node(&self.node, "");
+        if let Err(problem) = self.order(Order::AdvanceSeed(order), &caller).await {
+            tracing::debug!(problem = problem.message, "failed to put a seeded copy in place");
+        }
+    }
+
     /// Marks the log, compares, and ends the seed. An answer that says nothing is asked for again.
     async fn compare(self, seed: SeedRecord, name: String, active: NodeId, term: u64) {
         let nodes = vec![active.0, seed.node];
@@ -278,14 +295,11 @@ pub(super) type Waiting = FailedSince;
 pub(super) fn look(look: &Look<'_>, failed: &mut Waiting) {
     let Look { leader, term, state, reports, under_way } = *look;
     for seed in &state.seeds {
-        let SeedRecord { database, node, replica, .. } = *seed;
-        let about = copy_object(database, node);
+        let about = copy_object(seed.database, seed.node);
         match next(state, reports, seed) {
             NextPhase::Wait => {}
-            NextPhase::Advance { outcome, voters, is_old_healthy } => {
-                let order =
-                    AdvanceSeed { database, node, replica, term, outcome, voters, is_old_healthy };
-                look.order(about, Order::AdvanceSeed(order), String::new());
+            NextPhase::Advance { .. } => {
+                under_way.once(&leader.node, about, leader.clone().advance(seed.clone(), term));
             }
             NextPhase::Compare => {
                 let record = state.database(seed.database()).map(|record| record.name.clone());

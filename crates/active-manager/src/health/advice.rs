@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use dag_types::{Millis, NodeId};
 
 use super::{Code, Finding};
-use crate::control::{ControlState, DatabaseRecord, NodeRecord, OperationKind};
+use crate::control::{ControlState, DatabaseRecord, OperationKind};
 use crate::recovery::{self, restrictions_with_limit};
 use crate::reform::names;
 use crate::report::Reports;
@@ -96,7 +96,6 @@ impl<'a> Adviser<'a> {
             Code::ActivationBlocked if self.has_many_blocks => recovery::command(state, reports)
                 .map(|command| Advice::run("to lift what is in the way, ", command)),
             Code::ActivationBlocked | Code::NoFailoverTarget => self.for_restriction(finding),
-            Code::GateClosed => self.for_missing_lease(finding),
             Code::NotInPreferredSite => self.with_preferred_site(finding),
             Code::MessageLost => Some(self.for_lost_message()),
             _ => None,
@@ -122,20 +121,6 @@ impl<'a> Adviser<'a> {
                  disk is gone, start an empty machine in its place and {replace}"
             ))
         })
-    }
-
-    /// A node responds, and its requests for a lease do not reach a control leader that grants others.
-    fn for_missing_lease(&self, finding: &Finding) -> Option<Advice> {
-        let (node, state, reports) = (finding.node?, self.state, self.reports);
-        reports.node(node)?.awaits_grant.filter(|closed_for| *closed_for >= UNREACHABLE)?;
-        let leader = reports.control.leader.filter(|it| *it != node && reports.reaches(*it))?;
-        let NodeRecord { name, peer_address, .. } = state.node(leader)?;
-        let remedy = format!(
-            "make sure that no firewall keeps {} from the peer port of the control leader {name}, \
-             {peer_address}; for other causes, ",
-            state.name_of(node)
-        );
-        recovery::has_open_gate(reports).then(|| Advice::run(&remedy, "dagctl gate explain".into()))
     }
 
     fn for_copy_being_reseeded(&self, finding: &Finding) -> Option<Advice> {

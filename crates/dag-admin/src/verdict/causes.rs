@@ -182,9 +182,10 @@ fn split(warning: &Warning) -> (&str, Action) {
         None => message.split_once("; ").unwrap_or((message, "")),
     };
     let action = match &*warning.code {
-        "GATE_CLOSED" if warning.command.is_empty() => {
+        "GATE_CLOSED" if warning.advice.is_empty() => {
             Action::run("to see why, ", "dagctl gate explain".to_owned())
         }
+        "GATE_CLOSED" => Action::words(advice.to_owned()),
         _ => Action {
             advice: advice.to_owned(),
             command: Some(warning.command.clone()).filter(|command| !command.is_empty()),

@@ -1,10 +1,13 @@
 //! Every node's gate, from what this node knows by itself: its own, and the others' last words.
 
 use dag_api::admin::v1 as api;
-use dag_types::{DatabaseId, NodeId};
+use dag_types::{DatabaseId, Millis, NodeId};
 
-use crate::cluster::gate::show::complaint;
+use crate::cluster::gate::show::{awaits_grant, complaint};
 use crate::cluster::{ClusterNode, Member, peers};
+
+/// A node that hears a control leader gets its lease sooner than this, unless its requests are lost.
+const GRANT_OVERDUE: Millis = Millis(5_000);
 
 impl ClusterNode {
     /// This node's own gate; none while it belongs to no DAG.
@@ -65,11 +68,28 @@ fn without_outdated_claims(mut gate: api::GateStatus, leader: Option<NodeId>) ->
 pub fn warnings(gates: &[api::GateStatus], name: impl Fn(NodeId) -> String) -> Vec<api::Warning> {
     let fresh = |gate: &&api::GateStatus| gate.age_ms < super::STALE.as_millis() as u64;
     let warn = |gate: &api::GateStatus| {
-        let message = complaint(gate, &name(NodeId(gate.node_id)))?;
+        let own = name(NodeId(gate.node_id));
+        let mut message = complaint(gate, &own)?;
+        let mut open = gates.iter().filter(fresh).filter(|it| it.state() == api::GateState::Open);
+        let is_unheard = !gate.starting
+            && gate.silent_because.is_empty()
+            && gate.refused_because.is_empty()
+            && awaits_grant(gate).is_some_and(|closed_for| closed_for >= GRANT_OVERDUE)
+            && open.any(|it| it.node_id == gate.control_leader);
+        let mut advice = String::new();
+        if is_unheard {
+            let leader = name(NodeId(gate.control_leader));
+            advice = format!(
+                "check the firewall and the network from {own} to the peer port of the control \
+                 leader {leader}"
+            );
+            message = format!("{message}; {advice}");
+        }
         Some(api::Warning {
             code: "GATE_CLOSED".into(),
             severity: api::Severity::Error.into(),
             message,
+            advice,
             node_id: gate.node_id,
             ..api::Warning::default()
         })
@@ -80,6 +100,28 @@ pub fn warnings(gates: &[api::GateStatus], name: impl Fn(NodeId) -> String) -> V
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_hears_a_leader_and_gets_no_lease_is_told_of_the_peer_port() {
+        let advice = |since_ms, leader: api::GateState| {
+            let closed = api::GateStatus {
+                node_id: 2,
+                state: api::GateState::Closed.into(),
+                closed_because: dac::Closed::LeaseEnded.to_string(),
+                control_leader: 1,
+                since_ms,
+                ..Default::default()
+            };
+            let leader = api::GateStatus { node_id: 1, state: leader.into(), ..Default::default() };
+            warnings(&[closed, leader], |node| format!("a{node}")).remove(0).advice
+        };
+        let overdue = advice(5_000, api::GateState::Open);
+        assert!(overdue.ends_with("a2 to the peer port of the control leader a1"), "{overdue}");
+        assert_eq!(
+            advice(4_999, api::GateState::Open) + &advice(5_000, api::GateState::Closed),
+            ""
+        );
+    }
 
     #[test]
     fn a_silent_former_leader_is_not_shown_as_a_second_one() {

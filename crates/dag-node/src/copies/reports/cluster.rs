@@ -41,6 +41,14 @@ impl CopyNode {
         self.cluster_reports(fresh)
     }
 
+    /// As [`Self::ask_all`], but a node that does not respond to this very request counts as unreachable.
+    pub async fn ask_all_now(&self) -> Reports {
+        const SLACK: Duration = Duration::from_millis(50);
+        let began = tokio::time::Instant::now();
+        self.ask_all(Duration::ZERO).await;
+        self.cluster_reports(began.elapsed() + SLACK)
+    }
+
     /// As [`Self::cluster_reports`], from copies and gates as they were looked at before.
     pub fn reports_of(
         &self,
