@@ -33,6 +33,7 @@
 pub mod address;
 mod boundary;
 mod charset;
+pub mod compose;
 mod date;
 mod encoded_words;
 mod envelope;

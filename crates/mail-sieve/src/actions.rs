@@ -15,6 +15,8 @@ use crate::{
 const SYSTEM_FLAGS: [&str; 5] = ["\\Answered", "\\Flagged", "\\Deleted", "\\Seen", "\\Draft"];
 /// An SMTP reply has 512 bytes.
 const REASON_BYTES: usize = 400;
+/// Redirected spam would leave under the user's name, and harm the reputation of the servers.
+pub(crate) const SPAM_WITHHELD: &str = "no redirect, because the message is marked as spam";
 
 /// RFC 9051 9.
 pub(crate) fn is_atom(text: &str) -> bool {
@@ -110,6 +112,8 @@ impl Interpreter<'_> {
         drop(earlier);
         let withheld = if envelope.is_disabled {
             "no redirect, because the account is disabled"
+        } else if envelope.is_spam {
+            SPAM_WITHHELD
         } else if has_returned || hops.len() >= limits::HOPS || envelope.is_own(&target) {
             "no redirect, because the message would go round in a loop"
         } else {

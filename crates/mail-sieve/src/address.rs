@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::String;
 
 use mail_mime::address::{self, Address, Mailbox};
+use mail_mime::compose::with_ascii_domain;
 
 use crate::script::Command;
 
@@ -46,7 +47,12 @@ pub(crate) fn written(mailbox: &Mailbox) -> String {
 }
 
 pub(crate) fn is_same(one: &str, other: &str) -> bool {
-    one.to_lowercase() == other.to_lowercase()
+    key(one) == key(other)
+}
+
+/// The same for all spellings of an address.
+pub(crate) fn key(address: &str) -> String {
+    with_ascii_domain(address).to_lowercase()
 }
 
 /// The part that a test's tags select. None if the address does not have it.

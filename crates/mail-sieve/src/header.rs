@@ -70,7 +70,7 @@ impl<'m> Header<'m> {
         if let Some((_, last)) = self.fields.last_mut().filter(|(_, it)| !it.ends_with(b"\n")) {
             last.to_mut().extend(b"\r\n");
         }
-        let field = (name.len(), compose::text_field(name, value).into_bytes().into());
+        let field = (name.len(), compose::added_field(name, value).into_bytes().into());
         self.fields.insert(if is_last { self.fields.len() } else { 0 }, field);
         self.is_edited = true;
         Ok(())

@@ -102,7 +102,13 @@ impl<'a> Interpreter<'a> {
     /// Adds the implicit keep.
     pub fn finish(mut self) -> Plan {
         self.plan.is_exhausted = self.budget.is_exhausted;
-        if self.keeps && !self.plan.steps.iter().any(is_keep) {
+        // A script that redirects and then discards expects the message to arrive elsewhere.
+        let is_stranded = self.has(|it| *it == Action::Withheld(crate::actions::SPAM_WITHHELD))
+            && !self.has(|it| matches!(it, Action::Store { .. } | Action::Reject(_)));
+        if is_stranded {
+            self.plan.steps.retain(|step| step.action != Action::Discard);
+        }
+        if (self.keeps || is_stranded) && !self.plan.steps.iter().any(is_keep) {
             self.budget = Budget::new(limits::WORK);
             let (header, flags) =
                 (self.version().unwrap_or(None), crate::actions::flags([&self.flags]));

@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use mail_mime::address::Mailbox;
+use mail_mime::compose::{PLAIN_TEXT, with_ascii_domain};
 use mail_mime::fields::RawField;
 
 use crate::compose::{self, field};
@@ -102,7 +103,7 @@ impl Interpreter<'_> {
         let recipients = self.unnotified(mailto.recipients)?;
         let own = self.envelope.own_address();
         let author =
-            self.author(command, scope)?.map_or(format!("<{own}>"), |it| compose::mailbox(&it));
+            self.author(command, scope)?.map_or(compose::bare(own), |it| compose::mailbox(&it));
         let original = self.header.first("Subject", &mut self.budget)?.map(RawField::text);
         let subject = self.tag(command, "message", scope)?.or(mailto.subject);
         let subject = subject
@@ -117,18 +118,16 @@ impl Interpreter<'_> {
         fields += &compose::subject(&subject);
         fields += &field(
             "Auto-Submitted",
-            &format!("auto-notified; owner-email=\"{}\"", own.replace('"', "")),
+            &format!("auto-notified; owner-email=\"{}\"", with_ascii_domain(own).replace('"', "")),
         );
         fields += match self.tag(command, "importance", scope)?.as_deref() {
             Some("1") => "Importance: High\r\n",
             Some("3") => "Importance: Low\r\n",
             _ => "",
         };
-        let (fields, body) = (
-            fields + compose::PLAIN_TEXT,
-            mailto.body.unwrap_or("A new message has arrived.".into()),
-        );
-        let content = compose::message(self.envelope, &uri, &fields, &body)?;
+        fields += PLAIN_TEXT;
+        let body = mailto.body.unwrap_or("A new message has arrived.".into());
+        let content = compose::message(self.envelope, &uri, &fields, (&body, false))?;
         self.budget.spend(content.len(), 1 + recipients.len() as u64)?;
         for recipient in recipients.iter().map(|(_, mailbox)| address::written(mailbox)) {
             // RFC 5436 2.7.1: without a sender, a failure causes no further message.

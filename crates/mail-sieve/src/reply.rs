@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use mail_mime::address::{Address, Mailbox};
+use mail_mime::compose::PLAIN_TEXT;
 use mail_mime::fields::{self, RawField};
 
 use crate::compose::{self, field};
@@ -22,6 +23,8 @@ const LIST_FIELDS: [&str; 7] = [
     "List-Owner",
     "List-Archive",
 ];
+
+const ENCODING: &str = "Content-Transfer-Encoding";
 
 /// RFC 5230 4.6.
 fn is_program(local: &[u8]) -> bool {
@@ -109,8 +112,8 @@ impl Interpreter<'_> {
         let listed = listed.iter().filter_map(|it| Some(address::single(it)?.address()));
         let own =
             self.envelope.addresses.iter().chain([&self.envelope.recipient]).cloned().chain(listed);
-        let own = alloc::collections::BTreeSet::from_iter(own.map(|it| it.to_lowercase()));
-        let is_own = |it: &Mailbox| own.contains(&it.address().to_lowercase());
+        let own = alloc::collections::BTreeSet::from_iter(own.map(|it| address::key(&it)));
+        let is_own = |it: &Mailbox| own.contains(&address::key(&it.address()));
         if is_own(&sender) {
             return Ok(Err("nothing is sent in response to the user's own mail"));
         }
@@ -137,8 +140,8 @@ impl Interpreter<'_> {
         let author = match self.author(command, scope)? {
             Some(author) => compose::mailbox(&author),
             // The sender has chosen the name beside the address.
-            None if self.environment.may_send_as(&own.address()) => format!("<{}>", own.address()),
-            None => format!("<{}>", self.envelope.own_address()),
+            None if self.environment.may_send_as(&own.address()) => compose::bare(&own.address()),
+            None => compose::bare(self.envelope.own_address()),
         };
         let subject = match (
             self.tag(command, "subject", scope)?,
@@ -154,11 +157,18 @@ impl Interpreter<'_> {
             + &self.references()?
             + "Auto-Submitted: auto-replied (vacation)\r\n";
         let mut body = &*reason;
+        let value =
+            |name| fields::first(reason.as_bytes(), name).map(|it| it.text().to_ascii_lowercase());
+        let is_final = command.has("mime")
+            && (value(ENCODING).is_some_and(|it| !mail_mime::is_identity(&it))
+                || value("Content-Type").is_some_and(|it| !it.starts_with("text/")));
         if command.has("mime") {
             // RFC 5230 4.4. Any other field could forge the author or start a loop.
             for part in fields::all(reason.as_bytes()) {
                 let name = str::from_utf8(part.name()).unwrap_or_default();
-                if crate::header::is_name(name) && name.to_ascii_lowercase().starts_with("content-")
+                if crate::header::is_name(name)
+                    && name.to_ascii_lowercase().starts_with("content-")
+                    && (is_final || !part.is(ENCODING))
                 {
                     fields += &field(name, &String::from_utf8_lossy(&part.unfolded()));
                 }
@@ -166,9 +176,9 @@ impl Interpreter<'_> {
             }
             body = body.strip_prefix("\r\n").unwrap_or(body);
         } else {
-            fields += compose::PLAIN_TEXT;
+            fields += PLAIN_TEXT;
         }
-        let content = compose::message(self.envelope, "reply", &fields, body)?;
+        let content = compose::message(self.envelope, "reply", &fields, (body, is_final))?;
         let days = command.number("days").unwrap_or(7).max(1).saturating_mul(DAY);
         let seconds = command.number("seconds").unwrap_or(days).min(limits::MARK_SECONDS);
         // RFC 5230 4.2: without a handle, the arguments count as they are written.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use dag_client::v1::{Outgoing, OutgoingKind};
+use mail_mime::compose::with_ascii_domain;
 use mail_mime::fields;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -34,9 +35,15 @@ pub async fn send(
     if [from, to, origin].iter().any(|it| it.contains(char::is_control)) {
         return Ok(Verdict::Refused("an address contains a control character".into()));
     }
+    let [from, to, origin] = [from, to, origin].map(|it| with_ascii_domain(it));
     let (mut connection, extensions) = open(server, hostname).await?;
     let eight_bits = if extensions.contains("8BITMIME") { " BODY=8BITMIME" } else { "" };
-    let unicode = if from.is_ascii() && to.is_ascii() { "" } else { " SMTPUTF8" };
+    // A redirected header stays as it came, because many servers would reject the message with SMTPUTF8.
+    let is_ascii = from.is_ascii()
+        && to.is_ascii()
+        && (outgoing.kind() == OutgoingKind::Redirect
+            || fields::all(content).all(|it| it.0.is_ascii()));
+    let unicode = if is_ascii { "" } else { " SMTPUTF8" };
     let transaction = async {
         for command in [
             format!("MAIL FROM:<{from}>{eight_bits}{unicode}"),
@@ -49,7 +56,7 @@ pub async fn send(
             }
         }
         if outgoing.kind() == OutgoingKind::Redirect {
-            let origin = if origin.is_empty() { from } else { origin };
+            let origin = if origin.is_empty() { &from } else { &origin };
             connection.line(format_args!("{}: {origin}", mail_sieve::REDIRECTED_FROM));
             // Every bounce quotes the header.
             connection.line(format_args!(

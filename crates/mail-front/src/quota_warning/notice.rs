@@ -1,18 +1,13 @@
 //! The message that a warning consists of.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use dag_types::MailboxId;
 use jiff::Timestamp;
+use mail_mime::compose::{PLAIN_TEXT, encoded_body, with_ascii_domain};
 
 use super::{Cause, Settings};
 
 /// Of text in one encoded word, so that its line has at most 76 characters (RFC 2047 2).
 const WORD_BYTES: usize = 39;
-/// RFC 5322 2.1.1.
-const LINE_BYTES_MAX: usize = 998;
-/// Of text in one line of base64 (RFC 2045 6.8).
-const BASE64_LINE_BYTES: usize = 57;
 
 pub(super) struct Notice<'a> {
     pub id: &'a str,
@@ -32,9 +27,9 @@ impl Notice<'_> {
         };
         let fill = |text: &str| text.replace("{percent}", &self.percent.min(100).to_string());
         let subject = mail_mime::encode_text(&fill(subject), WORD_BYTES, "\r\n ");
-        let (encoding, body) = encoded_body(&fill(text));
+        let body = encoded_body(&fill(text));
         let domain = address.rsplit_once('@').map_or("localhost", |(_, domain)| domain);
-        let domain = idna::domain_to_ascii(domain).unwrap_or_else(|_| domain.to_owned());
+        let domain = with_ascii_domain(domain);
         let from = settings.from.clone().unwrap_or_else(|| format!("postmaster@{domain}"));
         // A catch-all address is not one that its owner would recognise.
         let to = if address.starts_with("*@") { "undisclosed-recipients:;" } else { address };
@@ -42,25 +37,16 @@ impl Notice<'_> {
         format!(
             "Return-Path: <>\r\nDate: {date}\r\nFrom: {from}\r\nTo: {to}\r\nSubject: {subject}\r\n\
              Message-ID: <{id}.{mailbox}@{domain}>\r\nAuto-Submitted: auto-generated\r\n\
-             MIME-Version: 1.0\r\nContent-Type: text/plain; charset=utf-8\r\n\
-             Content-Transfer-Encoding: {encoding}\r\n\r\n{body}"
+             MIME-Version: 1.0\r\n{PLAIN_TEXT}{body}"
         )
     }
 }
 
-fn encoded_body(text: &str) -> (&'static str, String) {
-    let body: String = text.lines().flat_map(|line| [line, "\r\n"]).collect();
-    let is_plain =
-        |line: &str| line.len() <= LINE_BYTES_MAX && line.bytes().all(|it| (32..127).contains(&it));
-    if text.lines().all(is_plain) {
-        return ("7bit", body);
-    }
-    let lines = body.as_bytes().chunks(BASE64_LINE_BYTES);
-    ("base64", lines.map(|line| STANDARD.encode(line) + "\r\n").collect())
-}
-
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+
     use super::*;
 
     #[test]

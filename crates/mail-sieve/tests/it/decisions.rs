@@ -219,3 +219,42 @@ fn an_address_without_a_detail_is_counted() {
     let text = r#"if envelope :detail :count "eq" ["from", "to"] "2" { discard; }"#;
     assert_eq!(decide(text, MESSAGE, &envelope()), ["discard"]);
 }
+
+#[test]
+fn spam_is_kept_instead_of_being_redirected() {
+    let spam = Envelope { is_spam: true, ..envelope() };
+    for (rest, expected) in [("", "keep"), ("discard;", "keep"), ("fileinto \"A\";", "A")] {
+        let text = format!("redirect \"far@example.net\"; {rest}");
+        assert_eq!(decide(&text, MESSAGE, &spam), ["withheld", expected], "{rest}");
+    }
+}
+
+#[test]
+fn a_reply_is_ascii_in_short_lines_whatever_its_text_and_domain() {
+    let addresses = vec!["uwe@b\u{fc}cher.example".into()];
+    let envelope = Envelope { addresses, ..envelope() };
+    let message = MESSAGE.replace("ann@example.org", "uwe@xn--bcher-kva.example");
+    let (long, foreign) = ("away ".repeat(300), "\u{43e}\u{442}\u{43f}\u{443}\u{441}\u{43a}");
+    let mime = ":mime \"Content-Type: text/html\nContent-Transfer-Encoding: 8bit\n\n";
+    for (start, text) in [("\"", &*long), ("\"", foreign), (mime, &long), (mime, foreign)] {
+        let plan =
+            run(&with_extensions(&format!("vacation {start}{text}\";")), &message, &envelope);
+        let Action::Reply { mail, .. } = &plan.steps[0].action else { panic!("{plan:?}") };
+        let content = str::from_utf8(&mail.content).unwrap();
+        assert!(content.is_ascii() && content.lines().all(|it| it.len() <= 78), "{content}");
+        assert!(content.contains("From: <uwe@xn--bcher-kva.example>"), "{content}");
+        let body = content.split_once("\r\n\r\n").unwrap().1.as_bytes();
+        assert_eq!(mail_mime::decode("base64", body).unwrap(), format!("{text}\r\n").as_bytes());
+    }
+}
+
+#[test]
+fn an_added_field_keeps_the_address_beside_a_name_that_is_encoded() {
+    for name in ["Zo\u{eb} M\u{fc}ller", "M\u{fc}ller, Hans", "von M\u{fc}ller, Hans"] {
+        let text = format!("addheader \"Reply-To\" \"{name} <z@sender.test>\";");
+        let plan = run(&with_extensions(&text), MESSAGE, &envelope());
+        let field = mail_mime::fields::first(&plan.headers[0], "Reply-To").unwrap();
+        assert!(field.0.is_ascii());
+        assert_eq!(Vec::from_iter(field.mailboxes()), [format!("{name} <z@sender.test>")]);
+    }
+}
