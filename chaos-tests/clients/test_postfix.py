@@ -19,7 +19,8 @@ PASSWORD = "correct horse"
 class Postfix(HostStage):
     def host(self, settings: str = HostStage.DIRECTORY) -> MailHost:
         host = MailHost(self, 1, settings)
-        host.sh("dagctl postfix apply")
+        # The upkeep service adds the milter on a real server.
+        host.sh("dagctl postfix apply; postconf smtpd_milters=unix:holdfast/milter milter_default_action=tempfail")
         host.start_gateway()
         host.start_postfix()
         return host
@@ -76,7 +77,7 @@ class Postfix(HostStage):
         host.start_gateway()
         self.assertRegex(host.sh(apply), "(?s)has not started.*exit 1")
         host.start_postfix()
-        self.assertRegex(host.sh(apply), "^Postfix now receives mail[^\n]*\n$")
+        self.assertRegex(host.sh(apply), "^Postfix now receives mail.*\nWarning: .*holdfast-upkeep.*\n$")
         host.sh("postconf smtpd_timeout=banana && postfix reload")
         self.assertRegex(host.sh(apply), "(?s)does not respond.*exit 1")
 
@@ -158,6 +159,47 @@ class Postfix(HostStage):
         self.assertNotRegex(host.log(), "status=bounced|fatal|do not list domain")
         self.assertIn('postfix_requests_total{kind="quota",result="rejected"} 4', host.metrics())
 
+    def test_an_open_connection_ends_with_its_password_or_account(self):
+        self.add_user(ANN, PASSWORD)
+        host = self.host()
+        with host.connect(587) as thief, host.connect(465) as owner:
+            thief.login(ANN, PASSWORD)
+            self.sh(f"echo 'battery staple' | dagctl user passwd {ANN} --password-stdin")
+            owner.login(ANN, "battery staple")
+            self.assertEqual([send(smtp, ANN, ANN, "first") for smtp in (thief, owner)], [530, 250])
+            self.assertEqual([owner.mail(ANN)[0], owner.rcpt(ANN)[0]], [250, 250])
+            self.sh(f"dagctl user disable {ANN}")
+            self.assertEqual(owner.data(f"From: {ANN}\r\n\r\nbegun before\r\n")[0], 530)
+            self.assertEqual(send(owner, "", ANN, "without a sender"), 530)
+
+    def test_the_header_names_only_addresses_that_the_envelope_could(self):
+        for user in (ANN, BOB):
+            self.add_user(user, PASSWORD)
+        self.sh(f"dagctl mailbox add-address {ANN} uwe@xn--bcher-kva.example")
+        host = self.host()
+        with host.connect(587) as smtp:
+
+            def submit(header: str, sender: str = ANN) -> int:
+                self.assertEqual([smtp.mail(sender)[0], smtp.rcpt(BOB)[0]], [250, 250])
+                return smtp.data(f"{header}\r\nSubject: test\r\n\r\nHello.\r\n".encode())[0]
+
+            smtp.login(ANN, PASSWORD)
+            for header, code in [
+                ("From: Ann <ANN+x@Example.ORG>", 250),
+                ("From: uwe@b\u00fccher.example", 250),
+                ("From: uwe@xn--bcher-kva.example", 250),
+                (f"From: {BOB}", 553),
+                ("From: 100%s@example.net", 553),
+                (f'From: "{BOB}" <{ANN}>', 553),
+                (f"From: {ANN}\r\nSender: {BOB}", 553),
+                (f"From: {ANN}\r\nFrom: {BOB}", 553),
+            ]:
+                self.assertEqual([submit(header), submit(header, "")], [code, code], header)
+            self.sh(f"dagctl user send-as add {ANN} {BOB}")
+            self.assertEqual([submit(f"From: {BOB}"), submit("From: visitor@example.net")], [250, 553])
+            self.sh(f"dagctl user set {ANN} --groups holdfast-any-from")
+            self.assertEqual(submit("From: visitor@example.net"), 250)
+
     def test_failovers_are_not_noticed_and_outages_are_temporary(self):
         self.add_user(ANN, PASSWORD)
         host = self.host()
@@ -229,6 +271,7 @@ class Postfix(HostStage):
             smtp.login("new@example.com", PASSWORD)
             self.assertEqual(send(smtp, "new@example.com", ANN, "submitted"), 250)
             self.assertEqual(send(smtp, ANN, ANN, "forged"), 553)
+            self.assertEqual(send(smtp, "new@example.com", ANN, "forged", fields=f"Sender: {ANN}\n"), -553)
         host.drain()
         self.assertEqual(host.subjects("new@example.com", PASSWORD), ["new+x"])
         self.assertRegex(self.sh(f"dagctl mail list {ANN}"), "(?s)other.*submitted|submitted.*other")

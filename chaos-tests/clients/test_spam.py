@@ -34,6 +34,19 @@ TEACHING = """
 outbox.rspamd = ["198.18.1.1:11334", "198.18.2.1:11334"]
 outbox.rspamd_password_file = "/etc/holdfast/rspamd-password"
 """
+# Rspamd alone, with a key at its default path. The gateway's address stands in for loopback.
+SIGNING = """
+cd /etc/rspamd/local.d
+rm antivirus.conf force_actions.conf redis.conf
+printf 'net\\norg\\n' >/etc/rspamd/suffixes
+echo 'url_tld = "/etc/rspamd/suffixes";' >>options.inc
+echo 'local_addrs = ["198.18.1.2"];' >>options.inc
+echo 'count = 1;' >worker-normal.inc
+echo 'reject = null; add_header = null; greylist = null;' >actions.conf
+install -d -o _rspamd /run/rspamd /var/log/rspamd /var/lib/rspamd/dkim
+rspamadm dkim_keygen -b 2048 -k /var/lib/rspamd/dkim/example.org.dkim.key
+chown _rspamd /var/lib/rspamd/dkim/*
+"""
 
 
 class Site(MailHost):
@@ -156,3 +169,27 @@ class Spam(HostStage):
         beta.start_rspamd()
         self.until(lambda: beta.learned() == alpha.learned() and not self.outbox_rows(), 300)
         self.assertEqual(beta.learned()[0], 3)
+
+
+@needs("postfix")
+@needs("rspamd")
+class Signing(HostStage):
+    def test_a_redirect_is_not_signed_for_its_from(self):
+        self.add_user(ANN, PASSWORD)
+        self.write("away.sieve", 'require "vacation"; vacation "Away."; redirect "far@example.net";')
+        self.sh(f"dagctl sieve put {ANN} away away.sieve --activate")
+        host = MailHost(self, 1, f'outbox.smtp = "198.18.1.1:25"\n{self.DIRECTORY}')
+        host.sh("dagctl postfix apply; postconf mynetworks=198.18.1.2")
+        host.sh(documented("rspamd", "postfix.md") + documented("milter", "postfix.md"))
+        host.sh(SIGNING)
+        host.start_gateway()
+        Site.start_rspamd(host)
+        host.start_postfix()
+        self.start(f"smtp-sink -u nobody -d {self.folder}/relayed- {host.outside}:2525 10")
+        self.write("forged", f"From: ceo@example.org\nTo: {ANN}\nSubject: forged\n\nPay.\n")
+        host.sh(f"smtp-source -L -f zoe@example.net -t {ANN} -F ../forged {host.outside}:24")
+        self.until(lambda: len(list(self.folder.glob("relayed-*"))) == 2)
+        host.drain()
+        messages = [file.read_text() for file in self.folder.glob("relayed-*")]
+        signed = {"Auto-Submitted" in it: "DKIM-Signature" in it for it in messages}
+        self.assertEqual(signed, {True: True, False: False}, messages)

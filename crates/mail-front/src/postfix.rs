@@ -6,17 +6,20 @@
 //! | [`wire`] | requests and responses of one connection, within limits of size and time |
 //! | [`sasl`], [`socketmap`], [`policy`], [`milter`] | the protocols |
 //! | [`store`], [`domains`] | what they ask the nodes; what is remembered |
+//! | [`logins`], [`authors`] | whether a user may still send, and under which names |
 //! | [`shadows`] | the copies of queued mail in the spool |
 //! | [`recovery`] | the reload of Postfix after an outage |
 //!
 //! Postfix turns a negative response into a permanent rejection, so only the directory's active copy can cause one,
 //! except in the domains of `postfix.alert_domains`.
 
+mod authors;
 mod domains;
 #[cfg(test)]
 #[path = "postfix/fuzz_test.rs"]
 mod fuzz;
 mod listener;
+mod logins;
 mod milter;
 #[cfg(test)]
 mod milter_test;

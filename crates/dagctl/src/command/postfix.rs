@@ -31,7 +31,7 @@ const TIME_LIMIT: &str = "120s";
 const START: Duration = Duration::from_secs(20);
 const SUBMISSION: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 587);
 const NOT_CONFIGURED: &str = "Cannot configure Postfix.";
-const NO_UPKEEP: &str = "Queued mail is on one disk until the service holdfast-upkeep runs and reaches the nodes. See docs/mail-queue.md.";
+const NO_UPKEEP: &str = "Queued mail is on one disk, and From is not checked, until the service holdfast-upkeep runs and reaches the nodes. See docs/mail-queue.md.";
 const SPOOL_SILENT: &str = "The gateway has not reached the directory and the spool yet, so Postfix defers mail. See `dagctl status`.";
 
 /// What can be done.

@@ -14,7 +14,7 @@ use dag_types::probe::NOBODY;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::attempt::Attempt;
-use super::grant::Admission;
+use super::grant::{Admission, Grant};
 use super::hashing;
 use super::penalty::Penalties;
 use super::sasl::{Credential, Denied, Identity};
@@ -142,6 +142,14 @@ impl Directory {
 
     pub(super) fn forget_old(&self) {
         self.fits.forget_old();
+    }
+
+    pub(super) async fn upholds(&self, grant: &Grant, attempt: Attempt) -> Result<bool, Denied> {
+        match self.current(&grant.name).await? {
+            Lookup::Found(record) => Ok(record.upholds(grant, attempt)),
+            Lookup::Absent => Ok(false),
+            Lookup::Unknown => Err(incomplete()),
+        }
     }
 
     async fn current(&self, name: &str) -> Result<Lookup, Denied> {

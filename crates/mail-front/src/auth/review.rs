@@ -43,6 +43,28 @@ impl Authenticator {
         tokio::join!(files, dovecot, accounts);
     }
 
+    /// Whether a login with this credential would succeed now.
+    pub async fn upholds(&self, credential: Credential, attempt: Attempt) -> Result<bool, Denied> {
+        match (&credential, &self.source) {
+            (Credential::Account(grant), Source::Directory(directory)) => {
+                directory.upholds(grant, attempt).await
+            }
+            (Credential::Dovecot { .. }, _) if self.dovecot_recheck.is_none() => Ok(true),
+            (Credential::Dovecot { message, user }, Source::Dovecot(socket)) => {
+                match socket.plain(message, attempt).await {
+                    Err(unknown @ Denied::Unavailable(_)) => Err(unknown),
+                    result => Ok(result.is_ok_and(|identity| identity.user == *user)),
+                }
+            }
+            (Credential::Line { .. }, Source::File(file)) => {
+                block_in_place(|| file.users())?;
+                let login = Login { credential, peer: attempt.peer, service: attempt.service };
+                Ok(self.without_line(vec![login]).is_empty())
+            }
+            _ => Ok(false),
+        }
+    }
+
     pub(super) async fn review_files(&self) {
         let is_line = |login: &Login| matches!(login.credential, Credential::Line { .. });
         let suspects = self.without_line(self.sessions.logins_where(is_line));
@@ -73,16 +95,14 @@ impl Authenticator {
     /// Dovecot announces no changes, so the only way to learn of one is to log in again. Sessions outlive a Dovecot
     /// that is unavailable, or its restart would disconnect everybody.
     pub(super) async fn review_dovecot(&self) {
-        let Source::Dovecot(socket) = &self.source else { return };
         let review = |login: Login| async move {
-            let Credential::Dovecot { message, user } = &login.credential else { return };
-            match socket.plain(message, Attempt::new(login.service, login.peer)).await {
-                Ok(identity) if identity.user == *user => {}
-                Err(Denied::Unavailable(_)) => {}
-                _ => self.sessions.end(&login),
+            let attempt = Attempt::new(login.service, login.peer);
+            if self.upholds(login.credential.clone(), attempt).await == Ok(false) {
+                self.sessions.end(&login);
             }
         };
-        let logins = stream::iter(self.sessions.logins());
+        let is_dovecots = |login: &Login| matches!(login.credential, Credential::Dovecot { .. });
+        let logins = stream::iter(self.sessions.logins_where(is_dovecots));
         logins.for_each_concurrent(DOVECOT_REQUESTS_AT_ONCE, review).await;
     }
 }

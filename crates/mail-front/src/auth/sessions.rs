@@ -26,11 +26,7 @@ impl Sessions {
         self.lock().entry(login).or_default().push(end);
     }
 
-    /// Forgets the sessions that have ended, and returns the logins of the others.
-    pub fn logins(&self) -> Vec<Login> {
-        self.logins_where(|_| true)
-    }
-
+    /// Forgets the sessions that have ended, and returns the wanted logins of the others.
     pub fn logins_where(&self, is_wanted: impl Fn(&Login) -> bool) -> Vec<Login> {
         let mut all = self.lock();
         all.retain(|_, sessions| {

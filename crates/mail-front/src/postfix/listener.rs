@@ -46,6 +46,7 @@ pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<Option<UnixListene
     let backend = Arc::new(Backend {
         gateway: gateway.clone(),
         domains: Default::default(),
+        logins: Default::default(),
         shadows,
         failed_lookups: Default::default(),
     });
@@ -82,14 +83,21 @@ async fn bind_in(directory: Option<&Path>, name: &str) -> anyhow::Result<Option<
 
 impl Listener {
     /// Returns no address for a Unix socket.
-    async fn accept(&self) -> io::Result<(Box<dyn Stream>, Option<IpAddr>)> {
+    async fn accept(&self) -> io::Result<(Wire<Box<dyn Stream>>, Option<IpAddr>)> {
         match self {
-            Self::Unix(listener) => Ok((Box::new(listener.accept().await?.0), None)),
+            Self::Unix(listener) => {
+                let stream = listener.accept().await?.0;
+                // A process in another namespace has the ID 0.
+                let process = stream.peer_cred()?.pid().filter(|it| *it != 0);
+                let mut wire = Wire::<Box<dyn Stream>>::new(Box::new(stream));
+                wire.process = process;
+                Ok((wire, None))
+            }
             Self::Tcp(listener) => {
                 let (stream, peer) = listener.accept().await?;
                 // Fails only if the client is gone, which the first read shows.
                 drop(stream.set_nodelay(true));
-                Ok((Box::new(stream), Some(peer.ip().to_canonical())))
+                Ok((Wire::new(Box::new(stream)), Some(peer.ip().to_canonical())))
             }
         }
     }
@@ -101,7 +109,7 @@ async fn accept(backend: Arc<Backend>, listener: Listener, protocol: Protocol) {
     let slots = Arc::new(Semaphore::new(settings.connections));
     let open = gateway.metrics.connections.get_or_create(&[("listener", protocol.label())]).clone();
     loop {
-        let (stream, peer) = match listener.accept().await {
+        let (wire, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
@@ -121,16 +129,16 @@ async fn accept(backend: Arc<Backend>, listener: Listener, protocol: Protocol) {
         let open = open.clone();
         tokio::spawn(async move {
             open.inc();
-            converse(&backend, stream, protocol).await;
+            converse(&backend, wire, protocol).await;
             open.dec();
             drop(slot);
         });
     }
 }
 
-async fn converse(backend: &Backend, stream: Box<dyn Stream>, protocol: Protocol) {
+async fn converse(backend: &Backend, mut wire: Wire<Box<dyn Stream>>, protocol: Protocol) {
     let gateway = &backend.gateway;
-    let Err(error) = protocol.serve(&mut Wire::new(stream), backend).await else { return };
+    let Err(error) = protocol.serve(&mut wire, backend).await else { return };
     match error.kind() {
         ErrorKind::InvalidData => report(gateway, protocol, "malformed", &error.to_string()),
         ErrorKind::TimedOut => report(gateway, protocol, "timeout", "the client is too slow"),

@@ -1,4 +1,5 @@
-//! Postfix's last milter, in version 6 of Sendmail's protocol. It accepts a message once the spool has its shadow.
+//! Postfix's last milter, in version 6 of Sendmail's protocol. It accepts a message once the spool has its shadow,
+//! unless a user names an author whom they may not.
 //!
 //! Postfix waits for a response only to the negotiation and to the end of a message. Whatever goes wrong with the
 //! connection, it responds to the sender with 451.
@@ -11,6 +12,7 @@ use dag_api::limits::{ENVELOPE_BYTES_MAX, MESSAGE_BYTES_MAX, is_queue_entry};
 use dag_client::Spool;
 use dag_client::v1::{Shadow, ShadowEnvelope, ShadowRecipient};
 
+use super::authors;
 use super::store::{NotStored, Queued, Store};
 use super::wire::{Frame, REQUEST_BYTES_MAX, Wire, invalid};
 use crate::connection::Stream;
@@ -42,7 +44,8 @@ struct Message {
     /// Present from DATA on.
     shadow_id: Option<Bytes>,
     host: String,
-    is_from_user: bool,
+    /// Empty unless the sender has logged in.
+    user: String,
     is_in_body: bool,
     content: Spool,
     bytes: u64,
@@ -122,7 +125,7 @@ impl Message {
             match name.trim_matches(['{', '}']) {
                 "i" => self.envelope.delivery_id = value,
                 "j" => self.host = value,
-                "auth_authen" => self.is_from_user = !value.is_empty(),
+                "auth_authen" => self.user = value,
                 _ => {}
             }
         }
@@ -178,16 +181,30 @@ impl Message {
         let stored = async {
             self.failure.map_or(Ok(()), Err)?;
             let content = self.content.finish().await.map_err(unwritable)?;
+            let is_from_user = !self.user.is_empty();
+            if is_from_user {
+                let objection = authors::objection(&self.user, &content, store).await;
+                if let Some(why) = objection.map_err(|_| NotStored::Unavailable)? {
+                    return Ok(Some(why));
+                }
+            }
             let shadow = Shadow {
                 shadow_id: self.shadow_id.unwrap_or_default(),
                 entry: self.envelope.delivery_id.clone(),
                 envelope: Some(self.envelope),
                 ..Shadow::default()
             };
-            store.shadow(Queued { shadow, content, is_from_user: self.is_from_user }).await
+            store.shadow(Queued { shadow, content, is_from_user }).await.map(|()| None)
         };
         let (result, responses) = match stored.await {
-            Ok(()) => {
+            Ok(Some(why)) => {
+                store.count("author", "rejected");
+                // Postfix reads a percent sign as an escape.
+                let why =
+                    why.replace(|it: char| !(' '..='~').contains(&it), "?").replace('%', "%%");
+                return response(b'y', format!("553 5.7.1 {why}\0").as_bytes());
+            }
+            Ok(None) => {
                 ("accepted", [response(b'h', field.as_bytes()), response(b'c', b"")].concat())
             }
             Err(NotStored::TooLarge) => ("rejected", response(b'y', TOO_LARGE)),

@@ -1,8 +1,8 @@
 //! The milter against the packets that Postfix sends.
 
-use std::net::IpAddr;
 use std::sync::Mutex;
 
+use super::logins::Client;
 use super::milter;
 use super::store::{Entry, Mailbox, NotStored, Queued, Store, Unavailable};
 use super::wire::Wire;
@@ -14,8 +14,16 @@ struct Recorder {
 }
 
 impl Store for Recorder {
-    async fn log_in(&self, _: &[u8], _: IpAddr) -> Result<Option<String>, Unavailable> {
+    async fn log_in(&self, _: &[u8], _: Client) -> Result<Option<String>, Unavailable> {
         Err(Unavailable)
+    }
+
+    async fn upholds_login(&self, _: &str, _: Client) -> Result<bool, Unavailable> {
+        Err(Unavailable)
+    }
+
+    async fn may_name_any_author(&self, _: &str) -> Result<bool, Unavailable> {
+        Ok(true)
     }
 
     async fn resolve(&self, _: &str) -> Result<Entry, Unavailable> {

@@ -1,10 +1,12 @@
-//! Rejects mail for a full mailbox during the SMTP session, by Postfix's policy delegation protocol.
+//! Rejects mail from a login that is no longer valid, and mail for a full mailbox, by Postfix's policy delegation
+//! protocol.
 //!
-//! The delivery enforces the quota in any case. So in doubt there is no objection, and Postfix queues the mail while
-//! the mailbox's database is down.
+//! The delivery enforces the quota in any case. So in doubt there is no objection to a recipient, and Postfix queues
+//! the mail while the mailbox's database is down.
 
 use std::io;
 
+use super::logins::Client;
 use super::store::{Store, Unavailable};
 use super::wire::{Frame, Wire, invalid};
 use crate::connection::Stream;
@@ -13,13 +15,35 @@ use crate::connection::Stream;
 const TRACE_BYTES: u64 = 200;
 const NO_OBJECTION: &str = "DUNNO";
 const FULL: &str = "552 5.2.2 The mailbox is full";
+const LOGIN_ENDED: &str = "530 5.7.0 Your password or account has changed; log in again";
+const LOGIN_UNKNOWN: &str = "451 4.3.0 Your account cannot be checked now; try again later";
 
 pub async fn serve(wire: &mut Wire<impl Stream>, store: &impl Store) -> io::Result<()> {
+    let mut checked_message = None;
     while let Some(request) = wire.request(paragraph).await? {
         let request = String::from_utf8_lossy(&request);
         let attribute = |name: &str| request.lines().find_map(|line| line.strip_prefix(name));
         if attribute("request=") != Some("smtpd_access_policy") {
             return Err(invalid("expected request=smtpd_access_policy"));
+        }
+        let message = attribute("instance=").map(str::to_owned);
+        let is_further_recipient = attribute("protocol_state=") == Some("RCPT")
+            && message.is_some()
+            && message == checked_message;
+        let user = attribute("sasl_username=").filter(|it| !it.is_empty());
+        if let Some(user) = user.filter(|_| !is_further_recipient) {
+            let client = Client::new(attribute("client_address="), wire.process);
+            let (result, objection) = match store.upholds_login(user, client).await {
+                Ok(true) => ("accepted", None),
+                Ok(false) => ("rejected", Some(LOGIN_ENDED)),
+                Err(Unavailable) => ("unavailable", Some(LOGIN_UNKNOWN)),
+            };
+            store.count("account", result);
+            if let Some(action) = objection {
+                wire.respond(format!("action={action}\n\n")).await?;
+                continue;
+            }
+            checked_message = message;
         }
         // At the end of a message, Postfix names the recipient only if there is just one.
         let recipient = attribute("recipient=").unwrap_or_default();

@@ -8,6 +8,7 @@ use dag_types::MailboxId;
 use tokio::io::AsyncWriteExt as _;
 
 use super::Protocol;
+use super::logins::Client;
 use super::store::{Entry, Mailbox, NotStored, Queued, Store, Unavailable};
 use super::wire::{REQUEST_BYTES_MAX, Wire};
 
@@ -21,9 +22,18 @@ pub enum Fixed {
 }
 
 impl Store for Fixed {
-    async fn log_in(&self, message: &[u8], client: IpAddr) -> Result<Option<String>, Unavailable> {
-        let is_right = message == b"\0ann@x\0secret" && client == IpAddr::from([192, 0, 2, 1]);
+    async fn log_in(&self, message: &[u8], client: Client) -> Result<Option<String>, Unavailable> {
+        let is_right =
+            message == b"\0ann@x\0secret" && client.address == IpAddr::from([192, 0, 2, 1]);
         (*self == Self::Up).then(|| is_right.then(|| "ann@x".into())).ok_or(Unavailable)
+    }
+
+    async fn upholds_login(&self, user: &str, _: Client) -> Result<bool, Unavailable> {
+        (*self == Self::Up).then_some(user == "ann@x").ok_or(Unavailable)
+    }
+
+    async fn may_name_any_author(&self, user: &str) -> Result<bool, Unavailable> {
+        (*self == Self::Up).then_some(user == "app@x").ok_or(Unavailable)
     }
 
     async fn resolve(&self, key: &str) -> Result<Entry, Unavailable> {
@@ -176,4 +186,19 @@ async fn long_slow_and_idle_clients_are_disconnected() {
     deaf.write_all(netstring("domain y").as_bytes()).await.unwrap();
     let result = Protocol::Socketmap.serve(&mut Wire::new(server), &Fixed::Down).await;
     assert_eq!(result.unwrap_err().kind(), ErrorKind::TimedOut);
+}
+
+#[tokio::test]
+async fn a_login_is_checked_for_each_message_and_unknown_is_temporary() {
+    for (user, store, expected) in [
+        ("ann@x", Fixed::Up, "action=DUNNO"),
+        ("bob@x", Fixed::Up, "action=530 "),
+        ("ann@x", Fixed::Down, "action=451 "),
+        ("", Fixed::Down, "action=DUNNO"),
+    ] {
+        let input = format!("sasl_username={user}\ninstance=1\nprotocol_state=RCPT\n");
+        let input = (input + &policy("zoe@y", "0")).repeat(2);
+        let (output, _) = converse(Protocol::Policy, store, input.as_bytes()).await;
+        assert_eq!(output.matches(expected).count(), 2, "{user}: {output}");
+    }
 }

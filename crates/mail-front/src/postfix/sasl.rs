@@ -1,10 +1,10 @@
 //! The server's side of Dovecot's authentication protocol, as far as Postfix uses it: one attempt at a time.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
 
 use base64::prelude::*;
 
+use super::logins::Client;
 use super::store::{Store, Unavailable};
 use super::wire::{self, Wire, invalid};
 use crate::connection::Stream;
@@ -16,7 +16,7 @@ const GREETING: &str = "VERSION\t1\t2\nMECH\tPLAIN\tplaintext\nMECH\tLOGIN\tplai
 /// An attempt that waits for the client's next response.
 struct Attempt {
     id: u32,
-    client: IpAddr,
+    client: Client,
     expected: Expected,
 }
 
@@ -45,7 +45,8 @@ pub async fn serve(wire: &mut Wire<impl Stream>, store: &impl Store) -> io::Resu
             ["AUTH", id, mechanism, ref parameters @ ..] => {
                 waiting = None;
                 let id = number(id)?;
-                let Some(attempt) = Attempt::new(id, mechanism, parameters) else {
+                let client = Client::new(parameter(parameters, "rip="), wire.process);
+                let Some(attempt) = Attempt::new(id, mechanism, client) else {
                     wire.respond(format!("FAIL\t{id}\treason=unsupported mechanism\n")).await?;
                     continue;
                 };
@@ -71,17 +72,13 @@ pub async fn serve(wire: &mut Wire<impl Stream>, store: &impl Store) -> io::Resu
 }
 
 impl Attempt {
-    fn new(id: u32, mechanism: &str, parameters: &[&str]) -> Option<Self> {
+    fn new(id: u32, mechanism: &str, client: Client) -> Option<Self> {
         let expected = match mechanism.to_ascii_uppercase().as_str() {
             "PLAIN" => Expected::Plain,
             "LOGIN" => Expected::Name,
             _ => return None,
         };
-        // A link-local address has its interface appended. An unknown client is in none of a user's networks.
-        let client =
-            parameter(parameters, "rip=").and_then(|it| it.split('%').next()?.parse().ok());
-        let client: IpAddr = client.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-        Some(Self { id, client: client.to_canonical(), expected })
+        Some(Self { id, client, expected })
     }
 
     /// Returns the reply, and the attempt if it continues.

@@ -1,14 +1,14 @@
 //! What the protocols need to know, and how the gateway finds it out.
 
 use std::fmt::Display;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dag_client::Reason;
 use dag_client::v1::{
-    GetQuotaRequest, QuotaResource, ResolveAddressRequest, ResolveAddressResponse, Shadow,
+    GetLoginsRequest, GetQuotaRequest, QuotaResource, ResolveAddressRequest,
+    ResolveAddressResponse, Shadow,
 };
 use dag_types::MailboxId;
 use mail_mime::fields;
@@ -16,11 +16,14 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use super::domains::{Domains, canonical};
+use super::logins::{Client, Logins};
 use super::shadows::{Permission, Shadows};
-use crate::auth::{Attempt, Denied, Listing, Service};
+use crate::auth::{Attempt, Denied, Identity, Listing, Service};
 use crate::gateway::{Gateway, reason};
 use crate::login_result;
 
+/// Its members may send with any `From` and `Sender`.
+const ANY_AUTHOR_GROUP: &str = "holdfast-any-from";
 /// Bounds the wait for a failover. Postfix itself waits 100 seconds for a lookup.
 const LOOKUP_MAX: Duration = Duration::from_secs(20);
 /// Postfix accepts the message if the quota is unknown, so this is not worth holding its process for.
@@ -72,8 +75,21 @@ pub trait Store: Sync {
     fn log_in(
         &self,
         message: &[u8],
-        client: IpAddr,
+        client: Client,
     ) -> impl Future<Output = Result<Option<String>, Unavailable>> + Send;
+
+    /// Whether the client's login as this user would succeed again.
+    fn upholds_login(
+        &self,
+        user: &str,
+        client: Client,
+    ) -> impl Future<Output = Result<bool, Unavailable>> + Send;
+
+    /// Whether the user is exempt from the check of `From` and `Sender`.
+    fn may_name_any_author(
+        &self,
+        user: &str,
+    ) -> impl Future<Output = Result<bool, Unavailable>> + Send;
 
     fn resolve(&self, key: &str) -> impl Future<Output = Result<Entry, Unavailable>> + Send;
 
@@ -94,6 +110,7 @@ pub trait Store: Sync {
 pub struct Backend {
     pub gateway: Arc<Gateway>,
     pub domains: Domains,
+    pub logins: Logins,
     pub shadows: Arc<Shadows>,
     /// Notified when the lookup of a domain fails.
     pub failed_lookups: Notify,
@@ -135,15 +152,42 @@ impl Backend {
 }
 
 impl Store for Backend {
-    async fn log_in(&self, message: &[u8], client: IpAddr) -> Result<Option<String>, Unavailable> {
-        let attempt = Attempt::new(Service::Smtp, client);
+    async fn log_in(&self, message: &[u8], client: Client) -> Result<Option<String>, Unavailable> {
+        let attempt = Attempt::new(Service::Smtp, client.address);
         let heard = Instant::now();
         let result = self.gateway.authenticator.plain(message, attempt).await;
         login_result::conclude(&self.gateway, attempt, heard, &result).await;
         match result {
-            Ok(identity) => Ok(Some(identity.user)),
+            Ok(Identity { user, credential, .. }) => {
+                if let Some(credential) = credential {
+                    self.logins.add(client, &user, credential);
+                }
+                Ok(Some(user))
+            }
             Err(Denied::Wrong(_) | Denied::UnknownMechanism) => Ok(None),
             Err(Denied::Unavailable(_) | Denied::Unproven(_)) => Err(Unavailable),
+        }
+    }
+
+    async fn upholds_login(&self, user: &str, client: Client) -> Result<bool, Unavailable> {
+        let Some(credential) = self.logins.credential(client, user) else { return Ok(true) };
+        let attempt = Attempt::new(Service::Smtp, client.address);
+        let review = Box::pin(self.gateway.authenticator.upholds(credential, attempt));
+        let verdict = timeout(LOOKUP_MAX, review).await.map_err(unavailable)?;
+        verdict.map_err(|why| unavailable(format_args!("{why:?}")))
+    }
+
+    async fn may_name_any_author(&self, user: &str) -> Result<bool, Unavailable> {
+        let request = GetLoginsRequest { users: vec![user.into()], stale: false };
+        let lookup = Box::pin(self.gateway.client.get_logins(request));
+        match self.gateway.outages.look_up(lookup).await.map_err(|_| Unavailable)? {
+            Ok(found) => {
+                let mut accounts = found.logins.iter().flat_map(|login| &login.account);
+                Ok(accounts.any(|it| it.groups.iter().any(|group| group == ANY_AUTHOR_GROUP)))
+            }
+            // A gateway with another source of users need not have the role to read accounts.
+            Err(error) if reason(&error) == Some(Reason::RoleMissing) => Ok(false),
+            Err(error) => Err(unavailable(error)),
         }
     }
 

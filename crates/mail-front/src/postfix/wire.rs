@@ -29,11 +29,13 @@ pub type Framing = fn(&[u8]) -> io::Result<Option<Frame>>;
 pub struct Wire<S> {
     stream: S,
     input: BytesMut,
+    /// The process at the other end, if it is on this machine.
+    pub process: Option<i32>,
 }
 
 impl<S: Stream> Wire<S> {
     pub fn new(stream: S) -> Self {
-        Self { stream, input: BytesMut::new() }
+        Self { stream, input: BytesMut::new(), process: None }
     }
 
     /// Returns none if the connection is closed, or has been idle for too long, between two requests.
