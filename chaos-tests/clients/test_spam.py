@@ -42,7 +42,8 @@ printf 'net\\norg\\n' >/etc/rspamd/suffixes
 echo 'url_tld = "/etc/rspamd/suffixes";' >>options.inc
 echo 'local_addrs = ["198.18.1.2"];' >>options.inc
 echo 'count = 1;' >worker-normal.inc
-echo 'reject = null; add_header = null; greylist = null;' >actions.conf
+echo 'reject = null; add_header = 100; greylist = null;' >actions.conf
+echo 'CHEAP { re = "Subject=/cheap/"; score = 200; }' >regexp.conf
 install -d -o _rspamd /run/rspamd /var/log/rspamd /var/lib/rspamd/dkim
 rspamadm dkim_keygen -b 2048 -k /var/lib/rspamd/dkim/example.org.dkim.key
 chown _rspamd /var/lib/rspamd/dkim/*
@@ -173,19 +174,42 @@ class Spam(HostStage):
 
 @needs("postfix")
 @needs("rspamd")
-class Signing(HostStage):
-    def test_a_redirect_is_not_signed_for_its_from(self):
+class Outgoing(HostStage):
+    def host(self) -> MailHost:
         self.add_user(ANN, PASSWORD)
-        self.write("away.sieve", 'require "vacation"; vacation "Away."; redirect "far@example.net";')
-        self.sh(f"dagctl sieve put {ANN} away away.sieve --activate")
         host = MailHost(self, 1, f'outbox.smtp = "198.18.1.1:25"\n{self.DIRECTORY}')
-        host.sh("dagctl postfix apply; postconf mynetworks=198.18.1.2")
+        host.sh("dagctl postfix apply; postconf mynetworks=198.18.1.2 holdfast_milter=unix:holdfast/milter")
         host.sh(documented("rspamd", "postfix.md") + documented("milter", "postfix.md"))
         host.sh(SIGNING)
         host.start_gateway()
         Site.start_rspamd(host)
         host.start_postfix()
         self.start(f"smtp-sink -u nobody -d {self.folder}/relayed- {host.outside}:2525 10")
+        return host
+
+    def test_only_our_own_verdict_keeps_mail_from_being_forwarded(self):
+        host = self.host()
+        self.sh(f"dagctl forward set far@example.org far@example.net && dagctl forward set near@example.org {ANN}")
+        host.sh("sed -i /local_addrs/d /etc/rspamd/local.d/options.inc")
+        host.kill(host.rspamd, "TERM")
+        Site.start_rspamd(host)
+        foreign = "X-Spam: Yes\nX-Spam-Flag: YES\nX-Spamd-Result: default: True [999 / 1]\n"
+        for to, subject, fields, code in [
+            ("far", "cheap", "", -554),
+            ("far", "cheap", "X-Spam: No\n", -554),
+            ("near", "cheap", "", 250),
+            ("far", "ordinary", foreign, 250),
+        ]:
+            self.assertEqual(host.send(f"{to}@example.org", subject, fields=fields), code, (to, subject, fields))
+        host.drain()
+        self.assertEqual(host.subjects(ANN, PASSWORD, "Junk"), ["cheap"])
+        relayed = self.sh("cat relayed-*")
+        self.assertEqual([relayed.count(it) for it in ("Subject:", "X-Spamd-Result", "[999")], [1, 1, 0], relayed)
+
+    def test_a_redirect_is_not_signed_for_its_from(self):
+        host = self.host()
+        self.write("away.sieve", 'require "vacation"; vacation "Away."; redirect "far@example.net";')
+        self.sh(f"dagctl sieve put {ANN} away away.sieve --activate")
         self.write("forged", f"From: ceo@example.org\nTo: {ANN}\nSubject: forged\n\nPay.\n")
         host.sh(f"smtp-source -L -f zoe@example.net -t {ANN} -F ../forged {host.outside}:24")
         self.until(lambda: len(list(self.folder.glob("relayed-*"))) == 2)

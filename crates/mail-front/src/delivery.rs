@@ -18,6 +18,6 @@ mod recipient;
 
 pub use copies::append;
 pub use error::{Error, Refusal, Result};
-pub use filing::deliver;
+pub use filing::{deliver, is_spam};
 pub use message::{Envelope, Message};
 pub use recipient::Recipient;

@@ -7,6 +7,7 @@
 //! | [`sasl`], [`socketmap`], [`policy`], [`milter`] | the protocols |
 //! | [`store`], [`domains`] | what they ask the nodes; what is remembered |
 //! | [`logins`], [`authors`] | whether a user may still send, and under which names |
+//! | [`forwards`] | whether mail would leave by a forward |
 //! | [`shadows`] | the copies of queued mail in the spool |
 //! | [`recovery`] | the reload of Postfix after an outage |
 //!
@@ -15,6 +16,7 @@
 
 mod authors;
 mod domains;
+mod forwards;
 #[cfg(test)]
 #[path = "postfix/fuzz_test.rs"]
 mod fuzz;

@@ -93,7 +93,8 @@ pub async fn deliver(
     results.into_iter().map(|(_, result)| result).collect()
 }
 
-fn is_spam(gateway: &Gateway, header: &[u8]) -> bool {
+/// Whether a spam filter has marked the message.
+pub fn is_spam(gateway: &Gateway, header: &[u8]) -> bool {
     fields::all(header).any(|field| {
         gateway.settings.lmtp.spam_fields.iter().any(|name| field.is(name))
             && field.unfolded().to_ascii_lowercase().starts_with(b"yes")

@@ -1,5 +1,5 @@
 //! Postfix's last milter, in version 6 of Sendmail's protocol. It accepts a message once the spool has its shadow,
-//! unless a user names an author whom they may not.
+//! unless a user names an author whom they may not, or spam would be forwarded.
 //!
 //! Postfix waits for a response only to the negotiation and to the end of a message. Whatever goes wrong with the
 //! connection, it responds to the sender with 451.
@@ -12,9 +12,9 @@ use dag_api::limits::{ENVELOPE_BYTES_MAX, MESSAGE_BYTES_MAX, is_queue_entry};
 use dag_client::Spool;
 use dag_client::v1::{Shadow, ShadowEnvelope, ShadowRecipient};
 
-use super::authors;
-use super::store::{NotStored, Queued, Store};
+use super::store::{NotStored, Queued, Store, Unavailable};
 use super::wire::{Frame, REQUEST_BYTES_MAX, Wire, invalid};
+use super::{authors, forwards};
 use crate::connection::Stream;
 
 const VERSION: u32 = 6;
@@ -34,6 +34,7 @@ const DATA_MACROS: &[u8] = b"i j {auth_authen}\0";
 /// The parameters of MAIL and RCPT that still apply when a message is queued again.
 const KEPT_PARAMETERS: [&str; 7] = ["BODY", "SMTPUTF8", "XVERP", "RET", "ENVID", "NOTIFY", "ORCPT"];
 const TOO_LARGE: &[u8] = b"552 5.3.4 The message is too large for the mail store\0";
+const SPAM: &str = "554 5.7.1 The message looks like spam, and cannot be forwarded";
 const UNAVAILABLE: &[u8] = b"451 4.3.0 The message cannot be stored safely now; try again later\0";
 
 /// One message, from MAIL to its end.
@@ -182,11 +183,9 @@ impl Message {
             self.failure.map_or(Ok(()), Err)?;
             let content = self.content.finish().await.map_err(unwritable)?;
             let is_from_user = !self.user.is_empty();
-            if is_from_user {
-                let objection = authors::objection(&self.user, &content, store).await;
-                if let Some(why) = objection.map_err(|_| NotStored::Unavailable)? {
-                    return Ok(Some(why));
-                }
+            let rejection = rejection(&self.user, &self.envelope, &content, store).await;
+            if let Some(reply) = rejection.map_err(|_| NotStored::Unavailable)? {
+                return Ok(Some(reply));
             }
             let shadow = Shadow {
                 shadow_id: self.shadow_id.unwrap_or_default(),
@@ -197,13 +196,7 @@ impl Message {
             store.shadow(Queued { shadow, content, is_from_user }).await.map(|()| None)
         };
         let (result, responses) = match stored.await {
-            Ok(Some(why)) => {
-                store.count("author", "rejected");
-                // Postfix reads a percent sign as an escape.
-                let why =
-                    why.replace(|it: char| !(' '..='~').contains(&it), "?").replace('%', "%%");
-                return response(b'y', format!("553 5.7.1 {why}\0").as_bytes());
-            }
+            Ok(Some(reply)) => return response(b'y', format!("{reply}\0").as_bytes()),
             Ok(None) => {
                 ("accepted", [response(b'h', field.as_bytes()), response(b'c', b"")].concat())
             }
@@ -213,6 +206,28 @@ impl Message {
         store.count("shadow", result);
         responses
     }
+}
+
+/// The reply to a message that must not be accepted.
+async fn rejection(
+    user: &str,
+    envelope: &ShadowEnvelope,
+    content: &[u8],
+    store: &impl Store,
+) -> Result<Option<String>, Unavailable> {
+    if !user.is_empty()
+        && let Some(why) = authors::objection(user, content, store).await?
+    {
+        store.count("author", "rejected");
+        // Postfix reads a percent sign as an escape.
+        let why = why.replace(|it: char| !(' '..='~').contains(&it), "?").replace('%', "%%");
+        return Ok(Some(format!("553 5.7.1 {why}")));
+    }
+    if store.is_spam(content) && forwards::lead_outside(&envelope.recipients, store).await? {
+        store.count("spam", "rejected");
+        return Ok(Some(SPAM.into()));
+    }
+    Ok(None)
 }
 
 fn address_and_parameters(data: &[u8]) -> (String, Vec<String>) {

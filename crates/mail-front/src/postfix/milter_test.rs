@@ -40,6 +40,10 @@ impl Store for Recorder {
         Ok(())
     }
 
+    fn is_spam(&self, _: &[u8]) -> bool {
+        false
+    }
+
     fn count(&self, _: &'static str, _: &'static str) {}
 }
 

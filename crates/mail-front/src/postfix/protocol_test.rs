@@ -63,6 +63,10 @@ impl Store for Fixed {
         Err(NotStored::Unavailable)
     }
 
+    fn is_spam(&self, _: &[u8]) -> bool {
+        false
+    }
+
     fn count(&self, _: &'static str, _: &'static str) {}
 }
 

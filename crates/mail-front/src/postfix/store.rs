@@ -103,6 +103,9 @@ pub trait Store: Sync {
     /// Succeeds if Postfix may accept the message.
     fn shadow(&self, message: Queued) -> impl Future<Output = Result<(), NotStored>> + Send;
 
+    /// Whether a spam filter has marked the message.
+    fn is_spam(&self, message: &[u8]) -> bool;
+
     fn count(&self, kind: &'static str, result: &'static str);
 }
 
@@ -223,6 +226,10 @@ impl Store for Backend {
             self.gateway.quota_warnings.rejected(mailbox.id, &mailbox.address);
         }
         Ok(fits)
+    }
+
+    fn is_spam(&self, message: &[u8]) -> bool {
+        crate::delivery::is_spam(&self.gateway, message)
     }
 
     fn count(&self, kind: &'static str, result: &'static str) {
