@@ -128,7 +128,7 @@ fn note_merges(look: &Look<'_>) {
         };
         if let Some(end) = said.filter(|end| end.round == pending.round) {
             let (messages, changes) = (end.result.messages, end.result.changes);
-            let reason = format!("{messages} messages and {changes} changes were recovered");
+            let reason = format!("recovered messages: {messages}, changes: {changes}");
             look.order(format!("merge on node {}", end.node), Order::EndMerge(end), reason);
         }
     }

@@ -170,12 +170,15 @@ impl Interpreter<'_> {
                     && name.to_ascii_lowercase().starts_with("content-")
                     && (is_final || !part.is(ENCODING))
                 {
-                    fields += &field(name, &String::from_utf8_lossy(&part.unfolded()));
+                    let is_text = part.is("Content-Description");
+                    let write = if is_text { compose::text_field } else { field };
+                    fields += &write(name, &String::from_utf8_lossy(&part.unfolded()));
                 }
                 body = &body[part.0.len()..];
             }
             body = body.strip_prefix("\r\n").unwrap_or(body);
-        } else {
+        }
+        if !command.has("mime") || value("Content-Type").is_none() {
             fields += PLAIN_TEXT;
         }
         let content = compose::message(self.envelope, "reply", &fields, (body, is_final))?;

@@ -304,7 +304,7 @@ async fn create(
     loop {
         let answer = insist(&holder, &what, &request, Client::create_snapshot).await?;
         let Some(snapshot) = answer.snapshot else { continue };
-        let now = snapshot.take_time.as_ref().map_or(0, millis);
+        let now = jiff::Timestamp::now().as_millisecond().unsigned_abs();
         return form.print(&line(&holder, &snapshot, now), |line| show(std::slice::from_ref(line)));
     }
 }
@@ -331,7 +331,7 @@ async fn delete(
     let answer = holder.call(CALL, &request, Client::delete_snapshot).await;
     let answer = answer.map_err(|status| Failure::of_status(&what, &status))?;
     let gone = answer.snapshot.unwrap_or(found);
-    let now = gone.take_time.as_ref().map_or(0, millis);
+    let now = jiff::Timestamp::now().as_millisecond().unsigned_abs();
     form.print(&line(&holder, &gone, now), |_| {
         format!(
             "Snapshot {} was moved to the trash on {}, where it is kept for up to seven days.",

@@ -62,15 +62,19 @@ async fn of_field(
         return Ok(Some(format!("The {name} field has more than {ADDRESSES_MAX} addresses")));
     }
     // Each mail program finds other addresses in a name that has an at sign outside of quotes and comments.
-    let is_ambiguous = without_comments(&raw, true).matches('@').count() > authors.len();
+    let is_repetition =
+        raw.replace([' ', '\t'], "").eq_ignore_ascii_case(&format!("{0}<{0}>", authors[0]));
+    if without_comments(&raw, true).matches('@').count() > authors.len() && !is_repetition {
+        return Ok(Some(format!("The {name} field is ambiguous; put a name with an @ in quotes")));
+    }
     let mut all = BTreeSet::from_iter(authors.iter().cloned());
     for view in [without_comments(&text, false), text] {
-        all.extend(mentions(&view, &authors, is_ambiguous));
+        all.extend(mentions(&view, &authors));
     }
     for address in all {
         let entry = store.resolve(&address).await?;
         let is_own = entry.owners.iter().any(|owner| owner.to_lowercase() == user.to_lowercase());
-        if !is_own && (entry.is_hosted || is_ambiguous || authors.contains(&address)) {
+        if !is_own && (entry.is_hosted || authors.contains(&address)) {
             let address = with_ascii_domain(&address);
             return Ok(Some(format!("You may not use {address:.254} in the {name} field")));
         }
@@ -99,8 +103,7 @@ fn without_comments(text: &str, drops_quoted: bool) -> String {
 }
 
 /// What a reader could take for further addresses in names and comments.
-fn mentions(text: &str, authors: &[String], ignores_spaces: bool) -> Vec<String> {
-    let is_invisible = |it: char| matches!(it, '"' | '\\' | '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
+fn mentions(text: &str, authors: &[String]) -> Vec<String> {
     let mut text = text.replace(is_invisible, "").replace(AT_SIGNS, "@");
     for author in authors.iter().map(|it| it.replace(is_invisible, "")) {
         text = if text.trim() == author {
@@ -109,8 +112,7 @@ fn mentions(text: &str, authors: &[String], ignores_spaces: bool) -> Vec<String>
             text.replace(&format!("<{author}>"), " ")
         };
     }
-    let parts =
-        Vec::from_iter(text.split('@').map(|it| if ignores_spaces { it.trim() } else { it }));
+    let parts = Vec::from_iter(text.split('@'));
     let mut found = Vec::new();
     for [before, after] in parts.array_windows() {
         // Some scripts put no space between a word and an address.
@@ -126,8 +128,14 @@ fn mentions(text: &str, authors: &[String], ignores_spaces: bool) -> Vec<String>
             found.push(format!("{local}@{}", domain.trim_end_matches(['.', '-'])));
         }
     }
-    found.retain(|it| ignores_spaces || !(it.starts_with('@') || it.ends_with('@')));
+    found.retain(|it| !it.starts_with('@') && !it.ends_with('@'));
     found
+}
+
+/// Quotes, and the characters that format text without appearing in it.
+fn is_invisible(letter: char) -> bool {
+    matches!(letter, '"' | '\\' | '\u{ad}' | '\u{feff}')
+        || matches!(letter, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}')
 }
 
 #[cfg(test)]
@@ -149,7 +157,7 @@ mod tests {
             ("From: \"ceo@x\" <ann@x>", "ceo@x in the From"),
             ("From: =?utf-8?q?ceo=40x?= <ann@x>", "ceo@x in the From"),
             ("From: ann@x (ceo@x)", "ceo@x in the From"),
-            ("From: <ann@x> <ceo@x>", "ceo@x in the From"),
+            ("From: <ann@x> <ceo@x>", "From field"),
             ("From: ann@x\r\nFROM: ann@x", "more than one"),
             ("From: staff: ann@x;", "a group"),
             ("From: ann", "incomplete"),
@@ -161,10 +169,11 @@ mod tests {
             ("From: \"Support @ x\" <ann@x>", ""),
             ("From: \"Ann|ann@x, \u{5c71}\u{7530}ann@x, 'ann@x'\" <ann@x>", ""),
             ("From: \"joann@x\" <ann@x>", "joann@x"),
-            ("From: \"ceo\"@x <ann@x>", "ceo@x"),
-            ("From: ceo @x <ann@x>", "ceo@x"),
-            ("From: ceo(a)@(b)x <ann@x>", "not use"),
-            ("From: bank@y <ann@x>", "bank@y"),
+            ("From: \"ceo\"@x <ann@x>", "ambiguous"),
+            ("From: ceo @x <ann@x>", "ambiguous"),
+            ("From: ceo(a)@(b)x <ann@x>", "ambiguous"),
+            ("From: bank@y <ann@x>", "ambiguous"),
+            ("From: sales/ann@x <ann@x>", "ambiguous"),
             ("From: \"ceo\\@x\" <ann@x>", "ceo@x"),
             ("From: \"ceo@\"\"x\" <ann@x>", "ceo@x"),
             ("From: \"\u{201c}ceo@x\u{201d}\" <ann@x>", "ceo@x"),
