@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use dag_types::{CopyStatus, Millis, NodeId, ReplicaId};
+use dag_types::{CopyStatus, DagVersion, Millis, NodeId, ReplicaId};
 
 use crate::check::refusal;
 use crate::control::{
@@ -84,7 +84,9 @@ fn built(
             Ok(voters) => NextPhase::Advance {
                 outcome: format!("{how}, verified"),
                 voters,
-                is_old_healthy: copy.group.term > 0
+                // A node of an earlier release would stop at this field.
+                is_old_healthy: state.dag.version() >= DagVersion::TWO_DISKS
+                    && copy.group.term > 0
                     && !copy.has_failed()
                     && copy.copy_queue <= NEAR,
             },

@@ -9,7 +9,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use dag_types::change::{Change, Fault};
-use dag_types::{DagVersion, DatabaseId, LogId, NodeId, StateView, StoreId, request};
+use dag_types::{DatabaseId, LogId, NodeId, StateView, StoreId, request};
 use prost::Message;
 
 use super::activation::decided;
@@ -287,8 +287,7 @@ pub(super) fn advance<V: StateView>(
         Some(old) => {
             // The database may have moved to another site since the seed began.
             seed.voter = old.voter;
-            let can_return =
-                old.voter && order.is_old_healthy && state.dag.version() >= DagVersion::TWO_DISKS;
+            let can_return = old.voter && order.is_old_healthy;
             let replaced = ReplicaRecord { replaced: None, ..old.clone() };
             *old = ReplicaRecord { replaced: can_return.then(|| Box::new(replaced)), ..new };
         }

@@ -5,6 +5,7 @@ use crate::control::Order;
 use alloc::collections::BTreeSet;
 
 use crate::control::command::{BeginOperation, CopySuspension, EndOperation, Ending, PlaceVoters};
+use crate::report::{GroupReport, SeedProgress, SeedReport};
 use crate::scene::{Scene, TERM};
 use crate::seed_course::{self, NextPhase};
 
@@ -122,6 +123,27 @@ fn a_failure_while_the_new_copy_gets_its_vote_ends_in_an_automatic_reform() {
         let mut since = [(DatabaseId(DB1), 0)].into();
         let due = crate::reform::due_by_itself(&scene.control, &scene.reports, &mut since, 60_000);
         assert_eq!(due.len(), 1, "{shape} without {lost}");
+    }
+}
+
+#[test]
+fn the_old_copy_is_called_healthy_only_from_version_5() {
+    for version in [4, 5] {
+        let mut scene = Scene::of_version(version, "A1 A2 A3", &["DB1"]);
+        scene.run(seed("r1", 2, false));
+        let seed = scene.control.seeds[0].clone();
+        let voters = Vec::from_iter(scene.database("DB1").voters().map(ReplicaRecord::id));
+        for (node, replica) in (1..).zip(&voters) {
+            let copy = scene.copy("DB1", node);
+            copy.replica = *replica;
+            copy.group =
+                GroupReport { term: 1, voters: voters.clone(), joint: false, settled: true };
+        }
+        let progress = SeedProgress::Built("built".into());
+        scene.copy("DB1", 2).seed = Some(SeedReport { replica: seed.replica(), progress });
+        let next = seed_course::next(&scene.control, &scene.reports, &seed);
+        let NextPhase::Advance { is_old_healthy, .. } = next else { panic!("{next:?}") };
+        assert_eq!(is_old_healthy, version == 5);
     }
 }
 
