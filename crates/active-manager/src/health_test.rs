@@ -249,6 +249,9 @@ fn voters_that_run_are_no_majority_if_the_copies_know_others() {
     [2, 3].into_iter().for_each(|node| scene.copy("DB1", node).group.voters.truncate(2));
     assert!(!is_lost(&mut scene, 1_000) && is_lost(&mut scene, 5_000));
     [2, 3].into_iter().for_each(|node| scene.copy("DB1", node).last.term = 0);
+    assert!(is_lost(&mut scene, 5_000), "the node that would form the group is gone");
+    scene.node(1).reachable = true;
+    scene.copy("DB1", 1).status = CopyStatus::DisconnectedAndHealthy;
     assert!(!is_lost(&mut scene, 5_000) && is_lost(&mut scene, 30_000), "all are blank");
 }
 
