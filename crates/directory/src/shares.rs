@@ -1,6 +1,6 @@
 //! The index of shares: which mailboxes have given rights to a user, a group or a domain. From DAG version 4.
 //!
-//! It is only a hint of where to look. The rights in the mailbox's database decide.
+//! The rights in the mailbox's database decide. The index says where to look, and limits them after a restore.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
