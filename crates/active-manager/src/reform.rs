@@ -28,7 +28,7 @@ use crate::check::Check;
 use crate::control::pairing::counted;
 use crate::control::{ActivationPolicy, ControlState, DatabaseRecord, ReplicaRecord};
 use crate::disks::finds_no_second;
-use crate::report::{CopyReport, GateReport, Reports};
+use crate::report::{CopyReport, GateReport, Reports, WitnessReport};
 use crate::restore::SnapshotPlace;
 use crate::{old_copy, recovery, restore, salvage, seed};
 
@@ -274,7 +274,7 @@ pub fn plan_reform(
 ) -> Reform {
     let missing = missing(state, reports, database, left);
     let best = best_preferring(left, |node| may_serve(state, database, node).passed).cloned();
-    let (mut verdict, mut reason) = verdict(state, database, left, best.as_ref());
+    let (mut verdict, mut reason) = verdict(state, reports, database, left, best.as_ref());
     if verdict == Verdict::Unknown
         && let Some(site) = spared_site(state, database, left).filter(|it| !state.is_started(it))
     {
@@ -613,19 +613,39 @@ pub(crate) fn spared_site<'a>(
 }
 
 /// Whether the copies that are left have every committed entry, and not only those that were acknowledged.
-pub fn has_every_entry(state: &ControlState, database: &DatabaseRecord, left: &[Survivor]) -> bool {
-    verdict(state, database, left, best(left)).0 == Verdict::Zero
+pub fn has_every_entry(
+    (state, reports, database): (&ControlState, &Reports, &DatabaseRecord),
+    left: &[Survivor],
+) -> bool {
+    verdict(state, reports, database, left, best(left)).0 == Verdict::Zero
+}
+
+/// The witness's log, if the best copy has all of its changes and still counts a replaced voter. The witness cannot
+/// lead then, because that would need the votes of both the replaced copy and its successor.
+pub fn covered_witness<'a>(
+    reports: &'a Reports,
+    database: &DatabaseRecord,
+    best: Option<&Survivor>,
+) -> Option<&'a WitnessReport> {
+    let best = best?;
+    let mut replaced = database.voters().filter_map(|copy| copy.replaced.as_ref());
+    let is_changing = replaced.any(|old| best.voters.contains(&old.id()));
+    let log = reports.witness(database).filter(|log| log.running && is_changing)?;
+    best.holds(log.last_change?).then_some(log)
 }
 
 fn verdict(
     state: &ControlState,
+    reports: &Reports,
     database: &DatabaseRecord,
     left: &[Survivor],
     best: Option<&Survivor>,
 ) -> (Verdict, String) {
     let voters = voters(database);
+    let covered = covered_witness(reports, database, best).map(|log| log.replica);
+    let is_gone = |copy: &ReplicaRecord| !is_left(copy, left) && covered != Some(copy.id());
     let gone: Vec<NodeId> =
-        voters.iter().filter(|copy| !is_left(copy, left)).map(|copy| copy.node()).collect();
+        voters.iter().filter(|copy| is_gone(copy)).map(|copy| copy.node()).collect();
     let needed = voters.len() / 2 + 1;
     let known: BTreeSet<ReplicaId> = voters.iter().map(|copy| copy.id()).collect();
     // What the control log wants may be ahead of what the group itself agreed to.
@@ -665,7 +685,10 @@ fn verdict(
         );
         if let Some(log) = database.voting_witness() {
             let witness = state.name_of(log.node());
-            reason.push_str(&format!("; the witness {witness} votes but holds no copy"));
+            reason.push_str(&match covered {
+                Some(_) => format!(" or the witness {witness}, which has no further changes"),
+                None => format!("; the witness {witness} votes but holds no copy"),
+            });
         }
         return (Verdict::Zero, reason);
     }

@@ -185,6 +185,10 @@ pub struct WitnessReport {
     pub held_bytes: u64,
     /// What its disk can still take.
     pub room_bytes: u64,
+    /// The voters of all sets, by the last membership in this log.
+    pub voters: Vec<ReplicaId>,
+    /// Its last entry, or the one before if the last only begins a change of voters.
+    pub last_change: Option<LogId>,
 }
 
 /// A node's gate, as the node said.

@@ -126,7 +126,7 @@ pub fn place(
 }
 
 /// The seeded copy that has to give its place back: its database is down, still counts the replaced copy as a voter,
-/// and has a majority with that vote.
+/// has a majority with that vote, and has not begun to count the new copy.
 pub fn to_undo<'a>(
     state: &ControlState,
     reports: &Reports,
@@ -137,8 +137,8 @@ pub fn to_undo<'a>(
     }
     let left = reform::survivors(reports, database);
     let voters = &reform::best(&left)?.voters;
-    let witness = reports.witness(database).filter(|log| log.running).map(|log| log.replica);
-    let responding = left.iter().map(|copy| copy.replica).chain(witness);
+    let witness = reports.witness(database).filter(|log| log.running);
+    let responding = left.iter().map(|copy| copy.replica).chain(witness.map(|log| log.replica));
     let votes = responding.filter(|member| voters.contains(member)).count();
     let is_stuck = reports.idle.get(&database.id()).is_some_and(|it| *it >= ELECTION_PATIENCE);
     if votes < voters.len() / 2 || (votes > voters.len() / 2 && !is_stuck) {
@@ -148,6 +148,7 @@ pub fn to_undo<'a>(
         new.replaced.as_ref().is_some_and(|old| voters.contains(&old.id()))
             && reform::is_left(new, &left)
             && left.iter().all(|copy| !copy.voters.contains(&new.id()))
+            && witness.is_none_or(|log| !log.voters.contains(&new.id()))
     })
 }
 

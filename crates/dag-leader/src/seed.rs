@@ -177,6 +177,25 @@ impl Leader {
         }
     }
 
+    /// Asks again first, because the change of voters may have begun since the last reports.
+    async fn undo(self, database: DatabaseId, term: u64) {
+        let (reports, Some(state)) = (self.node.ask_all_now().await, self.node.control()) else {
+            return;
+        };
+        let Some(record) = state.database(database) else { return };
+        let Some(&ReplicaRecord { node, replica, .. }) = to_undo(&state, &reports, record) else {
+            return;
+        };
+        let why = format!("{} needed the vote of the previous copy", record.name);
+        let outcome = format!("undone, because {why}; repeat it when `dagctl status` is healthy");
+        let order =
+            EndSeed { database: database.0, node, replica, term, succeeded: false, outcome };
+        let caller = Caller::node(&self.node, why);
+        if let Err(problem) = self.order(Order::UndoSeed(order), &caller).await {
+            tracing::debug!(problem = problem.message, "failed to undo a seed");
+        }
+    }
+
     /// Marks the log, compares, and ends the seed. An answer that says nothing is asked for again.
     async fn compare(self, seed: SeedRecord, name: String, active: NodeId, term: u64) {
         let nodes = vec![active.0, seed.node];
@@ -314,15 +333,11 @@ pub(super) fn look(look: &Look<'_>, failed: &mut Waiting) {
         }
     }
     for record in &state.databases {
-        let Some(&ReplicaRecord { node, replica, .. }) = to_undo(state, reports, record) else {
-            continue;
-        };
-        let why = format!("{} needed the vote of the previous copy", record.name);
-        let outcome = format!("undone, because {why}; repeat it when `dagctl status` is healthy");
-        let database = record.database;
-        let order = EndSeed { database, node, replica, term, succeeded: false, outcome };
-        // A comparison of this copy may be waiting for the lost node, so this has a name of its own.
-        look.order(format!("replica {replica}"), Order::UndoSeed(order), why);
+        if let Some(new) = to_undo(state, reports, record) {
+            // A comparison of this copy may be waiting for the lost node, so this has a name of its own.
+            let about = format!("replica {}", new.replica);
+            under_way.once(&leader.node, about, leader.clone().undo(record.id(), term));
+        }
     }
     let now = leader.node.boottime().0;
     let seen: BTreeSet<_> = seed::failed_copies(reports).collect();

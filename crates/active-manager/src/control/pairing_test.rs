@@ -99,7 +99,10 @@ fn a_paired_database_is_reformed_without_loss_only_once_its_site_is_declared_los
     assert_eq!(verdict(&scene), Verdict::Unknown);
     scene.done(activation());
     assert_eq!(verdict(&scene), Verdict::Zero);
-    assert!(!has_every_entry(&scene.control, &database, &left), "its counters must jump");
+    assert!(
+        !has_every_entry((&scene.control, &scene.reports, &database), &left),
+        "its counters must jump"
+    );
 }
 
 #[test]

@@ -117,8 +117,17 @@ impl Leader {
             for copy in reform::suspended(state, &reports, database) {
                 self.hold_suspended(at, database, copy.node()).await?;
             }
-            let lossless =
-                found.verdict == Verdict::Zero && reform::has_every_entry(state, database, &left);
+            // The witness is not stopped, so only a report from after the takeover wait shows where its log ends.
+            let is_covered = |reports: &Reports| {
+                reform::covered_witness(reports, database, Some(best)).is_some()
+            };
+            if is_covered(&reports) && !is_covered(&self.node.ask_all_now().await) {
+                let text = "the witness has not confirmed the end of its log";
+                let problem = Problem::new(Reason::CheckFailed, text).check("survivor");
+                return Err(StepError::Failed(problem));
+            }
+            let lossless = found.verdict == Verdict::Zero
+                && reform::has_every_entry((state, &reports, database), &left);
             let chosen = self.choose(at, database, &left, (best.node, lossless)).await;
             // It may answer in a moment.
             chosen.map_err(|problem| StepError::Failed(problem.check("survivor")))?;

@@ -3,13 +3,15 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use dag_types::Mutant;
+use dag_types::{LogId, Mutant, ReplicaId};
 use openraft::AsyncRuntime;
+use openraft::async_runtime::WatchReceiver as _;
 use storage::flusher::Flushable as _;
 use tokio::time::Instant;
 
 use super::upkeep::{HAND_OVER_PAUSE, LEVEL};
 use super::{RaftGroup, TransferError};
+use crate::types::log_id;
 
 /// Between two looks for a follower, right after an election.
 const SOON: Duration = Duration::from_millis(10);
@@ -17,12 +19,16 @@ const SOON: Duration = Duration::from_millis(10);
 const PURGE_BYTES: u64 = 1 << 20;
 
 /// What a witness holds for the servers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WitnessStatus {
     /// It cannot help a copy that lacks this entry.
     pub released: Option<u64>,
     /// Bytes of the entries behind that one.
     pub held_bytes: u64,
+    /// The voters of all sets, by the last membership in its log.
+    pub voters: Vec<ReplicaId>,
+    /// Its last entry, or the one before if the last only begins a change of voters.
+    pub last_change: Option<LogId>,
 }
 
 impl<R: AsyncRuntime> RaftGroup<R> {
@@ -34,7 +40,21 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     pub fn witness_status(&self) -> WitnessStatus {
         let log = &self.inner.log;
         let released = self.inner.link.release(log.bounds().purged.map(|at| at.index));
-        WitnessStatus { released, held_bytes: log.payload_bytes_after(released) }
+        let members =
+            self.instance().map(|it| it.metrics.borrow_watched().membership_config.clone());
+        let members = members.unwrap_or_default();
+        let is_joint = members.membership().get_joint_config().len() > 1;
+        let joint_entry = members.log_id().as_ref().map(log_id).filter(|_| is_joint);
+        // A leader changes voters only after an entry of its own term.
+        let last_change = self
+            .last()
+            .map(|last| LogId { index: last.index - u64::from(joint_entry == Some(last)), ..last });
+        WitnessStatus {
+            released,
+            held_bytes: log.payload_bytes_after(released),
+            voters: members.membership().voter_ids().map(ReplicaId).collect(),
+            last_change,
+        }
     }
 
     /// Hands leadership to the copy with the longest log, once that has everything.

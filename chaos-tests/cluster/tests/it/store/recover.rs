@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use cluster::damage::{files_below, flip_each};
 use cluster::sites::{ALPHA, BETA};
-use cluster::{ask, mail, node, ops, setup, trial, wait};
+use cluster::{ask, mail, node, ops, setup, sickness, trial, wait};
+use dag_api::admin::v1::ListCopiesRequest;
+use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use local_cluster::mail::Dice;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -241,6 +243,43 @@ async fn one_failure_at_the_end_of_a_reseed_needs_no_operator() -> anyhow::Resul
         let operations = ask::json(&cluster, "ops list")?.to_string();
         ensure!(operations.contains("needed the vote of the previous copy"), "{operations}");
     }
+    Ok(())
+}
+
+/// The witness's slow disk keeps the change of voters open until the active server is gone.
+#[tokio::test(flavor = "multi_thread")]
+async fn one_failure_while_a_reseeded_copy_gets_its_vote_needs_no_operator() -> anyhow::Result<()> {
+    let mut cluster = setup::with_mailbox(Scratch::shape("two-servers"), ADDRESS).await?;
+    sickness::prepare_sync_delay(&mut cluster, Duration::from_millis(500)).await?;
+    deliver(&cluster, 0..MAILS).await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    let (active, passive) = (ask::active(&cluster, "DB1")?, ask::passive(&cluster, "DB1")?);
+    let node = cluster.node(&passive)?;
+    let mut admin = DagAdminServiceClient::connect(format!("http://{}", node.admin)).await?;
+    let request =
+        ListCopiesRequest { database_name: "DB1".into(), node_id: node.id, ..Default::default() };
+    sickness::slow_disk(&cluster, "w", true)?;
+    ops::begin(&cluster, &format!("copy reseed DB1@{passive}"))?;
+    let began = Instant::now();
+    while !admin
+        .list_copies(request.clone())
+        .await?
+        .get_ref()
+        .copies
+        .iter()
+        .any(|it| it.group_joint)
+    {
+        ensure!(began.elapsed() < CALM, "the change of voters has not begun");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    cluster.kill(&active)?;
+    node::wipe(&cluster, &active)?;
+    sickness::slow_disk(&cluster, "w", false)?;
+    let listed = mail::list_inbox(&trial::client(&cluster, CALM)?, ADDRESS).await?;
+    ensure!(listed.len() as u64 == MAILS);
+    deliver(&cluster, MAILS..MAILS + 1).await?;
+    let operations = ask::json(&cluster, "ops list")?.to_string();
+    ensure!(operations.contains("form generation 2"), "{operations}");
     Ok(())
 }
 

@@ -127,6 +127,30 @@ fn a_failure_while_the_new_copy_gets_its_vote_ends_in_an_automatic_reform() {
 }
 
 #[test]
+fn the_active_one_of_two_servers_may_fail_while_the_new_copy_gets_its_vote() {
+    for (is_copy_joint, witness_end, is_automatic) in
+        [(true, 8, true), (true, 9, true), (false, 9, true), (true, 10, false), (false, 10, false)]
+    {
+        let (mut scene, seed, before) = joining("A1 A2 C3w", true);
+        scene.done(end(2, seed.replica, true));
+        let both = Vec::from_iter(before.voters().map(ReplicaRecord::id).chain([seed.replica()]));
+        if is_copy_joint {
+            scene.copy("DB1", 2).group.voters = both.clone();
+            scene.copy("DB1", 2).group.joint = true;
+        }
+        for log in &mut scene.reports.witness_logs {
+            log.voters = both.clone();
+            log.last_change = Some(LogId { term: 1, index: witness_end });
+        }
+        lose(&mut scene, 1);
+        assert_eq!(to_undo(&scene), None, "the witness could elect nobody afterwards");
+        let mut since = [(DatabaseId(DB1), 0)].into();
+        let due = crate::reform::due_by_itself(&scene.control, &scene.reports, &mut since, 60_000);
+        assert_eq!(due.len(), usize::from(is_automatic), "{is_copy_joint} {witness_end}");
+    }
+}
+
+#[test]
 fn the_old_copy_is_called_healthy_only_from_version_5() {
     for version in [4, 5] {
         let mut scene = Scene::of_version(version, "A1 A2 A3", &["DB1"]);

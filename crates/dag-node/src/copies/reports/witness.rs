@@ -4,7 +4,7 @@ use active_manager::control::{DatabaseRecord, ReplicaRecord};
 use active_manager::report::WitnessReport;
 use active_manager::witness::held_for;
 use dag_api::admin::v1 as api;
-use dag_types::{DatabaseId, ReplicaId};
+use dag_types::{DatabaseId, LogId, ReplicaId};
 
 use crate::cluster::Member;
 use crate::cluster::reports::STALE;
@@ -47,6 +47,9 @@ impl CopyNode {
             released: log.released_index,
             held_bytes: log.held_bytes,
             room_bytes: log.room_bytes,
+            voters: log.voters.into_iter().map(ReplicaId).collect(),
+            last_change: (log.last_change_term > 0)
+                .then_some(LogId { term: log.last_change_term, index: log.last_change_index }),
         };
         self.witness_logs().into_iter().map(report).collect()
     }
@@ -80,6 +83,9 @@ impl CopyNode {
             last_log_index: group.last().map_or(0, |last| last.index),
             released_index: status.released.unwrap_or(0),
             held_bytes: status.held_bytes,
+            voters: status.voters.iter().map(|voter| voter.0).collect(),
+            last_change_term: status.last_change.map_or(0, |last| last.term),
+            last_change_index: status.last_change.map_or(0, |last| last.index),
             room_bytes: free.saturating_sub(self.settings.budget.disk_reserve.0),
             ..blank
         }
