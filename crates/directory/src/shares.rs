@@ -20,6 +20,9 @@ pub const DOMAIN: &str = "holdfast:domain:";
 /// Followed by a domain, a slash and a name, it identifies a group.
 pub const GROUP: &str = "holdfast:group:";
 
+/// The entries of all denials start with this, so that they can be listed. From DAG version 5.
+pub const DENIALS: &[u8; 8] = b"denials:";
+
 /// An entry: the hash of an identifier, and the mailbox that has given it a right.
 pub type Entry = [u8; 32];
 
@@ -29,6 +32,9 @@ pub struct ShareRecord {
     /// The identifier's rights by folder. Empty: they are not recorded. From DAG version 5.
     #[prost(btree_map = "uint32, uint32", tag = "1")]
     pub rights: BTreeMap<u32, u32>,
+    /// The identifier, if this is a denial.
+    #[prost(string, tag = "2")]
+    pub denial: String,
 }
 
 /// Adds and removes entries.
@@ -51,6 +57,12 @@ pub fn entry(identifier: &str, owner: MailboxId) -> Option<Entry> {
         || identifier.starts_with(GROUP)
         || identifier.parse::<MailboxId>().is_ok();
     [&name_id(identifier)[..], &owner.0].concat().try_into().ok().filter(|_| is_known)
+}
+
+/// None unless the identifier is that of a negative right.
+pub fn denial(identifier: &str, owner: MailboxId) -> Option<Entry> {
+    let entry = [&DENIALS[..], &name_id(identifier)[DENIALS.len()..], &owner.0].concat();
+    entry.try_into().ok().filter(|_| identifier.starts_with('-'))
 }
 
 /// The mailbox that an entry leads to.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dag_api::Problem;
+use dag_types::change::Fault;
 use dag_types::{DagVersion, DatabaseId, MailboxId};
 use directory::Order;
 use directory::shares::{self, Entry, IndexShares, ShareRecord};
@@ -18,7 +19,7 @@ use mailbox::keys::table;
 use mailbox::query;
 use mailbox::records::RightsEntry;
 use prost::Message as _;
-use storage::state::StateRead;
+use storage::state::{StateError, StateRead};
 use tokio::time::Instant;
 
 use super::anywhere::Anywhere;
@@ -97,22 +98,19 @@ pub(super) async fn index(anywhere: &Anywhere, view: Arc<dyn StateRead>, id: Mai
     }
 }
 
-/// Withdraws the rights in `rows` that the index no longer has. `only` limits this to one mailbox.
+/// Withdraws the rights in `rows` that the index no longer has, and adds its denials. `only` limits this to one mailbox.
 pub(super) async fn withdraw_unlisted(
     anywhere: &Anywhere,
     (database, rows): (DatabaseId, Arc<dyn StateRead>),
     only: Option<MailboxId>,
 ) -> Result<(), Problem> {
-    // A salvaged directory may have lost any entry.
-    let copies = anywhere.node().database(DatabaseId::DIRECTORY).map(|it| it.replicas);
-    if copies.iter().flatten().any(|copy| copy.salvaged) {
-        return Ok(());
-    }
     anywhere.level_directory(by()).await?;
     let directory = anywhere.node().group(DatabaseId::DIRECTORY)?.view();
     let find = move || {
         let start = only.map(|id| [&[table::RIGHTS][..], &id.0].concat());
-        let (mut unlisted, mut next) = (Vec::new(), Some(Bytes::from(start.unwrap_or_default())));
+        let denials = recorded_denials(View(&*directory), database, only);
+        let mut unlisted = denials.map_err(|fault| status::directory_fault(&fault))?;
+        let mut next = Some(Bytes::from(start.unwrap_or_default()));
         let mut records = BTreeMap::new();
         while let Some(after) = next.take() {
             let page = query::list_rights(&View(&*rows), &after);
@@ -149,6 +147,33 @@ pub(super) async fn withdraw_unlisted(
     Ok(())
 }
 
+/// The commands that add the index's denials to one mailbox, or to all of a database.
+fn recorded_denials(
+    directory: View<'_>,
+    database: DatabaseId,
+    only: Option<MailboxId>,
+) -> Result<Vec<SetRights>, Fault<StateError>> {
+    let mut commands = Vec::new();
+    for entry in shares::starting_with(&directory, shares::DENIALS, usize::MAX)? {
+        let owner = shares::owner(&entry);
+        let is_wanted = match only {
+            Some(only) => only == owner,
+            None => directory::query::by_id(&directory, owner)?
+                .is_some_and(|it| it.database() == database),
+        };
+        if is_wanted && let Some(record) = shares::record(&directory, &entry)? {
+            commands.extend(record.rights.iter().map(|(&folder, &rights)| SetRights {
+                mailbox_id: id_bytes(owner),
+                folder,
+                identifier: record.denial.clone(),
+                action: FlagAction::Add.into(),
+                rights,
+            }));
+        }
+    }
+    Ok(commands)
+}
+
 /// The entries that are missing or have other rights, and those without a right.
 fn differences(
     views: &Views,
@@ -169,9 +194,15 @@ fn differences(
             let page = page.map_err(|fault| status::fault(&fault, *database))?;
             for (owner, folder, table) in page.items {
                 for RightsEntry { identifier, rights } in table.entries {
-                    let Some(entry) = shares::entry(&identifier, owner) else { continue };
+                    let denial = shares::denial(&identifier, owner).filter(|_| records_rights);
+                    let Some(entry) = shares::entry(&identifier, owner).or(denial) else {
+                        continue;
+                    };
                     let record = wanted.entry(entry).or_default();
                     record.rights.extend(records_rights.then_some((folder, rights)));
+                    if denial.is_some() {
+                        record.denial = identifier;
+                    }
                 }
             }
             next = page.next;
