@@ -4,27 +4,17 @@
 //! left, and never does twice what was answered. Steps go forward until one fails or a person cancels;
 //! then back, the last one first.
 
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
-use alloc::{format, vec};
 
 use crate::control::{Operation, OperationState, StepRecord};
 
 /// Steps that take back what earlier ones did say so in their first word.
 pub const UNDO: &str = "undo: ";
 
-/// A step that is sent to a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
-    /// The voters of the database become the copies on these nodes.
-    Voters(Vec<u64>),
-    /// Leadership goes to the copy on this node.
-    Transfer(u64),
-}
-
 /// What a control leader does next with an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Next<S = Step> {
+pub enum Next<S> {
     /// Begin this step, or begin it again in the new term, and send it.
     Send {
         /// Its number in the record.
@@ -91,60 +81,4 @@ impl<S: Clone, B: Fn(&S) -> Option<S>> Row<S, B> {
             (None, None) => Next::End { state: OperationState::Cancelled, outcome: stays },
         }
     }
-}
-
-/// One database that is made active on another copy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MoveCourse<'a> {
-    /// The database's name.
-    pub name: &'a str,
-    /// The node where it is active.
-    pub from: u64,
-    /// The node where it shall be.
-    pub to: u64,
-    /// The nodes that become the voters; empty: they stay.
-    pub voters: &'a [u64],
-    /// The nodes that were the voters before.
-    pub earlier_voters: &'a [u64],
-}
-
-impl MoveCourse<'_> {
-    fn forward(&self) -> Vec<Step> {
-        let transfer = Step::Transfer(self.to);
-        match self.voters {
-            [] => vec![transfer],
-            voters if self.from == self.to => vec![Step::Voters(voters.to_vec())],
-            voters => vec![Step::Voters(voters.to_vec()), transfer],
-        }
-    }
-
-    fn back(&self, step: &Step) -> Option<Step> {
-        match step {
-            Step::Voters(_) => Some(Step::Voters(self.earlier_voters.to_vec())),
-            Step::Transfer(_) => None,
-        }
-    }
-
-    /// A step for people, as its record has it.
-    pub fn step_words(&self, step: &Step, undoes: bool) -> String {
-        let undo = if undoes { UNDO } else { "" };
-        match step {
-            Step::Voters(nodes) => {
-                format!("{undo}make nodes {} the voters of {}", list(nodes), self.name)
-            }
-            Step::Transfer(node) => format!("{undo}move {} to node {node}", self.name),
-        }
-    }
-
-    /// What comes next.
-    pub fn next(&self, known: &Operation) -> Next {
-        let row =
-            Row { forward: self.forward(), back: |step: &Step| self.back(step), halves: false };
-        let reached = format!("{} is active on node {}", self.name, self.to);
-        row.next(known, reached, format!("{} stays on node {}", self.name, self.from))
-    }
-}
-
-fn list(nodes: &[u64]) -> String {
-    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

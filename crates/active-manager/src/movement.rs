@@ -82,21 +82,6 @@ pub struct MoveRequest {
     pub skip: Vec<String>,
 }
 
-/// One step of a move, in the order of the plan.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MoveStep {
-    /// The voters become these nodes, by a joint change.
-    ChangeVoters(Vec<NodeId>),
-    /// The active copy takes no new writes.
-    HoldWrites,
-    /// The target has and applied everything.
-    AwaitMatch(NodeId),
-    /// Raft's leadership goes to the target; if it does not, the old leader's instance is rebuilt.
-    Transfer(NodeId),
-    /// The target applied its mount.
-    AwaitMount(NodeId),
-}
-
 /// What will be done.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MovePlan {
@@ -104,8 +89,8 @@ pub struct MovePlan {
     pub from: Option<NodeId>,
     /// Where it will be.
     pub to: NodeId,
-    /// In this order.
-    pub steps: Vec<MoveStep>,
+    /// The nodes that become the voters first, by a joint change. Empty if the voters stay.
+    pub voters: Vec<NodeId>,
     /// Over everything that the plan rests on.
     pub token: PlanToken,
 }
@@ -250,7 +235,12 @@ pub fn decide_move(
         check.skipped = request.skip.iter().any(|name| name == check.name);
     }
     let allowed = checks.iter().all(|check| check.passed || check.skipped);
-    let plan = to.filter(|_| allowed).map(|to| plan(state, reports, database, to));
+    let plan = to.filter(|_| allowed).map(|to| MovePlan {
+        from: reports.active(database.id()),
+        to,
+        voters: site_voters(state, reports, database, state.site_of(to)).unwrap_or_default(),
+        token: PlanToken::of(state, reports, database, to),
+    });
     MoveDecision { checks, selection, plan }
 }
 
@@ -534,28 +524,6 @@ fn redundancy(state: &ControlState, reports: &Reports, database: &DatabaseRecord
         value,
         "at least 2 healthy copies",
     )
-}
-
-fn plan(
-    state: &ControlState,
-    reports: &Reports,
-    database: &DatabaseRecord,
-    to: NodeId,
-) -> MovePlan {
-    let mut steps = Vec::new();
-    if let Some(voters) = site_voters(state, reports, database, state.site_of(to)) {
-        steps.push(MoveStep::ChangeVoters(voters));
-    }
-    if reports.active(database.id()) != Some(to) {
-        steps.extend([
-            MoveStep::HoldWrites,
-            MoveStep::AwaitMatch(to),
-            MoveStep::Transfer(to),
-            MoveStep::AwaitMount(to),
-        ]);
-    }
-    let token = PlanToken::of(state, reports, database, to);
-    MovePlan { from: reports.active(database.id()), to, steps, token }
 }
 
 #[cfg(test)]

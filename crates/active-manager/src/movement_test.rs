@@ -32,18 +32,11 @@ fn refused(scene: &Scene, target: Target, skip: &[&str]) -> String {
 }
 
 #[test]
-fn a_move_within_the_site_holds_awaits_transfers_and_mounts() {
+fn a_move_within_the_site_keeps_the_voters() {
     let scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
     let plan = decide(&scene, to(2), &[]).plan.unwrap();
     assert_eq!((plan.from, plan.to), (Some(NodeId(1)), NodeId(2)));
-    let two = NodeId(2);
-    let steps = [
-        MoveStep::HoldWrites,
-        MoveStep::AwaitMatch(two),
-        MoveStep::Transfer(two),
-        MoveStep::AwaitMount(two),
-    ];
-    assert_eq!(plan.steps, steps);
+    assert!(plan.voters.is_empty(), "{plan:?}");
 }
 
 #[test]
@@ -51,8 +44,7 @@ fn a_move_to_another_site_changes_the_voters_first() {
     let scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
     for target in [Target::Site("B".into()), to(3), to(4)] {
         let plan = decide(&scene, target, &[]).plan.unwrap();
-        let MoveStep::ChangeVoters(voters) = &plan.steps[0] else { panic!("{plan:?}") };
-        assert_eq!(voters, &[NodeId(3), NodeId(4), NodeId(1)]);
+        assert_eq!(plan.voters, [3, 4, 1].map(NodeId));
     }
 }
 
@@ -63,7 +55,7 @@ fn a_move_to_another_site_keeps_a_voter_that_responds() {
     assert_eq!(refused(&scene, to(3), &[]), "active");
     scene.mount("DB1", 2);
     let plan = decide(&scene, to(3), &[]).plan.unwrap();
-    assert_eq!(plan.steps[0], MoveStep::ChangeVoters([3, 4, 2].map(NodeId).to_vec()));
+    assert_eq!(plan.voters, [3, 4, 2].map(NodeId));
 }
 
 #[test]
@@ -77,7 +69,8 @@ fn what_a_failover_brought_to_a_site_gets_its_voters_there_by_a_move_to_that_sit
     let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
     scene.mount("DB1", 3);
     let plan = decide(&scene, Target::Site("B".into()), &[]).plan.unwrap();
-    assert_eq!(plan.steps, [MoveStep::ChangeVoters([3, 4, 1].map(NodeId).to_vec())]);
+    assert_eq!(plan.voters, [3, 4, 1].map(NodeId));
+    assert_eq!(plan.from, Some(plan.to), "only the voters change");
 }
 
 #[test]
@@ -87,7 +80,8 @@ fn what_is_active_on_the_only_usable_copy_of_a_site_stays_there_and_gets_its_vot
     scene.lose(4);
     for target in [Target::Site("B".into()), to(3)] {
         let plan = decide(&scene, target, &[]).plan.unwrap();
-        assert_eq!(plan.steps, [MoveStep::ChangeVoters([3, 4, 1].map(NodeId).to_vec())]);
+        assert_eq!(plan.voters, [3, 4, 1].map(NodeId));
+        assert_eq!(plan.from, Some(plan.to), "only the voters change");
     }
 }
 
@@ -218,7 +212,7 @@ fn of_two_copies_in_two_sites_the_other_one_takes_over_and_gets_the_vote() {
     let decision = decide(&scene, Target::Best, &[]);
     let plan = decision.plan.unwrap();
     assert_eq!(plan.to, NodeId(2));
-    assert_eq!(plan.steps[0], MoveStep::ChangeVoters(alloc::vec![NodeId(2)]));
+    assert_eq!(plan.voters, [NodeId(2)]);
     assert_eq!(decision.selection.unwrap().verdicts.len(), 2, "every verdict is shown");
     scene.lose(2);
     assert_eq!(refused(&scene, Target::Best, &[]), "best-copy");

@@ -1,9 +1,9 @@
 use active_manager::control::StepRecord;
-use active_manager::course::{Step, UNDO};
+use active_manager::course::UNDO;
 
 use super::super::reform::ReformStep;
 use super::super::remove_node::LeaveStep;
-use super::super::switchover::Cause;
+use super::super::switchover::{Cause, MoveStep};
 use super::*;
 use crate::balance::{Evacuate, Rebalance, ToSite};
 use crate::move_path::Paths;
@@ -41,7 +41,7 @@ pub(crate) fn record(state: OperationState, steps: &[(u32, &str, Option<bool>)])
     Operation { operation: 7, state: state.into(), steps, ..Operation::default() }
 }
 
-fn send(number: u32, step: Step, undoes: bool) -> Next {
+fn send(number: u32, step: MoveStep, undoes: bool) -> Next<MoveStep> {
     Next::Send { number, step, undoes }
 }
 
@@ -51,13 +51,13 @@ pub(crate) const CANCELLING: OperationState = OperationState::Cancelling;
 #[test]
 fn a_move_to_another_site_changes_its_voters_before_its_leader() {
     let plan = planned(&[3, 4, 1]);
-    let voters = Step::Voters(vec![3, 4, 1]);
+    let voters = MoveStep::Voters(vec![3, 4, 1]);
     assert_eq!(plan.course(&record(RUNNING, &[])), send(1, voters.clone(), false));
     // A later leader sends the same step again, under the same number.
     let open = record(RUNNING, &[(1, "make", None)]);
     assert_eq!(plan.course(&open), send(1, voters, false));
     let one = record(RUNNING, &[(1, "make", Some(true))]);
-    assert_eq!(plan.course(&one), send(2, Step::Transfer(3), false));
+    assert_eq!(plan.course(&one), send(2, MoveStep::Transfer(3), false));
     let both = record(RUNNING, &[(1, "make", Some(true)), (2, "hand", Some(true))]);
     assert!(matches!(plan.course(&both), Next::End { state: OperationState::Done, .. }));
 }
@@ -65,7 +65,7 @@ fn a_move_to_another_site_changes_its_voters_before_its_leader() {
 #[test]
 fn what_failed_half_way_is_taken_back_before_it_is_called_failed() {
     let plan = planned(&[3, 4, 1]);
-    let back = Step::Voters(vec![1, 2, 3]);
+    let back = MoveStep::Voters(vec![1, 2, 3]);
     let failed = [(1, "make", Some(true)), (2, "hand", Some(false))];
     assert_eq!(plan.course(&record(RUNNING, &failed)), send(3, back.clone(), true));
     let undoing = [failed[0], failed[1], (3, "undo: make", None)];
@@ -83,10 +83,10 @@ fn a_cancelled_move_goes_back_and_one_that_is_done_stays_done() {
     let nothing = record(CANCELLING, &[]);
     assert!(matches!(plan.course(&nothing), Next::End { state: OperationState::Cancelled, .. }));
     let half = record(CANCELLING, &[(1, "make", Some(true))]);
-    assert_eq!(plan.course(&half), send(2, Step::Voters(vec![1, 2, 3]), true));
+    assert_eq!(plan.course(&half), send(2, MoveStep::Voters(vec![1, 2, 3]), true));
     // The step that is under way is awaited first.
     let open = record(CANCELLING, &[(1, "make", Some(true)), (2, "hand", None)]);
-    assert_eq!(plan.course(&open), send(2, Step::Transfer(3), false));
+    assert_eq!(plan.course(&open), send(2, MoveStep::Transfer(3), false));
     let done = record(CANCELLING, &[(1, "make", Some(true)), (2, "hand", Some(true))]);
     assert!(matches!(plan.course(&done), Next::End { state: OperationState::Done, .. }));
 }

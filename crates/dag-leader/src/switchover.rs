@@ -12,10 +12,9 @@ use std::time::Duration;
 
 use active_manager::control::command::{PlaceVoters, RecordMove};
 use active_manager::control::{ControlState, DatabaseRecord, MoveCause, Operation, Order};
-use active_manager::course::{MoveCourse, Next, Step};
+use active_manager::course::{Next, Row, UNDO};
 use active_manager::movement::{
-    Goal, Motive, MoveDecision, MovePlan, MoveRequest, MoveStep, PlanToken, StalePlan, Target,
-    decide_move,
+    Goal, Motive, MoveDecision, MovePlan, MoveRequest, PlanToken, StalePlan, Target, decide_move,
 };
 use active_manager::report::Reports;
 use dag_api::admin::v1 as api;
@@ -69,6 +68,15 @@ pub struct Move {
     pub token: String,
 }
 
+/// A step of it. The node on which the database is active executes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MoveStep {
+    /// The voters of the database become the copies on these nodes.
+    Voters(Vec<u64>),
+    /// Leadership goes to the copy on this node.
+    Transfer(u64),
+}
+
 /// Why a database moves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -92,11 +100,7 @@ impl Cause {
 
 impl Move {
     fn of(database: &DatabaseRecord, plan: &MovePlan, request: &api::MoveDatabaseRequest) -> Self {
-        let voters = plan.steps.iter().find_map(|step| match step {
-            MoveStep::ChangeVoters(nodes) => Some(nodes.iter().map(|node| node.0).collect()),
-            _ => None,
-        });
-        let voters: Vec<u64> = voters.unwrap_or_default();
+        let voters: Vec<u64> = plan.voters.iter().map(|node| node.0).collect();
         let cause = match (request.draining, request.balancing, voters.is_empty()) {
             (_, _, false) => Cause::Site,
             (true, _, true) => Cause::Drain,
@@ -128,13 +132,20 @@ impl Move {
         words
     }
 
-    fn steps(&self) -> MoveCourse<'_> {
+    pub(super) fn course(&self, known: &Operation) -> Next<MoveStep> {
         let Self { name, from, to, voters, earlier_voters, .. } = self;
-        MoveCourse { name, from: *from, to: *to, voters, earlier_voters }
-    }
-
-    pub(super) fn course(&self, known: &Operation) -> Next {
-        self.steps().next(known)
+        let forward = match (voters.is_empty(), from == to) {
+            (true, _) => vec![MoveStep::Transfer(*to)],
+            (false, true) => vec![MoveStep::Voters(voters.clone())],
+            (false, false) => vec![MoveStep::Voters(voters.clone()), MoveStep::Transfer(*to)],
+        };
+        let back = |step: &MoveStep| match step {
+            MoveStep::Voters(_) => Some(MoveStep::Voters(earlier_voters.clone())),
+            MoveStep::Transfer(_) => None,
+        };
+        let row = Row { forward, back, halves: false };
+        let reached = format!("{name} is active on node {to}");
+        row.next(known, reached, format!("{name} stays on node {from}"))
     }
 
     fn gone(&self) -> Problem {
@@ -145,14 +156,26 @@ impl Move {
 }
 
 impl Steps for Move {
-    type Step = Step;
+    type Step = MoveStep;
 
-    async fn next(&self, _: &Leader, _: &ControlState, known: &Operation) -> Result<Next, Problem> {
+    async fn next(
+        &self,
+        _: &Leader,
+        _: &ControlState,
+        known: &Operation,
+    ) -> Result<Next<MoveStep>, Problem> {
         Ok(self.course(known))
     }
 
-    fn describe(&self, step: &Step, undoes: bool) -> (u64, String) {
-        (self.from, self.steps().step_words(step, undoes))
+    fn describe(&self, step: &MoveStep, undoes: bool) -> (u64, String) {
+        let undo = if undoes { UNDO } else { "" };
+        let words = match step {
+            MoveStep::Voters(nodes) => {
+                format!("{undo}make nodes {} the voters of {}", list(nodes), self.name)
+            }
+            MoveStep::Transfer(node) => format!("{undo}move {} to node {node}", self.name),
+        };
+        (self.from, words)
     }
 
     async fn perform(
@@ -160,7 +183,7 @@ impl Steps for Move {
         leader: &Leader,
         at: &Execution,
         number: u32,
-        step: &Step,
+        step: &MoveStep,
     ) -> StepResult {
         // Sites and balance: at most one move in the block time, which begins with the move.
         if number == 1 {
@@ -180,8 +203,10 @@ impl Steps for Move {
         }
         let (lead, _) = leader.record(at).await?;
         let done = match step {
-            Step::Voters(nodes) => leader.place_voters(at, self, &lead, number, nodes).await,
-            Step::Transfer(to) => leader.transfer_to(at, self, &lead, number, NodeId(*to)).await,
+            MoveStep::Voters(nodes) => leader.place_voters(at, self, &lead, number, nodes).await,
+            MoveStep::Transfer(to) => {
+                leader.transfer_to(at, self, &lead, number, NodeId(*to)).await
+            }
         };
         done.map_err(super::operation::StepError::Failed)
     }
@@ -488,7 +513,7 @@ pub(super) fn show(
         from_node: plan.and_then(|plan| plan.from).map_or(0, |node| node.0),
         to_node: plan.map_or(0, |plan| plan.to.0),
         checks: show_checks(&decision.checks),
-        steps: plan.map(|plan| plan.steps.iter().map(words).collect()).unwrap_or_default(),
+        steps: plan.map(planned_steps).unwrap_or_default(),
         token: plan.map(|plan| plan.token.to_string()).unwrap_or_default(),
         verdicts: verdicts.map(verdict).collect(),
         ..api::MoveDatabaseResponse::default()
@@ -516,15 +541,45 @@ fn show_ended(
     response
 }
 
-fn words(step: &MoveStep) -> String {
-    match step {
-        MoveStep::ChangeVoters(nodes) => {
-            let nodes: Vec<u64> = nodes.iter().map(|node| node.0).collect();
-            format!("make nodes {} the voters", list(&nodes))
-        }
-        MoveStep::HoldWrites => "hold new writes".into(),
-        MoveStep::AwaitMatch(node) => format!("wait until node {node} has caught up"),
-        MoveStep::Transfer(node) => format!("transfer leadership to node {node}"),
-        MoveStep::AwaitMount(node) => format!("wait until node {node} serves"),
+/// A plan lists what happens during a transfer, which the operation records as one step.
+fn planned_steps(plan: &MovePlan) -> Vec<String> {
+    let mut steps = Vec::new();
+    if !plan.voters.is_empty() {
+        let voters: Vec<u64> = plan.voters.iter().map(|node| node.0).collect();
+        steps.push(format!("make nodes {} the voters", list(&voters)));
+    }
+    if plan.from != Some(plan.to) {
+        steps.push("hold new writes".into());
+        steps.push(format!("wait until node {} has caught up", plan.to));
+        steps.push(format!("transfer leadership to node {}", plan.to));
+        steps.push(format!("wait until node {} serves", plan.to));
+    }
+    steps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_changes_the_voters_and_then_holds_awaits_transfers_and_mounts() {
+        let steps = |from, voters: &[u64]| {
+            planned_steps(&MovePlan {
+                from: Some(NodeId(from)),
+                to: NodeId(3),
+                voters: voters.iter().copied().map(NodeId).collect(),
+                token: "p1-00000000-00000000-00000000-00000000".parse().unwrap(),
+            })
+        };
+        let all = [
+            "make nodes 3, 4, 1 the voters",
+            "hold new writes",
+            "wait until node 3 has caught up",
+            "transfer leadership to node 3",
+            "wait until node 3 serves",
+        ];
+        assert_eq!(steps(1, &[3, 4, 1]), all);
+        assert_eq!(steps(1, &[]), &all[1..]);
+        assert_eq!(steps(3, &[3, 4, 1]), &all[..1]);
     }
 }
