@@ -22,7 +22,7 @@ use dag_types::{NodeId, Role, Roles};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::orders::{peer_error, refuse, show_checks};
+use super::orders::{peer_error, refuse, show_checks, timed};
 use super::{CONTROL, Caller, Leader, Look};
 
 /// How long the nodes may take to enforce a change before they are named as behind.
@@ -147,8 +147,7 @@ impl Leader {
         caller: &Caller,
     ) -> Result<api::ChangeAccessResponse, Problem> {
         let (caller, request) = (Some(caller.forwarded()), Some(request));
-        let mut request = tonic::Request::new(api::ForwardAccessChangeRequest { caller, request });
-        request.set_timeout(FORWARD);
+        let request = timed(api::ForwardAccessChangeRequest { caller, request }, FORWARD);
         let answer = self.node.admin_client(leader)?.forward_access_change(request).await;
         let answer = answer.map_err(|refused| {
             let mut problem = peer_error(leader, &refused);

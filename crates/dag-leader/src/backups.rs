@@ -21,7 +21,7 @@ use dag_node::request::status;
 use dag_types::{MailboxId, NodeId};
 use tokio::time::Instant;
 
-use super::orders::peer_error;
+use super::orders::{from_peer, timed};
 use super::{CONTROL, Caller, Leader, Look};
 
 const ID_BYTES_MAX: usize = 64;
@@ -45,9 +45,8 @@ impl Leader {
         if known.is_none()
             && let Some((leader, mut client)) = self.other_leader(request.forwarded)?
         {
-            let request = timed(api::ReportBackupRequest { forwarded: true, ..request });
-            let response = client.report_backup(request).await;
-            return Ok(response.map_err(|refused| peer_error(leader, &refused))?.into_inner());
+            let request = timed(api::ReportBackupRequest { forwarded: true, ..request }, FORWARD);
+            return from_peer(leader, client.report_backup(request).await);
         }
         let (heard, now_ms) = (self.node.heard_backups(), self.node.wall().0);
         let before = backup::newest(id, heard.iter().chain(known));
@@ -80,9 +79,8 @@ impl Leader {
             findings.as_ref().ok_or(BadMessage { field: "drill", wanted: "the drill's result" })?;
         }
         if let Some((leader, mut client)) = self.other_leader(request.forwarded)? {
-            let request = timed(api::ReportDrillRequest { forwarded: true, ..request });
-            let response = client.report_drill(request).await;
-            return Ok(response.map_err(|refused| peer_error(leader, &refused))?.into_inner());
+            let request = timed(api::ReportDrillRequest { forwarded: true, ..request }, FORWARD);
+            return from_peer(leader, client.report_drill(request).await);
         }
         let (heard, now_ms) = (self.node.heard_backups(), self.node.wall().0);
         let drill = request.drill.clone().map(|said| {
@@ -163,12 +161,6 @@ pub(super) fn look(look: &Look<'_>) {
         let about = format!("backup {}", order.record.repository);
         look.order(about, Order::NoteBackup(order), String::new());
     }
-}
-
-fn timed<T>(message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    request.set_timeout(FORWARD);
-    request
 }
 
 fn progress(said: api::BackupProgress) -> Progress {

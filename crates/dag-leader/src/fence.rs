@@ -14,7 +14,7 @@ use dag_node::cluster::reports::STALE;
 use dag_types::{DatabaseId, Millis, NodeId};
 use tokio::time::Instant;
 
-use super::orders::{peer_error, refuse};
+use super::orders::{from_peer, refuse, timed};
 use super::{Caller, Leader};
 
 const LOOK: Duration = Duration::from_millis(250);
@@ -67,11 +67,8 @@ impl Leader {
         database: DatabaseId,
     ) -> Result<api::FenceDatabaseResponse, Problem> {
         let Some(leader) = leader else { return self.fence_database(database).await };
-        let mut request =
-            tonic::Request::new(api::FenceDatabaseRequest { database_id: database.0 });
-        request.set_timeout(ATTEMPT);
-        let response = self.node.admin_client(leader)?.fence_database(request).await;
-        response.map(tonic::Response::into_inner).map_err(|refused| peer_error(leader, &refused))
+        let request = timed(api::FenceDatabaseRequest { database_id: database.0 }, ATTEMPT);
+        from_peer(leader, self.node.admin_client(leader)?.fence_database(request).await)
     }
 
     /// As the control leader: fences a database, or says what that is waiting for.

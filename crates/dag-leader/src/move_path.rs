@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::operation::{Execution, StepError, StepResult, Steps, begun_by, list, step_of};
-use super::orders::{copy_name, peer_error, refuse, unreadable};
+use super::orders::{copy_name, from_peer, refuse, timed, unreadable};
 use super::{Caller, Leader, Plan};
 
 /// How long a node may take to look at a folder.
@@ -242,10 +242,7 @@ impl Leader {
         if node == self.node.id() {
             return check_path(&self.node, request).await;
         }
-        let mut request = tonic::Request::new(request);
-        request.set_timeout(CHECK);
-        let answer = self.node.admin_client(node)?.check_path(request).await;
-        answer.map(tonic::Response::into_inner).map_err(|refused| peer_error(node, &refused))
+        from_peer(node, self.node.admin_client(node)?.check_path(timed(request, CHECK)).await)
     }
 
     async fn hand_over(&self, at: &Execution, planned: &Paths, request_id: String) -> StepResult {

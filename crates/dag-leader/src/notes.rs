@@ -15,6 +15,7 @@ use dag_node::node::Node;
 use dag_types::Role;
 use prost::Message as _;
 
+use super::orders::timed;
 use super::{Caller, Leader};
 
 /// The pause after a first failure. It is short, because the node that reports a failover may be lost next.
@@ -121,10 +122,8 @@ impl Note for Failover {
         let Some(leader) = node.control_leader()? else {
             return told(own.record_failover(&request).await);
         };
-        let mut request = tonic::Request::new(request);
-        request.set_timeout(PATIENCE);
         let mut leader = node.admin_client(leader).map_err(|problem| problem.message)?;
-        answered(leader.note_failover(request).await)
+        answered(leader.note_failover(timed(request, PATIENCE)).await)
     }
 }
 
@@ -153,9 +152,7 @@ impl Note for SnapshotEvent {
             from: caller.from,
             reason: caller.reason,
         };
-        let mut request = tonic::Request::new(request);
-        request.set_timeout(PATIENCE);
-        answered(node.snapshot_client(leader)?.note_snapshot(request).await)
+        answered(node.snapshot_client(leader)?.note_snapshot(timed(request, PATIENCE)).await)
     }
 }
 
@@ -204,9 +201,7 @@ async fn send_events(own: &Leader, events: Vec<NotedEvent>) -> Result<(), String
     let Some(leader) = node.control_leader()? else {
         return own.note_events(order).await.map_err(|problem| problem.message);
     };
-    let mut request =
-        tonic::Request::new(api::NoteEventsRequest { order: order.encode_to_vec().into() });
-    request.set_timeout(PATIENCE);
+    let request = timed(api::NoteEventsRequest { order: order.encode_to_vec().into() }, PATIENCE);
     let mut leader = node.admin_client(leader).map_err(|problem| problem.message)?;
     leader.note_events(request).await.map(drop).map_err(|status| status.message().to_owned())
 }

@@ -177,6 +177,21 @@ pub(super) fn unreadable() -> Problem {
     Problem::new(Reason::OutcomeUnknown, text).database(CONTROL)
 }
 
+/// A request to another node, which has this long to respond.
+pub(super) fn timed<T>(message: T, limit: Duration) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.set_timeout(limit);
+    request
+}
+
+/// The response of another node, or its [`peer_error`].
+pub(super) fn from_peer<T>(
+    node: NodeId,
+    result: Result<tonic::Response<T>, tonic::Status>,
+) -> Result<T, Problem> {
+    result.map(tonic::Response::into_inner).map_err(|refused| peer_error(node, &refused))
+}
+
 /// What another node said, with its name. No answer is no refusal.
 pub(super) fn peer_error(node: NodeId, refused: &tonic::Status) -> Problem {
     let text = format!("node {node}: {}", refused.message());

@@ -22,7 +22,7 @@ use dag_types::{DagVersion, NodeId, ReadableVersions};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::orders::{Leadership, peer_error, refuse, show_checks};
+use super::orders::{Leadership, from_peer, refuse, show_checks, timed};
 use super::{CONTROL, Caller, Leader, Look};
 
 /// How long a node may take to write it down.
@@ -118,10 +118,8 @@ impl Leader {
         if node == self.node.id() {
             return self.require_version(request).await.map(drop);
         }
-        let mut request = tonic::Request::new(request);
-        request.set_timeout(STEP);
-        let answer = self.node.admin_client(node)?.require_dag_version(request).await;
-        answer.map(drop).map_err(|refused| peer_error(node, &refused))
+        let answer = self.node.admin_client(node)?.require_dag_version(timed(request, STEP)).await;
+        from_peer(node, answer).map(drop)
     }
 }
 

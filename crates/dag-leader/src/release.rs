@@ -9,7 +9,7 @@ use directory::Outcome;
 use directory::report::{ChangeKind, DismissReport};
 use tokio::time::Instant;
 
-use super::orders::peer_error;
+use super::orders::{from_peer, timed};
 use super::{Caller, Leader};
 
 impl Leader {
@@ -76,9 +76,7 @@ impl Leader {
         let Some(node) = active.filter(|node| *node != self.node.id()) else {
             return crate::unmerged::list_unmerged_changes(&self.node, request, deadline).await;
         };
-        let mut request = tonic::Request::new(request);
-        request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-        let answer = self.node.admin_client(node)?.list_unmerged_changes(request).await;
-        answer.map(tonic::Response::into_inner).map_err(|refused| peer_error(node, &refused))
+        let request = timed(request, deadline.saturating_duration_since(Instant::now()));
+        from_peer(node, self.node.admin_client(node)?.list_unmerged_changes(request).await)
     }
 }

@@ -11,7 +11,7 @@ use dag_node::cluster::waits::SITE_FAILOVER;
 use dag_types::{Millis, NodeId};
 use futures::future::try_join_all;
 
-use super::orders::peer_error;
+use super::orders::{from_peer, timed};
 use super::{Caller, Leader, Look};
 
 /// How long a failover that would lose too much is left alone, so that the log is not flooded.
@@ -87,9 +87,7 @@ impl Leader {
         if node == self.node.id() {
             return Ok(self.node.status());
         }
-        let mut request = tonic::Request::new(api::GetStatusRequest {});
-        request.set_timeout(PATIENCE);
-        let answer = self.node.admin_client(node)?.get_status(request).await;
-        answer.map(tonic::Response::into_inner).map_err(|refused| peer_error(node, &refused))
+        let request = timed(api::GetStatusRequest {}, PATIENCE);
+        from_peer(node, self.node.admin_client(node)?.get_status(request).await)
     }
 }

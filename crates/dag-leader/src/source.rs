@@ -11,7 +11,7 @@ use dag_types::NodeId;
 
 use super::Leader;
 use super::operation::StepError;
-use super::orders::peer_error;
+use super::orders::{from_peer, timed};
 
 const CHECK: &str = "source-verified";
 /// The check of a step that is only waiting for the source to be read.
@@ -91,24 +91,18 @@ impl Leader {
         node: NodeId,
         request: api::ExamineSourceRequest,
     ) -> Examined {
-        let answer = if node == self.node.id() {
-            self.node.examine_source(request).await
-        } else {
-            let mut client = match self.node.admin_client(node) {
-                Ok(client) => client,
-                Err(problem) => return Examined::Unanswered(problem.message),
-            };
-            let mut request = tonic::Request::new(request);
-            request.set_timeout(PATIENCE);
-            match client.examine_source(request).await {
-                Ok(answer) => answer.into_inner(),
-                Err(status) => return Examined::Unanswered(peer_error(node, &status).message),
+        let asking = async {
+            if node == self.node.id() {
+                return Ok(self.node.examine_source(request).await);
             }
+            let request = timed(request, PATIENCE);
+            from_peer(node, self.node.admin_client(node)?.examine_source(request).await)
         };
-        match answer.result {
-            None => Examined::Pending(answer.examined_bytes),
-            Some(Finding::Report(report)) => Examined::Usable(report),
-            Some(Finding::Failure(why)) => Examined::Unusable(why),
+        match asking.await.map(|answer| (answer.result, answer.examined_bytes)) {
+            Ok((None, bytes)) => Examined::Pending(bytes),
+            Ok((Some(Finding::Report(report)), _)) => Examined::Usable(report),
+            Ok((Some(Finding::Failure(why)), _)) => Examined::Unusable(why),
+            Err(problem) => Examined::Unanswered(problem.message),
         }
     }
 }

@@ -29,7 +29,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::operation::{Execution, StepResult, Steps, begun_by, list};
-use super::orders::{Leadership, peer_error, refuse, show_checks, unreadable};
+use super::orders::{Leadership, from_peer, refuse, show_checks, timed, unreadable};
 use super::{Caller, Leader, Plan};
 
 /// How often a move is begun if elections interrupt it.
@@ -433,11 +433,8 @@ impl Leader {
         if to == self.node.id().0 {
             return self.node.take_step(request).await.map(|answer| answer.outcome);
         }
-        let mut request = tonic::Request::new(request);
-        request.set_timeout(STEP);
-        let answer = self.node.admin_client(NodeId(to))?.take_step(request).await;
-        let answer = answer.map_err(|refused| peer_error(NodeId(to), &refused))?;
-        Ok(answer.into_inner().outcome)
+        let answer = self.node.admin_client(NodeId(to))?.take_step(timed(request, STEP)).await;
+        Ok(from_peer(NodeId(to), answer)?.outcome)
     }
 
     /// Lets a node that was started a moment ago settle before it takes over. One that does not say since when it

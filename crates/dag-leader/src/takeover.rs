@@ -35,7 +35,7 @@ use replication::gate_wire;
 use replication::peer::PeerRegistry as _;
 use tokio::time::Instant;
 
-use super::orders::{peer_error, refuse};
+use super::orders::{from_peer, peer_error, refuse, timed};
 use super::site::{Activate, check_accepted, last_activation};
 use super::{CONTROL, Caller, Leader};
 
@@ -210,10 +210,7 @@ impl Leader {
         if node == self.node.id() {
             return take_part(&self.node, &request).await;
         }
-        let mut request = tonic::Request::new(request);
-        request.set_timeout(PROMISE);
-        let answer = self.node.admin_client(node)?.take_part(request).await;
-        answer.map(tonic::Response::into_inner).map_err(|refused| peer_error(node, &refused))
+        from_peer(node, self.node.admin_client(node)?.take_part(timed(request, PROMISE)).await)
     }
 
     /// The operator may not reach the former, which can be the witness.
@@ -229,9 +226,7 @@ impl Leader {
             ));
         }
         let (caller, request) = (Some(caller.forwarded()), Some(request.clone()));
-        let mut request =
-            tonic::Request::new(api::ForwardSiteActivationRequest { caller, request });
-        request.set_timeout(FORWARD);
+        let request = timed(api::ForwardSiteActivationRequest { caller, request }, FORWARD);
         let answer = self.node.admin_client(former)?.forward_site_activation(request).await;
         let problem =
             |status| Problem::from_status(&status).unwrap_or_else(|| peer_error(former, &status));
