@@ -114,7 +114,7 @@ impl ToSite {
 }
 
 /// The move of one database as a part of an operation.
-fn part(at: &Execution, database: u64, name: &str) -> api::MoveDatabaseRequest {
+pub(super) fn part(at: &Execution, database: u64, name: &str) -> api::MoveDatabaseRequest {
     api::MoveDatabaseRequest {
         database_name: name.to_owned(),
         request_id: part_of(at.operation, database),

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use active_manager::control::{ControlState, Operation, OperationState};
-use active_manager::course::Next;
+use active_manager::course::{Next, Row};
 use dag_api::Problem;
 use dag_node::node::Node;
 use serde::{Deserialize, Serialize};
@@ -75,20 +75,9 @@ impl Steps for HookRun {
         _: &ControlState,
         known: &Operation,
     ) -> Result<Next<()>, Problem> {
-        let end = |state, outcome: &str| Next::End { state, outcome: outcome.to_owned() };
-        Ok(match known.steps.last() {
-            Some(ran) if ran.succeeded => end(OperationState::Done, &ran.outcome),
-            Some(failed) if failed.ended() => match known.state() {
-                OperationState::Cancelling => end(OperationState::Cancelled, &failed.outcome),
-                _ => end(OperationState::Failed, &failed.outcome),
-            },
-            None if known.state() == OperationState::Cancelling => {
-                end(OperationState::Cancelled, "not run")
-            }
-            open => {
-                Next::Send { number: open.map_or(1, |open| open.step), step: (), undoes: false }
-            }
-        })
+        let said = known.steps.last().map(|ran| ran.outcome.clone()).unwrap_or_default();
+        let row = Row { forward: vec![()], back: |_: &()| None, halves: false };
+        Ok(row.next(known, said, "not run".into()))
     }
 
     fn describe(&self, (): &(), _: bool) -> (u64, String) {

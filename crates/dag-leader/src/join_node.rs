@@ -22,7 +22,7 @@ use std::time::Duration;
 use active_manager::control::command::{AdmitNode, DismissNode, SeedCopy, SeenOpening, SettleNode};
 use active_manager::control::definition::NodeDefinition;
 use active_manager::control::{
-    ControlState, NodeRecord, Operation, OperationKind, OperationState, Order, Outcome, SiteRecord,
+    ControlState, NodeRecord, Operation, OperationKind, OperationState, Order, SiteRecord,
     last_opening,
 };
 use active_manager::course::{Next, Row, UNDO};
@@ -40,7 +40,7 @@ use tokio::time::Instant;
 
 use super::members::{PATIENCE, control_voters, matched, on_both_lists};
 use super::operation::{Execution, StepError, StepResult, Steps, list, step_of};
-use super::orders::{Leadership, peer_error, refuse, show_checks, unreadable};
+use super::orders::{Leadership, peer_error, refuse, show_checks};
 use super::{CONTROL, Caller, Leader, Plan};
 use candidate::{Found, HEARING, formation};
 
@@ -491,20 +491,16 @@ impl Leader {
                     adds: copy.is_none(),
                     ..SeedCopy::default()
                 };
-                match self.order(Order::SeedCopy(order), &at.caller).await {
-                    Ok(Outcome::OperationBegun(part)) => {
-                        if let Some(why) = given_up(state, part.operation) {
+                match self.begin(Order::SeedCopy(order), &at.caller).await {
+                    Ok((part, _)) => {
+                        if let Some(why) = given_up(state, part) {
                             return Err(StepError::failed(why));
                         }
                     }
-                    Ok(_) => return Err(unreadable().into()),
                     // Another one was begun a moment ago.
                     Err(refused) if refused.facts.check.as_deref() == Some("operation-running") => {
                     }
-                    Err(refused) if refused.reason == Reason::CheckFailed => {
-                        return Err(StepError::Failed(refused));
-                    }
-                    Err(lost) => return Err(lost.into()),
+                    Err(problem) => return Err(StepError::of_order(problem)),
                 }
             }
             tokio::time::sleep(LOOK).await;

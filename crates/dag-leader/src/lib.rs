@@ -60,6 +60,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use active_manager::control::command::BeginOperation;
 use active_manager::control::operation::parent_of;
 use active_manager::control::{ControlState, Order};
 use active_manager::control::{Operation, OperationKind};
@@ -191,6 +192,16 @@ impl Plan {
     /// As the record holds it.
     fn written(&self) -> String {
         serde_json::to_string(self).expect("texts and numbers can be written")
+    }
+
+    /// What puts its operation on record.
+    fn beginning(&self, request: &str) -> BeginOperation {
+        BeginOperation {
+            request_id: request.to_owned(),
+            kind: self.kind().into(),
+            object: self.object(),
+            plan: self.written(),
+        }
     }
 
     /// Reads a record's plan; none for one of another version.

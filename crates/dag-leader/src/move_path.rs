@@ -16,8 +16,7 @@ use std::time::Duration;
 
 use active_manager::control::command::{EndOperation, Ending, SeedCopy};
 use active_manager::control::{
-    ControlState, DatabaseRecord, Operation, OperationState, Order, Outcome, ReplicaRecord,
-    SeedPhase,
+    ControlState, DatabaseRecord, Operation, OperationState, Order, ReplicaRecord, SeedPhase,
 };
 use active_manager::course::Next;
 use active_manager::report::Reports;
@@ -276,14 +275,8 @@ impl Leader {
             adds: false,
             whole: false,
         };
-        let part = match self.order(Order::SeedCopy(order), &at.caller).await {
-            Ok(Outcome::OperationBegun(begun)) => begun.operation,
-            Ok(_) => return Err(unreadable().into()),
-            Err(refused) if refused.reason == Reason::CheckFailed => {
-                return Err(StepError::Failed(refused));
-            }
-            Err(lost) => return Err(lost.into()),
-        };
+        let begun = self.begin(Order::SeedCopy(order), &at.caller).await;
+        let (part, _) = begun.map_err(StepError::of_order)?;
         let mut cancelled = false;
         loop {
             let (lead, whole) = self.record(at).await?;

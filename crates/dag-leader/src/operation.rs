@@ -14,7 +14,7 @@ use std::mem::DropGuard;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use active_manager::control::command::{BeginOperation, BeginStep, EndOperation, EndStep, Ending};
+use active_manager::control::command::{BeginStep, EndOperation, EndStep, Ending};
 use active_manager::control::{
     ControlState, Operation, OperationKind, OperationState, Order, Outcome,
 };
@@ -84,6 +84,14 @@ impl StepError {
     pub fn failed(why: impl Into<String>) -> Self {
         Self::Failed(Problem::new(Reason::CheckFailed, why).check("step"))
     }
+
+    /// What the control log itself rejects fails the step. Anything else is no response, or that of another leader.
+    pub fn of_order(problem: Problem) -> Self {
+        match problem.reason {
+            Reason::CheckFailed | Reason::NodeNotFound => Self::Failed(problem),
+            _ => Self::LetGo(problem),
+        }
+    }
 }
 
 impl From<Problem> for StepError {
@@ -122,19 +130,12 @@ pub(super) trait Steps: Sync {
 }
 
 impl Leader {
-    /// Begins an operation. Gives its number, and whether an equal request began it before.
+    /// Gives an order that begins an operation. Returns its number, and whether an equal request began it before.
     pub(super) async fn begin(
         &self,
-        request: &str,
-        plan: &Plan,
+        begin: Order,
         caller: &Caller,
     ) -> Result<(u64, bool), Problem> {
-        let begin = Order::BeginOperation(BeginOperation {
-            request_id: request.to_owned(),
-            kind: plan.kind().into(),
-            object: plan.object(),
-            plan: plan.written(),
-        });
         match self.order(begin, caller).await? {
             Outcome::OperationBegun(begun) => Ok((begun.operation, begun.replayed)),
             _ => Err(unreadable()),
@@ -149,7 +150,8 @@ impl Leader {
         term: u64,
         caller: Caller,
     ) -> Result<u64, Problem> {
-        let (operation, replayed) = self.begin(request, &plan, &caller).await?;
+        let order = Order::BeginOperation(plan.beginning(request));
+        let (operation, replayed) = self.begin(order, &caller).await?;
         if !replayed {
             self.carry_beside(Execution { operation, plan, term, caller });
         }
@@ -330,11 +332,8 @@ impl Leader {
 
     /// An order of the operation. What the control log refuses is the step's own failure.
     pub(super) async fn order_at(&self, at: &Execution, order: Order) -> StepResult {
-        match self.order(order, &at.caller).await {
-            Ok(_) => Ok("recorded in the control log".into()),
-            Err(refused) if is_refusal(refused.reason) => Err(StepError::Failed(refused)),
-            Err(lost) => Err(StepError::LetGo(lost)),
-        }
+        self.order(order, &at.caller).await.map_err(StepError::of_order)?;
+        Ok("recorded in the control log".into())
     }
 
     /// Reports for what the present step waits, and when it gives up.
@@ -371,11 +370,6 @@ impl Leader {
             tokio::time::sleep(LOOK).await;
         }
     }
-}
-
-/// What the control log itself refused; anything else is no answer, or that of another leader.
-fn is_refusal(reason: Reason) -> bool {
-    matches!(reason, Reason::CheckFailed | Reason::NodeNotFound)
 }
 
 fn ended(operation: u64, outcome: &str) -> Problem {

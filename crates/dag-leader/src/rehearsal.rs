@@ -5,12 +5,12 @@ mod steps;
 
 use std::time::Duration;
 
-use active_manager::control::command::{BeginOperation, RemoveDatabase};
+use active_manager::control::command::RemoveDatabase;
 use active_manager::control::rehearsal::{BeginRehearsal, Level, RehearsalRecord};
-use active_manager::control::{ControlState, OperationKind, Order, Outcome};
+use active_manager::control::{ControlState, Order};
 use active_manager::health::Code;
 use active_manager::rehearsal::plan::{self, Evidence, HOLD_MS, RehearsalPlan, SKIPPABLE, Wish};
-use active_manager::rehearsal::{self, OBJECT, course};
+use active_manager::rehearsal::{self, course};
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
 use dag_node::cluster::reports::STALE;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 pub use self::steps::Rehearse;
 use super::operation::Execution;
-use super::orders::{Leadership, unreadable};
+use super::orders::Leadership;
 use super::{Caller, Leader, Look, Plan};
 
 /// A new leader may not have heard from every node and console yet, so its first scheduled check waits this long.
@@ -133,26 +133,14 @@ impl Leader {
         }
         check_token(&request.token, &found)?;
         let plan = Plan::Rehearse(Rehearse::of(&found, &request.request_id));
-        let operation = BeginOperation {
-            request_id: request.request_id.clone(),
-            kind: OperationKind::Rehearse.into(),
-            object: OBJECT.into(),
-            plan: plan.written(),
-        };
+        let operation = plan.beginning(&request.request_id);
         let record = RehearsalRecord { who: caller.who.clone(), ..found.record };
         let order = Order::BeginRehearsal(BeginRehearsal { operation, record });
-        let Outcome::OperationBegun(begun) = self.order(order, &caller).await? else {
-            return Err(unreadable());
-        };
-        if !begun.replayed {
-            self.carry_beside(Execution {
-                operation: begun.operation,
-                plan,
-                term: lead.term,
-                caller,
-            });
+        let (operation, replayed) = self.begin(order, &caller).await?;
+        if !replayed {
+            self.carry_beside(Execution { operation, plan, term: lead.term, caller });
         }
-        Ok(begun.operation)
+        Ok(operation)
     }
 }
 

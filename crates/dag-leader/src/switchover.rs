@@ -364,10 +364,10 @@ impl Leader {
         let plan = Plan::Move(Move::of(database, &found, request));
         // The caller may go away; what was begun is brought to its end all the same.
         let this = self.clone();
-        let request = request.request_id.clone();
+        let order = Order::BeginOperation(plan.beginning(&request.request_id));
         let (done, carried) = oneshot::channel();
         let carry = async move {
-            let (operation, replayed) = this.begin(&request, &plan, &caller).await?;
+            let (operation, replayed) = this.begin(order, &caller).await?;
             if replayed {
                 return this.outcome_of(operation, Instant::now() + REPLAYED).await;
             }

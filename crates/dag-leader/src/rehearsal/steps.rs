@@ -22,7 +22,7 @@ use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::balance::{AT_A_TIME, STEP};
+use crate::balance::{self, AT_A_TIME, STEP};
 use crate::operation::{Execution, StepError, StepResult, Steps, begun_by, part_of};
 use crate::orders::unreadable;
 use crate::site::Activate;
@@ -218,7 +218,8 @@ impl Leader {
                 None if lead.state.dag.primary_site == site => return Ok(done),
                 None => {
                     let plan = Plan::Activate(Activate::after_moves(site, &request));
-                    let begun = self.begin(&request, &plan, &at.caller).await;
+                    let order = Order::BeginOperation(plan.beginning(&request));
+                    let begun = self.begin(order, &at.caller).await;
                     let (operation, replayed) = begun.map_err(step_error)?;
                     if replayed {
                         return Err(StepError::failed(format!("operation {operation} failed")));
@@ -284,16 +285,10 @@ impl Leader {
         is_return: bool,
     ) -> Result<Vec<String>, Problem> {
         let request = |(database, target): (DatabaseId, Target)| {
-            let mut request = api::MoveDatabaseRequest {
-                database_name: state
-                    .database(database)
-                    .map(|it| it.name.clone())
-                    .unwrap_or_default(),
-                request_id: format!("{}-{}", part_of(at.operation, database.0), self.node.new_id()),
-                reason: at.caller.reason.clone(),
-                skip: skipped_checks(is_return),
-                ..api::MoveDatabaseRequest::default()
-            };
+            let name = state.database(database).map_or("", |it| &it.name);
+            let mut request = balance::part(at, database.0, name);
+            request.request_id = format!("{}-{}", request.request_id, self.node.new_id());
+            request.skip = skipped_checks(is_return);
             match target {
                 Target::Node(node) => request.to_node = node.0,
                 Target::Site(site) => request.to_site = site,
