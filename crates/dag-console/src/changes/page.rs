@@ -21,10 +21,6 @@ use crate::words::{listed, prose};
 /// The databases that are listed before the others are folded.
 const UNFOLDED: usize = 12;
 
-/// A copy that fails one of these checks does not stand for election, so a move that ignores it fails later.
-const POLICIES: [&str; 4] =
-    ["node-policy", "database-policy", "site-policy", "activation-suspended"];
-
 /// Why a plan is shown.
 pub enum Occasion<'a> {
     Requested,
@@ -128,13 +124,10 @@ pub fn show(visit: &Visit, preview: &Preview, occasion: Occasion<'_>) -> Outcome
             name: it.name.clone(),
             found: text(&it.value),
             needed: text(&it.limit),
-            advice: advice(it).map(|advice| text(&advice)),
+            // For a check that can be skipped, the nodes advise `--skip`, which does not apply here.
+            advice: (!it.skippable && !it.advice.is_empty()).then(|| text(&it.advice)),
             is_skipped: it.skipped,
-            without: preview
-                .wish
-                .skipping(&it.name)
-                .filter(|_| it.skippable && !POLICIES.contains(&&*it.name))
-                .map(|it| link(&it.path())),
+            without: preview.wish.skipping(it).map(|wish| link(&wish.path())),
         };
         preview.checks.iter().filter(|it| wanted(it)).map(check).collect()
     };
@@ -218,18 +211,6 @@ impl Options {
             whole: reseed.whole,
         })
     }
-}
-
-/// For a check that can be skipped, the nodes advise `--skip`, which does not apply here.
-fn advice(check: &CheckLine) -> Option<String> {
-    let advice = match &*check.name {
-        _ if !check.skippable => &check.advice,
-        "node-policy" => "lift the restriction with `dagctl node allow` or `dagctl node undrain`",
-        "activation-suspended" => "lift the suspension with `dagctl copy resume`",
-        "database-policy" | "site-policy" => "choose another copy, or change the activation policy",
-        _ => "",
-    };
-    (!advice.is_empty()).then(|| advice.to_owned())
 }
 
 pub fn title(wish: &Wish) -> String {

@@ -153,10 +153,7 @@ impl Preview {
     fn switchover(asked: Option<String>, skip: &[String], mut line: MoveLine) -> Self {
         line.to = line.to.or(asked);
         let (command, is_there) = (line.command(skip), line.is_there());
-        let MoveLine { database, from, to, steps, mut checks, token, copies, .. } = line;
-        if from.is_none() && !checks.iter().any(CheckLine::fails) {
-            checks.push(CheckLine::new("active", "no copy is active", "an active copy", false));
-        }
+        let MoveLine { database, from, to, steps, checks, token, copies, .. } = line;
         let wish =
             Wish::Switchover { database: database.clone(), to: to.clone(), skip: skip.into() };
         let mut preview = Self { steps, ..Self::new(wish, checks, token, command) };

@@ -4,6 +4,7 @@ use dag_admin::admin::Admin;
 use dag_admin::change::drain::Drain;
 use dag_admin::change::seed::Seed;
 use dag_admin::change::{Approval, activation, switchover};
+use dag_admin::check::CheckLine;
 use dag_admin::failure::Failure;
 use dag_admin::names::{self, Names};
 use dag_api::admin::v1::{DatabaseCopy, GetStatusResponse, MoveDatabaseRequest, SeedKind};
@@ -146,14 +147,14 @@ impl Wish {
         links::with_query(route, &fields)
     }
 
-    /// The same wish with one more check ignored, if its checks can be.
-    pub fn skipping(&self, check: &str) -> Option<Self> {
+    /// The same wish with one more check ignored, if that check can be.
+    pub fn skipping(&self, check: &CheckLine) -> Option<Self> {
         let mut wish = self.clone();
         let (Self::Switchover { skip, .. } | Self::Drain { skip, .. }) = &mut wish else {
             return None;
         };
-        skip.push(check.to_owned());
-        Some(wish)
+        skip.push(check.name.clone());
+        check.skippable.then_some(wish)
     }
 
     /// The method of the API that executes it.
