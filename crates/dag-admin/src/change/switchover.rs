@@ -97,17 +97,6 @@ async fn ask_plan(order: &MoveDatabaseRequest, admin: &Admin) -> Result<MoveData
     Ok(admin.change(&doing, MOVE, &request, Client::plan_move).await?.plan.unwrap_or_default())
 }
 
-/// The database's name if it is active on the requested node. The control leader is asked, because a status can be a
-/// second old.
-pub async fn already_there(order: &MoveDatabaseRequest, admin: &Admin) -> Result<Option<String>> {
-    if order.to_node == 0 || !order.token.is_empty() {
-        return Ok(None);
-    }
-    let plan = ask_plan(order, admin).await?;
-    let is_active = plan.checks.iter().any(|it| it.name == ALREADY_ACTIVE && !it.passed);
-    Ok((is_active || plan.from_node == order.to_node).then_some(plan.database_name))
-}
-
 /// Plans the move of each database that is active on this node, or anywhere. What is at home already is
 /// left out.
 pub async fn plan_all(

@@ -1,6 +1,6 @@
 //! `dagctl db move` and `db rebalance`: where databases are active, and how that is changed.
 
-use dag_admin::change::switchover::{MoveLine, already_there, move_when_ready, plan_all};
+use dag_admin::change::switchover::{MoveLine, move_when_ready, plan, plan_all};
 use dag_admin::operation::run_on_many;
 use dag_admin::plan::expect_leader;
 use dag_api::admin::v1::start_operation_request::What;
@@ -10,8 +10,7 @@ use dag_api::admin::v1::{
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
-use crate::change::{ChangeArgs, plan_result, plan_results, typed_command};
-use crate::checks::show_checks;
+use crate::change::{ChangeArgs, page, plan_result, plan_results, typed_command};
 use crate::command::ops::show_all;
 use crate::failure::Result;
 use crate::names::Names;
@@ -69,12 +68,16 @@ pub async fn run(args: MoveArgs, admin: &Admin, form: Form) -> Result {
         return all(from, order, &status, admin, form).await;
     };
     let order = MoveDatabaseRequest { database_name: database, ..order };
-    if let Some(name) = already_there(&order, admin).await? {
-        let active = names.name(order.to_node);
-        let at = Some(active.clone());
-        let there =
-            MoveLine { database: name.clone(), from: at.clone(), to: at, ..MoveLine::default() };
-        return form.print(&there, |_| format!("{name} is already active on {active}"));
+    // The control leader is asked, because a status can be a second old.
+    if order.to_node != 0 && order.token.is_empty() {
+        let planned = plan(&order, &names, admin).await?;
+        if planned.is_there() {
+            let active = names.name(order.to_node);
+            let text = format!("{} is already active on {active}", planned.database);
+            let at = Some(active);
+            let there = MoveLine { from: at.clone(), to: at, ..MoveLine::default() };
+            return form.print(&MoveLine { database: planned.database, ..there }, |_| text);
+        }
     }
     let line = MoveLine::of(&move_when_ready(&order, admin, |text| form.say(text)).await?, &names);
     form.print(&line, show)?;
@@ -147,21 +150,14 @@ pub(crate) fn show_plans(lines: &[MoveLine], apply: &str, form: Form) -> Result 
 }
 
 fn show(line: &MoveLine) -> String {
-    let dash = || "-".to_owned();
-    let (from, to) = (line.from.clone().unwrap_or_else(dash), line.to.clone().unwrap_or_else(dash));
+    let [from, to] = [&line.from, &line.to].map(|node| node.as_deref().unwrap_or("-"));
     if line.moved {
         let took = span(line.took_ms.unwrap_or(0));
         return format!("{}: moved from {from} to {to} in {took}", line.database);
     }
-    let mut text = format!("{}: from {from} to {to}\n", line.database);
-    for step in &line.steps {
-        text.push_str(&format!("  {step}\n"));
-    }
-    text.push_str(&show_checks(&line.checks));
-    for copy in &line.copies {
-        text.push_str(&format!("\n{copy}"));
-    }
-    text
+    let headline = format!("{}: from {from} to {to}", line.database);
+    let copies: String = line.copies.iter().map(|copy| format!("\n{copy}")).collect();
+    page(&headline, &line.steps, &line.checks) + &copies
 }
 
 /// A move that balancing would make, or a database that stays.
