@@ -173,48 +173,36 @@ impl DatabaseLine {
 }
 
 impl Activated {
-    /// As a node tells it.
-    pub fn of(goal: Goal<'_>, answer: &ActivateSiteResponse, names: &Names) -> Self {
+    /// As a node tells it. The status has the sources that lose less than an old copy, and the present voters.
+    pub fn of(goal: Goal<'_>, answer: &ActivateSiteResponse, status: &GetStatusResponse) -> Self {
+        let names = Names::of(status);
+        let fails = |name: &str| answer.checks.iter().any(|it| it.name == name && !it.passed);
+        let databases =
+            Vec::from_iter(answer.databases.iter().map(|it| DatabaseLine::of(it, &names)));
+        let old = databases.iter().filter(|line| line.from_old_copy);
+        let better = old.flat_map(|line| better(status, &line.database, Source::Copy, None));
+        let arrives = |name: &str| {
+            databases.iter().any(|it| it.database == name && matches!(it.fate, "moves" | "goes on"))
+        };
+        let changes_sites = !goal.is_recovery || !answer.lost.is_empty();
+        let alone = status.databases.iter().filter(|it| would_vote_alone(status, it, goal.site));
+        let alone = alone.filter(|it| changes_sites && arrives(&it.name));
         Self {
             site: goal.site.to_owned(),
             is_recovery: goal.is_recovery,
             active: false,
             was_so: answer.was_so,
-            is_unreachable: answer.checks.iter().any(|it| it.name == "site-answers" && !it.passed),
-            is_blocked: answer
-                .checks
-                .iter()
-                .any(|it| it.name == "databases-can-move" && !it.passed),
+            is_unreachable: fails("site-answers"),
+            is_blocked: fails("databases-can-move"),
             lost: answer.lost.clone(),
-            databases: answer
-                .databases
-                .iter()
-                .map(|known| DatabaseLine::of(known, names))
-                .collect(),
             token: answer.token.clone(),
             wait_ms: answer.wait_ms,
             former: (answer.former_node != 0).then(|| names.name(answer.former_node)),
-            forked: answer.forked_nodes.iter().map(|node| names.name(*node)).collect(),
-            better_sources: Vec::new(),
-            single_voter: Vec::new(),
+            forked: names.list(&answer.forked_nodes),
+            better_sources: better.collect(),
+            single_voter: alone.map(|it| it.name.clone()).collect(),
+            databases,
         }
-    }
-
-    /// Compares the old copies that would serve with the other sources, and finds the copies that would vote alone.
-    pub fn compared(mut self, status: &GetStatusResponse) -> Self {
-        let old = self.databases.iter().filter(|line| line.from_old_copy);
-        let better = old.flat_map(|line| better(status, &line.database, Source::Copy, None));
-        self.better_sources = better.collect();
-        let arrives = |name: &str| {
-            self.databases
-                .iter()
-                .any(|it| it.database == name && matches!(it.fate, "moves" | "goes on"))
-        };
-        let alone = status.databases.iter().filter(|it| would_vote_alone(status, it, &self.site));
-        let changes_sites = !self.is_recovery || !self.lost.is_empty();
-        let alone = alone.map(|it| it.name.clone());
-        self.single_voter = alone.filter(|it| changes_sites && arrives(it)).collect();
-        self
     }
 
     /// What the last line of a plan adds if not every database would serve.

@@ -255,7 +255,7 @@ impl Preview {
 
     fn activation(goal: Goal<'_>, plan: ActivateSiteResponse, status: &GetStatusResponse) -> Self {
         let Goal { site, lost, is_recovery } = goal;
-        let found = Activated::of(goal, &plan, &Names::of(status)).compared(status);
+        let found = Activated::of(goal, &plan, status);
         let (command, token) =
             (goal.command(&plan.token), Some(plan.token).filter(|it| !it.is_empty()));
         let declared =

@@ -6,15 +6,13 @@ use backup_restore::report::Report;
 use dag_admin::change::Approval;
 use dag_admin::change::activation::{Activated, DatabaseLine, Goal, plan, start};
 use dag_admin::databases::{await_mounted, create, creation};
-use serde::Serialize;
 
-use super::site::PATIENCE;
+use super::site::{PATIENCE, change_of, show_plan};
 use crate::admin::Admin;
-use crate::change::{Change, ChangeArgs, Object, typed_command};
+use crate::change::{ChangeArgs, typed_command};
 use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::names::Names;
 use crate::operation::follow;
 use crate::output::Form;
 use crate::repository::{PointArgs, RepositoryArgs, SettingsArgs};
@@ -50,34 +48,6 @@ pub enum Scope {
     PrimarySite,
 }
 
-/// The plan or the result. Its JSON is that of `site activate`.
-#[derive(Debug, Serialize)]
-struct Recovery {
-    #[serde(flatten)]
-    activation: Activated,
-}
-
-impl Object for Recovery {
-    fn name(&self) -> &str {
-        "The DAG"
-    }
-
-    fn mark_changed(&mut self) {
-        self.activation.mark_changed();
-    }
-
-    fn headline(&self) -> String {
-        let Activated { was_so, active, .. } = self.activation;
-        match (was_so, active) {
-            (true, _) => "Every database is serving, so the DAG needs no recovery.".into(),
-            (false, true) => "The DAG has resumed service. `dagctl status` shows what is left to \
-                              do, such as replacing lost nodes."
-                .into(),
-            (false, false) => self.activation.headline(),
-        }
-    }
-}
-
 /// Plans the recovery, or carries it out.
 pub async fn run(args: RecoverArgs, scope: Scope, admin: &Admin, form: Form) -> Result {
     let RecoverArgs { site, lost, apply, backup, how } = args;
@@ -100,15 +70,11 @@ pub async fn run(args: RecoverArgs, scope: Scope, admin: &Admin, form: Form) -> 
             .next("upgrade them, or use the `dagctl` of their release"));
     }
     let goal = Goal { site: &planned.site, ..asked };
-    let activation = Activated::of(goal, &planned, &Names::of(&status)).compared(&status);
-    let (shortfall, is_lossy) = (activation.shortfall(), activation.may_lack_mail());
-    let mut change = Change::new(Recovery { activation }, planned.steps.clone(), &planned.checks);
-    let is_rejected = change.checks.iter().any(CheckLine::fails);
-    let needs_operator = scope == Scope::AnySite && apply.is_none() && (is_lossy || is_rejected);
+    let mut change = change_of(goal, &planned, &status);
+    let is_risky = change.object.may_lack_mail() || change.checks.iter().any(CheckLine::fails);
+    let needs_operator = scope == Scope::AnySite && apply.is_none() && is_risky;
     if !planned.was_so && planned.operation == 0 && (how.plan || needs_operator) {
-        change.apply = format!("{} --apply {}", typed_command(), planned.token);
-        let verb = format!("be recovered{}", if is_rejected { "" } else { &shortfall });
-        return change.end(0, &verb, admin, form).await;
+        return show_plan(change, "be recovered", admin, form).await;
     }
     let mut operation = planned.operation;
     // The nodes reject the token of another plan, unless it is that of the last recovery.
@@ -127,10 +93,9 @@ pub async fn run(args: RecoverArgs, scope: Scope, admin: &Admin, form: Form) -> 
     let goal = Goal { lost: &[], ..goal };
     if operation != 0 && planned.operation != 0 && outcome.is_ok() {
         let rest = plan(goal, admin.patience(), admin, drop).await?;
-        change.object.activation = Activated::of(goal, &rest, &Names::of(&status));
-        change.object.activation.was_so = false;
+        change.object = Activated { was_so: false, ..Activated::of(goal, &rest, &status) };
     }
-    for line in change.object.activation.databases.iter().filter(|it| it.needs_backup()) {
+    for line in change.object.databases.iter().filter(|it| it.needs_backup()) {
         outcome = match apply {
             Some(_) => restore_backup(line, &backup, admin, form).await.and(outcome),
             None => {

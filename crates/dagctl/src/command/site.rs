@@ -1,4 +1,5 @@
-//! `dagctl site activate`: a site becomes the one that serves.
+//! `dagctl site activate`: a site becomes the one that serves. `dagctl recover` shows its plan and its result in the
+//! same way.
 
 mod growth;
 mod rehearse;
@@ -8,13 +9,13 @@ mod unmerged;
 use std::time::Duration;
 
 use dag_admin::change::Approval;
-use dag_admin::change::activation::{Activated, Goal, plan, served, start};
+use dag_admin::change::activation::{Activated, DatabaseLine, Goal, plan, served, start};
+use dag_api::admin::v1::{ActivateSiteResponse, GetStatusResponse};
 
 use crate::admin::Admin;
 use crate::change::{Change, ChangeArgs, Object};
 use crate::checks::CheckLine;
 use crate::failure::{Failure, Result};
-use crate::names::Names;
 use crate::output::{Form, span, table};
 use crate::target::TargetArgs;
 
@@ -75,7 +76,7 @@ pub struct ActivateArgs {
 
 impl Object for Activated {
     fn name(&self) -> &str {
-        &self.site
+        if self.is_recovery { "The DAG" } else { &self.site }
     }
 
     fn mark_changed(&mut self) {
@@ -83,62 +84,73 @@ impl Object for Activated {
     }
 
     fn headline(&self) -> String {
-        let Self { site, lost, databases, wait_ms, .. } = self;
-        let lost = lost.join(", ");
-        if self.was_so {
-            return format!("{site} is already active; nothing was changed");
+        let site = &self.site;
+        let lost = self.lost.join(", ");
+        match (self.was_so, self.active) {
+            (false, false) => consequences(self),
+            (true, _) if self.is_recovery => {
+                "Every database is serving, so the DAG needs no recovery.".into()
+            }
+            (true, _) => format!("{site} is already active; nothing was changed"),
+            _ if self.is_recovery => "The DAG has resumed service. `dagctl status` shows what is \
+                                      left to do, such as replacing lost nodes."
+                .into(),
+            _ if lost.is_empty() => format!("{site} is active"),
+            _ => format!(
+                "{site} is active without {lost}, which rejoins once it has fully recovered"
+            ),
         }
-        if self.active {
-            return match lost.is_empty() {
-                true => format!("{site} is active"),
-                false => {
-                    format!(
-                        "{site} is active without {lost}, which rejoins once it has fully \
-                         recovered"
-                    )
-                }
-            };
-        }
-        let mut text = self.situation();
-        if self.is_unreachable {
-            return text;
-        }
-        if *wait_ms > 0 {
-            text.push_str(&format!(
-                "\nThe gates there are guaranteed to be closed in {}.",
-                span(*wait_ms)
-            ));
-        }
-        let rows = databases
-            .iter()
-            .filter(|line| line.fate != "serves" || !line.missing_earlier.is_empty())
-            .map(|line| {
-                let after = line.missing_after.as_deref().unwrap_or_default();
-                let earlier =
-                    line.missing_earlier.iter().map(|it| format!("; earlier: {}", it.words()));
-                let now = format!("{} {after}", line.missing).trim().to_owned();
-                let takes = match line.source.as_deref() {
-                    _ if line.fate == "waits" => "-",
-                    None => "seconds",
-                    Some(_) if line.needs_backup() => "one download of it",
-                    Some(_) => "one read of it",
-                };
-                [
-                    line.database.clone(),
-                    line.origin(),
-                    now + &earlier.collect::<String>(),
-                    takes.into(),
-                ]
-            });
-        let rows: Vec<_> = rows.collect();
-        if !rows.is_empty() {
-            text.push_str(&format!(
-                "\n\n{}\n",
-                table(["DATABASE", "FROM", "MISSING", "TAKES"], rows)
-            ));
-        }
-        text + &self.caveats().iter().map(|it| format!("{it}\n")).collect::<String>()
     }
+}
+
+/// What a plan would do, with a table of the databases that it affects.
+fn consequences(plan: &Activated) -> String {
+    let mut text = plan.situation();
+    if plan.is_unreachable {
+        return text;
+    }
+    if plan.wait_ms > 0 {
+        let wait = span(plan.wait_ms);
+        text += &format!("\nThe gates there are guaranteed to be closed in {wait}.");
+    }
+    let is_affected = |it: &&DatabaseLine| it.fate != "serves" || !it.missing_earlier.is_empty();
+    let rows: Vec<_> = plan.databases.iter().filter(is_affected).map(row).collect();
+    if !rows.is_empty() {
+        text += &format!("\n\n{}\n", table(["DATABASE", "FROM", "MISSING", "TAKES"], rows));
+    }
+    text + &plan.caveats().iter().map(|it| format!("{it}\n")).collect::<String>()
+}
+
+fn row(line: &DatabaseLine) -> [String; 4] {
+    let after = line.missing_after.as_deref().unwrap_or_default();
+    let mut missing = format!("{} {after}", line.missing).trim().to_owned();
+    missing.extend(line.missing_earlier.iter().map(|it| format!("; earlier: {}", it.words())));
+    let takes = match line.source {
+        _ if line.fate == "waits" => "-",
+        None => "seconds",
+        Some(_) if line.needs_backup() => "one download of it",
+        Some(_) => "one read of it",
+    };
+    [line.database.clone(), line.origin(), missing, takes.into()]
+}
+
+/// The response of the nodes to an activation or a recovery, before anything has come of it.
+pub fn change_of(
+    goal: Goal<'_>,
+    answer: &ActivateSiteResponse,
+    status: &GetStatusResponse,
+) -> Change<Activated> {
+    let mut change =
+        Change::new(Activated::of(goal, answer, status), answer.steps.clone(), &answer.checks);
+    change.apply += &format!(" --apply {}", answer.token);
+    change
+}
+
+/// Shows a plan, and returns its exit code.
+pub async fn show_plan(change: Change<Activated>, verb: &str, admin: &Admin, form: Form) -> Result {
+    let is_rejected = change.checks.iter().any(CheckLine::fails);
+    let shortfall = if is_rejected { String::new() } else { change.object.shortfall() };
+    change.end(0, &format!("{verb}{shortfall}"), admin, form).await
 }
 
 /// Carries a command about sites out.
@@ -164,20 +176,16 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
     if apply.is_some() || (!how.plan && !answer.was_so && answer.operation == 0) {
         answer = start(goal, Approval::new(apply, how.reason), admin).await?;
     }
-    let activated = Activated::of(goal, &answer, &Names::of(&status)).compared(&status);
-    let shortfall = activated.shortfall();
-    let mut change = Change::new(activated, answer.steps, &answer.checks);
+    let mut change = change_of(goal, &answer, &status);
+    let verb = "become the active site";
     if answer.was_so {
         return change.done(form);
     }
-    change.apply = format!("{} --apply {}", change.apply, answer.token);
-    change.look = "dagctl site status".into();
-    let (operation, verb) = (answer.operation, "become the active site");
-    if operation == 0 {
-        let shortfall = if change.checks.iter().any(CheckLine::fails) { "" } else { &shortfall };
-        return change.end(0, &format!("{verb}{shortfall}"), admin, form).await;
+    if answer.operation == 0 {
+        return show_plan(change, verb, admin, form).await;
     }
-    let Err(failure) = change.end(operation, verb, admin, form).await else { return Ok(()) };
+    change.look = "dagctl site status".into();
+    let Err(failure) = change.end(answer.operation, verb, admin, form).await else { return Ok(()) };
     let Ok(status) = admin.get_status().await else { return Err(failure) };
     let why = std::iter::once(failure.what.clone()).chain(failure.why.iter().cloned()).collect();
     Err(Failure { what: served(&status, &site), why, ..failure })
@@ -185,13 +193,13 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
 
 #[cfg(test)]
 mod tests {
-    use dag_api::admin::v1::{ActivateSiteResponse, LossVerdict, SiteDatabase, SiteFate};
+    use dag_api::admin::v1::{LossVerdict, SiteDatabase, SiteFate};
 
     use super::*;
 
     #[test]
     fn a_plan_says_what_is_missing_of_each_database() {
-        let names = Names::of(&Default::default());
+        let status = GetStatusResponse::default();
         let database = |name: &str, fate: SiteFate, missing: LossVerdict| SiteDatabase {
             name: name.into(),
             fate: fate.into(),
@@ -213,7 +221,7 @@ mod tests {
             let (lost, databases) = (vec!["alpha".into()], databases.to_vec());
             let plan =
                 ActivateSiteResponse { lost, databases, wait_ms: 8_400, ..Default::default() };
-            Activated::of(Goal { site: "beta", lost: &[], is_recovery: false }, &plan, &names)
+            Activated::of(Goal { site: "beta", lost: &[], is_recovery: false }, &plan, &status)
         };
         let activated = planned(&databases);
         let page = activated.headline();
