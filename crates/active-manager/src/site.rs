@@ -586,11 +586,7 @@ pub(crate) fn failover_after(
         Fate::FromOldCopy(..) | Fate::Waits => false,
         _ => true,
     };
-    let whole = |planned: &Planned| match planned.fate {
-        Fate::GoesOn(_, Verdict::Unknown, whole) => whole,
-        _ => None,
-    };
-    let whole_until = found.databases.iter().filter_map(whole).min();
+    let whole_until = found.databases.iter().filter_map(|it| it.fate.whole_until()).min();
     let due = found.checks.iter().all(|check| check.passed) && found.databases.iter().all(is_known);
     let is_stranded = |planned: &Planned| {
         let database = state.database(planned.database);

@@ -19,8 +19,7 @@ use active_manager::course::{Next, Row};
 use active_manager::movement::is_settled;
 use active_manager::recovery::{self, step::Consent};
 use active_manager::site::{
-    Activation, Failover, Fate, Planned, SITES, control_voters, failover, may_gain_vote,
-    plan_activation,
+    Activation, Failover, Fate, Planned, control_voters, failover, may_gain_vote, plan_activation,
 };
 use active_manager::sources::Source;
 use active_manager::takeover::is_confirmed;
@@ -48,7 +47,7 @@ const LAST_MOVES: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(200);
 
 /// A site that becomes the one that serves.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Activate {
     /// The request that began it; a repetition finds the operation by it.
     pub request: String,
@@ -136,12 +135,8 @@ impl Activate {
         Self {
             request: request.to_owned(),
             site: site.to_owned(),
-            lost: Vec::new(),
             steps: vec![ActivateStep::Decide, ActivateStep::Votes],
-            databases: Vec::new(),
-            consent: String::new(),
-            token: String::new(),
-            paired: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -325,7 +320,7 @@ impl Leader {
         let lead = self.confirm(Instant::now() + self.node.settings.attempt);
         let is_overtaken = problem.facts.check.as_deref() == Some("sites-paired")
             || !request.token.is_empty()
-                && lead.await.is_ok_and(|lead| repeats(&lead.state, &request.token));
+                && lead.await.is_ok_and(|lead| repeated(&lead.state, &request.token).is_some());
         if is_overtaken { self.activate_with_majority(request, caller).await } else { result }
     }
 
@@ -350,7 +345,8 @@ impl Leader {
         let begun = begun_by(&lead.state, &request.request_id);
         // With nothing left to start, success would claim that this token's plan was carried out.
         let is_idle = begun.is_none() && (running.is_some() || found.is_so);
-        if is_idle && !request.token.is_empty() && !repeats(&lead.state, &request.token) {
+        let last = repeated(&lead.state, &request.token);
+        if is_idle && !request.token.is_empty() && last.is_none() {
             check_accepted(&found, &request)?;
         }
         if let Some(operation) = begun.or(running) {
@@ -368,8 +364,7 @@ impl Leader {
             let number = rehearsal.operation;
             response.steps.insert(0, format!("end the rehearsal (operation {number}) where it is"));
         }
-        let last = last_plan(&lead.state).filter(|it| request.recover && it.token == request.token);
-        let is_resumed = last.is_some_and(|it| it.consent().covers_rest(&found));
+        let is_resumed = request.recover && last.is_some_and(|it| it.consent().covers_rest(&found));
         if request.plan_only || found.is_so || is_resumed {
             return Ok(response);
         }
@@ -465,30 +460,29 @@ impl Leader {
     }
 }
 
-/// The newest activation, whether it is over or not.
-pub(super) fn last_activation(state: &ControlState) -> Option<u64> {
-    let activates = |known: &&Operation| matches!(Plan::of(known), Some(Plan::Activate(_)));
-    state.operations.iter().rfind(activates).map(|known| known.operation)
-}
-
-fn last_plan(state: &ControlState) -> Option<Activate> {
-    state.operations.iter().rev().find_map(|known| match Plan::of(known)? {
-        Plan::Activate(planned) => Some(planned),
+/// The activations on record, whether they are over or not, the newest first.
+fn activations(state: &ControlState) -> impl Iterator<Item = (&Operation, Activate)> {
+    state.operations.iter().rev().filter_map(|known| match Plan::of(known)? {
+        Plan::Activate(planned) => Some((known, planned)),
         _ => None,
     })
 }
 
-/// Whether the last activation began with the plan of this token.
-fn repeats(state: &ControlState, token: &str) -> bool {
-    last_plan(state).is_some_and(|planned| planned.token == token)
+pub(super) fn last_activation(state: &ControlState) -> Option<u64> {
+    activations(state).next().map(|(known, _)| known.operation)
+}
+
+/// The last activation, if it began with the plan of this token.
+fn repeated(state: &ControlState, token: &str) -> Option<Activate> {
+    activations(state).next().map(|(_, planned)| planned).filter(|it| it.token == token)
 }
 
 /// The activation of a site that is under way.
 fn under_way(state: &ControlState, site: &str) -> Option<u64> {
-    let same = |known: &&Operation| matches!(Plan::of(known), Some(Plan::Activate(planned)) if planned.site == site);
-    let is_real =
-        |known: &&Operation| known.object == SITES && !is_rehearsed_activation(state, known);
-    state.running().filter(is_real).find(same).map(|known| known.operation)
+    let (known, _) = activations(state).find(|(known, planned)| {
+        !known.is_over() && planned.site == site && !is_rehearsed_activation(state, known)
+    })?;
+    Some(known.operation)
 }
 
 fn show_database(planned: &Planned) -> api::SiteDatabase {
