@@ -437,19 +437,17 @@ impl Leader {
         Ok(from_peer(NodeId(to), answer)?.outcome)
     }
 
-    /// Lets a node that was started a moment ago settle before it takes over. One that does not say since when it
-    /// runs is not waited for.
+    /// Lets a node that was started a moment ago settle before it takes over.
     async fn await_settled(&self, node: NodeId) {
-        let running = match node == self.node.id() {
-            true => self.node.running(),
-            false => self.node.reports.of(node).map_or(Millis(0), |report| {
-                let then = report.facts.as_ref().map_or(Millis(0), |facts| facts.running);
-                if then == Millis(0) { then } else { Millis(then.0 + report.age_ms()) }
-            }),
-        };
-        if running > Millis(0) {
-            let left = SETTLED.saturating_sub(Duration::from_millis(running.0));
-            tokio::time::sleep(left).await;
+        let running =
+            match node == self.node.id() {
+                true => Some(self.node.running()),
+                false => self.node.reports.of(node).and_then(|report| {
+                    Some(report.facts.as_ref()?.running + Millis(report.age_ms()))
+                }),
+            };
+        if let Some(Millis(running)) = running {
+            tokio::time::sleep(SETTLED.saturating_sub(Duration::from_millis(running))).await;
         }
     }
 
