@@ -15,6 +15,9 @@ use dag_types::{Millis, NodeId};
 
 use crate::control::{ControlState, DatabaseRecord};
 
+/// The creator of an interim snapshot.
+pub const MOVE: &str = "mailbox move";
+
 /// What is known of a node that could take a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
@@ -63,6 +66,8 @@ pub struct Kept<Id> {
     pub protected: bool,
     /// Taken by schedule.
     pub scheduled: bool,
+    /// Taken between two scheduled ones, because a mailbox had arrived.
+    pub interim: bool,
     /// It was found damaged.
     pub bad: bool,
 }
@@ -76,9 +81,17 @@ pub fn is_due<Id>(kept: &[Kept<Id>], since: Millis, every: Millis, now: Millis) 
     every.0 > 0 && now.0.abs_diff(newest.unwrap_or(since).0) >= every.0
 }
 
+/// Whether a mailbox that was moved into the database at `arrived` is in no snapshot. A restore would lose all of it.
+pub fn is_interim_due<Id>(kept: &[Kept<Id>], arrived: Millis, every: Millis, now: Millis) -> bool {
+    let has_it = |kept: &Kept<Id>| !kept.bad && kept.taken > arrived;
+    let is_recent = arrived < now && now.saturating_sub(arrived) < every;
+    is_recent && !kept.iter().any(has_it)
+}
+
 /// What is kept no longer, the oldest first. Of what a schedule took, the newest sound one of each
 /// interval stays, `keep` of them; what a person took stays as long as the oldest of those would. What is
-/// protected stays. A snapshot that is dated after `now` stays too, and replaces no other.
+/// protected stays. A snapshot that is dated after `now` stays too, and replaces no other. An interim one goes as soon as
+/// there is a later one that was taken automatically.
 pub fn expired<Id: Copy>(kept: &[Kept<Id>], every: Millis, keep: u32, now: Millis) -> Vec<Id> {
     if every.0 == 0 {
         return Vec::new();
@@ -91,8 +104,12 @@ pub fn expired<Id: Copy>(kept: &[Kept<Id>], every: Millis, keep: u32, now: Milli
         };
         !kept.iter().any(|other| better(&other))
     };
+    let is_superseded = |one: &Kept<Id>| {
+        let mut later = kept.iter().filter(|other| one.taken < other.taken && other.taken <= now);
+        one.interim && later.any(|other| (other.scheduled || other.interim) && !other.bad)
+    };
     let stays = |one: &Kept<Id>| {
-        let young = window(one) < u64::from(keep);
+        let young = window(one) < u64::from(keep) && !is_superseded(one);
         one.protected || one.taken > now || (young && (!one.scheduled || (!one.bad && newest(one))))
     };
     let mut gone: Vec<&Kept<Id>> = kept.iter().filter(|one| !stays(one)).collect();

@@ -68,7 +68,7 @@ fn the_choice_follows_the_activation_preference() {
 
 fn kept(id: u32, hours_ago: u64) -> Kept<u32> {
     let taken = NOW.saturating_sub(Millis(hours_ago * HOUR));
-    Kept { id, taken, protected: false, scheduled: true, bad: false }
+    Kept { id, taken, protected: false, scheduled: true, interim: false, bad: false }
 }
 
 #[test]
@@ -112,7 +112,14 @@ fn day_by_day_there_are_never_less_than_three_and_the_oldest_is_two_days_old() {
         let now = Millis(NOW.0 + hour * HOUR + 11);
         if is_due(&all, Millis(0), DAY, now) {
             let id = hour as u32;
-            all.push(Kept { id, taken: now, protected: false, scheduled: true, bad: false });
+            all.push(Kept {
+                id,
+                taken: now,
+                protected: false,
+                scheduled: true,
+                interim: false,
+                bad: false,
+            });
         }
         let gone = expired(&all, DAY, 3, now);
         all.retain(|kept| !gone.contains(&kept.id));
@@ -157,4 +164,15 @@ fn notes_on_snapshots_stand_in_the_audit_and_nothing_else_changes() {
     assert_eq!(scene.refused(note(id, 2, SnapshotNote::Unspecified)), "snapshot-note");
     assert!(scene.refused(note(id, 77, SnapshotNote::Taken)).contains("UnknownNode"));
     assert_eq!(scene.control, before);
+}
+
+#[test]
+fn a_move_is_followed_by_one_interim_snapshot_that_replaces_no_scheduled_one() {
+    let interim = |id, hours| Kept { scheduled: false, interim: true, ..kept(id, hours) };
+    let due = |kept: &[_], hours: u64| is_interim_due(kept, Millis(NOW.0 - hours * HOUR), DAY, NOW);
+    assert!(due(&[], 2) && due(&[kept(1, 3)], 2));
+    assert!(!due(&[kept(1, 3), interim(2, 1)], 2));
+    assert!(!due(&[], 30), "the schedule has covered it");
+    assert_eq!(expired(&[kept(1, 9), interim(2, 5), interim(3, 1)], DAY, 3, NOW), [2]);
+    assert_eq!(expired(&[interim(1, 5), kept(2, 1)], DAY, 3, NOW), [1]);
 }

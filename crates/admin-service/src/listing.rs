@@ -65,6 +65,8 @@ impl AdminService {
             let here = wanted.is_none_or(|wanted| wanted == record.database());
             let gone = (1..=now_ms).contains(&record.deleted_until_ms);
             let moving = moves.iter().find(|moving| moving.mailbox == record.mailbox);
+            let former_home_has_mail =
+                moving.is_some_and(|moving| moving.is_relocated && moving.snapshot.is_empty());
             let moving = moving.filter(|moving| !moving.is_cancelled && !moving.is_relocated);
             let (text, alias_of) = shown(&address, &record);
             let former_homes = record.former_homes.iter().map(|home| api::FormerHome {
@@ -73,6 +75,7 @@ impl AdminService {
             });
             (here && !gone && has_domain(&address)).then(|| api::MailboxEntry {
                 former_homes: former_homes.collect(),
+                former_home_has_mail,
                 address: text,
                 alias_of,
                 deleted_until_ms: record.deleted_until_ms,

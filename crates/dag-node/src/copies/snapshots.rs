@@ -11,6 +11,7 @@
 //! The bytes are `seeding`'s business, and which node takes one, when, and which one goes is
 //! `active_manager::snapshot`'s.
 
+mod arrivals;
 mod fenced;
 pub mod keeper;
 mod mounts;

@@ -213,6 +213,7 @@ fn show(lines: &[Line]) -> String {
         let kind = match (line.protected, line.scheduled) {
             (true, _) => "protected",
             (false, true) => "scheduled",
+            (false, false) if line.made_by == active_manager::snapshot::MOVE => "interim",
             (false, false) => "manual",
         };
         let mut state = line.state.to_owned();

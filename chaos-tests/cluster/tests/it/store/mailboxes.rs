@@ -439,8 +439,10 @@ async fn a_share_that_was_withdrawn_or_narrowed_after_a_snapshot_stays_so() -> a
     let trace = ask::json(&cluster, &format!("mail trace --mailbox {ANN}"))?.to_string();
     ensure!(trace.contains(&format!("{ben} loses all rights")), "{trace}");
     ask::json(&cluster, &format!("mailbox share {ANN} --with {cat} --rights read"))?;
+    ask::json(&cluster, &format!("mailbox share {ANN} --with -anyone --rights r"))?;
     let narrowed = ask::json(&cluster, &format!("mailbox share {ANN}"))?.to_string();
     ensure!(narrowed.contains(cat) && !narrowed.contains(ben), "{narrowed}");
+    ensure!(narrowed.contains("-anyone"), "{narrowed}");
     // The directory follows within two comparisons.
     tokio::time::sleep(Duration::from_secs(25)).await;
     for target in ["", "--to DB2"] {
@@ -451,6 +453,25 @@ async fn a_share_that_was_withdrawn_or_narrowed_after_a_snapshot_stays_so() -> a
             wait::expect(shares == narrowed, || shares.clone())
         })?;
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_is_followed_by_a_snapshot_that_restores_the_mailbox() -> anyhow::Result<()> {
+    let mut cluster = setup::with_databases(Scratch::shape("three-node"), "DB1 DB2").await?;
+    cluster.dagctl(["mailbox", "create", ANN, "--db", "DB2"])?;
+    deliver_one(&client(&cluster, CALM)?, "one", ANN, "Subject: hello\r\n\r\n").await?;
+    ask::json(&cluster, &format!("mailbox move {ANN} --to DB1"))?;
+    let snapshot = wait::until(2 * CALM, || {
+        let listed = ask::json(&cluster, "snapshot list DB1")?;
+        match listed["snapshots"][0]["snapshot_id"].as_str() {
+            Some(id) => Ok(id.to_owned()),
+            None => wait::not_yet(listed.to_string()),
+        }
+    })?;
+    delete_old_logs(&mut cluster).await?;
+    insist(&cluster, &format!("db restore DB1 --from-snapshot {snapshot} --apply"))?;
+    ensure!(mail::list_inbox(&client(&cluster, CALM)?, ANN).await?.len() == 1);
     Ok(())
 }
 

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use active_manager::control::command::SnapshotNote;
 use active_manager::control::{ControlState, DatabaseRecord};
-use active_manager::snapshot::{self, Candidate};
+use active_manager::snapshot::{self, Candidate, MOVE};
 use dag_types::{CopyStatus, DatabaseId, Millis};
 use seeding::snapshot::{Kept, Shelf, SnapshotId};
 use seeding::trash;
 
+use super::arrivals::Arrivals;
 use super::{FENCE, Wish, fenced, floor, runs};
 use crate::cluster::access::Caller;
 use crate::cluster::reports::STALE;
@@ -20,11 +21,14 @@ use crate::copies::lost_tail::KEEPER;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How often the running copies are counted in that time.
 const LOOKS: u32 = 10;
+/// The creator of a scheduled snapshot.
+const SCHEDULE: &str = "schedule";
 
 /// Looks after snapshots until the node is stopped; blocks its thread.
 pub async fn run(node: Arc<CopyNode>) {
     let mut unreadable = std::collections::BTreeSet::new();
     let (mut looks, mut running) = (0_u32, None);
+    let mut arrivals = Arrivals::default();
     while node.pause(INTERVAL / LOOKS).await {
         // A recovery's plan has to know the snapshots as soon as a copy has stopped, or has failed to start.
         let now = node.member().ok().map(|member| member.registry.groups().len());
@@ -38,13 +42,14 @@ pub async fn run(node: Arc<CopyNode>) {
         node.snapshots.close_idle();
         if let Some(state) = node.control() {
             fenced::save_all(&node, &state, &mut unreadable).await;
-            round(&node, &state).await;
+            arrivals.refresh(&node);
+            round(&node, &state, &arrivals).await;
         }
         node.disk_took().await;
     }
 }
 
-async fn round(node: &Arc<CopyNode>, state: &ControlState) {
+async fn round(node: &Arc<CopyNode>, state: &ControlState, arrivals: &Arrivals) {
     let shelves = node.snapshots.shelves(node);
     let holds_lost = |shelf: &Shelf| {
         let kept = shelf.list().unwrap_or_default();
@@ -63,8 +68,8 @@ async fn round(node: &Arc<CopyNode>, state: &ControlState) {
         if node.stopping.is_cancelled() {
             return;
         }
-        if is_due_here(node, state, record, &shelves) {
-            take(node, record).await;
+        if let Some(creator) = due_here(node, state, record, &shelves, arrivals) {
+            take(node, record, creator).await;
         }
     }
 }
@@ -95,6 +100,7 @@ fn known(kept: &Kept) -> snapshot::Kept<SnapshotId> {
         taken: manifest.map_or(Millis(0), |manifest| manifest.taken),
         protected: manifest.is_some_and(|manifest| manifest.protected),
         scheduled: manifest.is_some_and(|manifest| manifest.scheduled),
+        interim: manifest.is_some_and(|manifest| manifest.made_by == MOVE),
         bad: kept.bad().is_some(),
     }
 }
@@ -163,7 +169,7 @@ fn make_room(node: &Arc<CopyNode>, shelves: &[(DatabaseId, Shelf)]) {
                 database,
                 id,
                 SnapshotNote::Dropped,
-                Caller::named("schedule", why),
+                Caller::named(SCHEDULE, why),
             );
         }
         Ok(false) => {}
@@ -173,23 +179,31 @@ fn make_room(node: &Arc<CopyNode>, shelves: &[(DatabaseId, Shelf)]) {
     }
 }
 
-fn is_due_here(
+/// The creator of the snapshot that this node has to take now, if any.
+fn due_here(
     node: &Arc<CopyNode>,
     state: &ControlState,
     record: &DatabaseRecord,
     shelves: &[(DatabaseId, Shelf)],
-) -> bool {
+    arrivals: &Arrivals,
+) -> Option<&'static str> {
     let database = record.id();
     let is_served = node.current_active(database).is_some();
     if !is_served || runs(node, database).is_none() || record.replica_on(node.id()).is_none() {
-        return false;
+        return None;
     }
     let own = shelves.iter().filter(|(id, _)| *id == database);
     let kept = own.flat_map(|(_, shelf)| shelf.list().unwrap_or_default());
     let kept: Vec<_> = kept.map(|kept| known(&kept)).collect();
     let (every, since) = (Millis(state.settings.snapshot_every()), Millis(record.created_at_ms));
-    snapshot::is_due(&kept, since, every, node.retention_start())
-        && snapshot::taker(state, record, &candidates(node, record)) == Some(node.id())
+    let now = node.retention_start();
+    let creator = match arrivals.last_into(database) {
+        _ if snapshot::is_due(&kept, since, every, now) => SCHEDULE,
+        Some(arrived) if snapshot::is_interim_due(&kept, arrived, every, now) => MOVE,
+        _ => return None,
+    };
+    let taker = snapshot::taker(state, record, &candidates(node, record));
+    (taker == Some(node.id())).then_some(creator)
 }
 
 /// The nodes of a database as they were heard.
@@ -206,13 +220,13 @@ fn candidates(node: &Arc<CopyNode>, record: &DatabaseRecord) -> Vec<Candidate> {
     of_it.map(candidate).collect()
 }
 
-async fn take(node: &Arc<CopyNode>, record: &DatabaseRecord) {
+async fn take(node: &Arc<CopyNode>, record: &DatabaseRecord, creator: &str) {
     let wish = Wish {
         id: SnapshotId(node.random()),
         database: record.id(),
         protected: false,
-        scheduled: true,
-        by: Caller::named("schedule", ""),
+        scheduled: creator == SCHEDULE,
+        by: Caller::named(creator, ""),
     };
     if let Err(problem) = node.snapshots.take(node, &wish, |_| {}).await {
         tracing::warn!(db = %record.id(), why = problem.message, "failed to take a scheduled \

@@ -35,7 +35,8 @@ pub(super) async fn since(
     let arrival = |entry: MailboxEntry| {
         let home = entry.former_homes.last().filter(|it| it.until_ms > since_ms)?;
         let moved_from = name_in(status, DatabaseId(home.database_id));
-        entry.alias_of.is_empty().then_some(Arrival { address: entry.address, moved_from })
+        let is_emptied = entry.alias_of.is_empty() && !entry.former_home_has_mail;
+        is_emptied.then_some(Arrival { address: entry.address, moved_from })
     };
     Some(entries(database, admin).await.ok()?.into_iter().filter_map(arrival).collect())
 }
@@ -51,9 +52,8 @@ pub(super) fn lines(arrivals: Option<&[Arrival]>) -> String {
     if arrivals.is_empty() {
         return String::new();
     }
-    let mut text = format!(
-        "\nThese mailboxes were moved into the database since then. Unless their move is still waiting for a site, they lose {LOSS}:"
-    );
+    let mut text =
+        format!("\nThese mailboxes were moved into the database since then, and lose {LOSS}:");
     for Arrival { address, moved_from } in arrivals.iter().take(NAMED_MAX) {
         text += &format!("\n  {address}, from {moved_from}");
     }

@@ -197,8 +197,10 @@ async fn run_one(
         false => change.object.compare(&status),
     }
     if change.object.emptied_mailboxes.is_none() {
+        let salvaged = answer.source.as_ref().filter(|it| is_salvage && it.lost_entries == 0);
+        let since_ms = salvaged.map_or(answer.missing_after_ms, |it| it.changed_at_ms);
         change.object.emptied_mailboxes =
-            arrivals::since(answer.missing_after_ms, &database, &status, admin).await;
+            arrivals::since(since_ms, &database, &status, admin).await;
     }
     let again = format!("dagctl db {verb} {database}");
     change.apply = format!("{again} --apply {}", answer.token);
