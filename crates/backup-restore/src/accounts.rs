@@ -44,14 +44,15 @@ pub struct SavedAccounts {
 impl SavedAccounts {
     /// A point from before DAG version 3 has none.
     pub fn of(point: &Point) -> Result<Self> {
+        let rows = &point.directory_rows;
         let mut saved = Self::default();
         for kind in Table::ALL {
             match kind {
-                Table::Accounts => saved.accounts = table(point, kind)?,
-                Table::Domains => saved.domains = table(point, kind)?,
-                Table::Forwards => saved.forwards = table(point, kind)?,
-                Table::Releases => saved.releases = table(point, kind)?,
-                Table::Scripts => saved.scripts = table(point, kind)?,
+                Table::Accounts => saved.accounts = table(rows, kind)?,
+                Table::Domains => saved.domains = table(rows, kind)?,
+                Table::Forwards => saved.forwards = table(rows, kind)?,
+                Table::Releases => saved.releases = table(rows, kind)?,
+                Table::Scripts => saved.scripts = table(rows, kind)?,
                 // These are restored with the mailboxes.
                 Table::Mailboxes | Table::Moves => {}
                 // These are not saved.
@@ -118,7 +119,7 @@ impl SavedAccounts {
     /// Replaces the accounts with those of a later point, so that no old password or withdrawn access returns. A
     /// mailbox that was purged by then has lost its account for that reason alone, and keeps the earlier one.
     pub(crate) fn update_to(&mut self, point: &Point) -> Result {
-        let mut later: BTreeMap<Bytes, AccountRecord> = table(point, Table::Accounts)?;
+        let mut later = table::<AccountRecord>(&point.directory_rows, Table::Accounts)?;
         for id in point.directory.values().map(|record| record.id()) {
             let (Some(own), Some(newer)) =
                 (self.accounts.get_mut(&id.0[..]), later.remove(&id.0[..]))
@@ -177,7 +178,10 @@ impl SavedAccounts {
             client.set_operator_script(request).await?;
         }
         warnings.extend(self.restore(mailboxes, admin).await?);
-        warnings.extend(Self::restore_forwards(forwards, &client).await?);
+        let expect = Expectation::New.into();
+        let change = |Forward { source, targets }| ForwardChange { source, targets, expect };
+        let changes = forwards.into_iter().map(change).collect();
+        warnings.extend(set_forwards(changes, APPLY, &client).await?);
         Ok(warnings)
     }
 
@@ -227,37 +231,47 @@ impl SavedAccounts {
         }
         Ok(owned.into_iter().map(|(mailbox, _)| mailbox).zip(results).collect())
     }
+}
 
-    /// A catch-all is a loop until the forward to which it leads exists, so rejected ones get another turn.
-    async fn restore_forwards(forwards: Vec<Forward>, client: &Accounts) -> Result<Vec<String>> {
-        let expect = Expectation::New.into();
-        let change = |Forward { source, targets }| ForwardChange { source, targets, expect };
-        let mut left: Vec<_> = forwards.into_iter().map(change).collect();
-        loop {
-            let count = left.len();
-            let mut warnings = Vec::new();
-            for batch in batches(std::mem::take(&mut left).into_iter()) {
-                let results = client.set_forwards(batch.clone(), APPLY).await?;
-                for (forward, result) in batch.into_iter().zip(&results) {
-                    let item = match granted(&forward.source) {
-                        Some(address) => format!("the send-as grants of {address}"),
-                        None => format!("the forward of {}", forward.source),
-                    };
-                    if let Some(text) = warning(&item, result)? {
-                        warnings.push(text);
-                        left.push(forward);
-                    }
+/// Returns a warning for each change that the DAG rejects. A catch-all is a loop until the forward to which it leads
+/// exists, so rejected ones get another turn.
+pub(crate) async fn set_forwards(
+    mut left: Vec<ForwardChange>,
+    mode: Mode,
+    client: &Accounts,
+) -> Result<Vec<String>> {
+    loop {
+        let count = left.len();
+        let mut warnings = Vec::new();
+        for batch in batches(std::mem::take(&mut left).into_iter()) {
+            let results = client.set_forwards(batch.clone(), mode).await?;
+            for (forward, result) in batch.into_iter().zip(&results) {
+                if let Some(text) = warning(&forward_name(&forward.source), result)? {
+                    warnings.push(text);
+                    left.push(forward);
                 }
             }
-            if left.len() == count {
-                return Ok(warnings);
-            }
+        }
+        if left.len() == count {
+            return Ok(warnings);
         }
     }
 }
 
-fn table<M: Message + Default>(point: &Point, table: Table) -> Result<BTreeMap<Bytes, M>> {
-    let rows = point.directory_rows.iter().filter(|(key, _)| key.first() == Some(&(table as u8)));
+/// What the row with this source is called in a report.
+pub(crate) fn forward_name(source: &str) -> String {
+    match granted(source) {
+        Some(address) => format!("the send-as grants of {address}"),
+        None => format!("the forward of {source}"),
+    }
+}
+
+/// The records of one table among the rows of a directory, by their ids.
+pub(crate) fn table<M: Message + Default>(
+    rows: &BTreeMap<Bytes, Bytes>,
+    table: Table,
+) -> Result<BTreeMap<Bytes, M>> {
+    let rows = rows.iter().filter(|(key, _)| key.first() == Some(&(table as u8)));
     let records = rows.map(|(key, value)| M::decode(value.clone()).map(|it| (key.slice(1..), it)));
     records.collect::<Result<_, _>>().map_err(|error| {
         let failure = Failure::new(Exit::Failed, "Cannot read the restore point's accounts.");

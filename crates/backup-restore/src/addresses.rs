@@ -1,4 +1,4 @@
-//! The addresses and forwards that a restore does not bring back.
+//! The addresses and forwards that a restore of the DAG does not bring back.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use dag_client::v1::Forward;
 
 use crate::accounts::SavedAccounts;
 use crate::record::Record;
-use crate::source::{Saved, Source};
+use crate::source::Source;
 
 const ATTEMPT: Duration = Duration::from_secs(15);
 
@@ -108,20 +108,4 @@ pub(crate) fn restorable_forwards(source: &Source) -> (Vec<Forward>, Vec<String>
         forwards.extend(Some(forward).filter(|it| !it.targets.is_empty()));
     }
     (forwards, warnings)
-}
-
-/// A warning for each saved forward that names one of these purged mailboxes.
-pub(crate) fn purged_forwards<'a>(
-    source: &Source,
-    purged: impl Iterator<Item = &'a Saved>,
-) -> Vec<String> {
-    let addresses = AddressSet::of(purged.flat_map(|mailbox| &mailbox.addresses));
-    let named = source.accounts.forwards().filter(|forward| addresses.is_named_by(forward));
-    let warning = |forward| {
-        format!(
-            "{} is not restored; if the purge has changed it, use `dagctl forward set`",
-            described(&forward)
-        )
-    };
-    named.map(warning).collect()
 }

@@ -8,6 +8,7 @@ use dag_admin::names::{self, Names, is_reachable};
 use dag_admin::{recoveries, words};
 use dag_api::admin::v1::{CreateDatabaseRequest, Database, GetStatusResponse};
 
+use crate::forwards::SavedForwards;
 use crate::holding;
 use crate::job::{Event, Task};
 use crate::record::Record;
@@ -65,7 +66,11 @@ pub async fn restore(
     let (purged, listed): (Vec<&Saved>, Vec<&Saved>) =
         pending.iter().partition(|mailbox| !dag.directory.contains_key(&mailbox.id));
     report.accounts = source.accounts.count(purged.iter().copied());
-    report.warnings.extend(crate::addresses::purged_forwards(source, purged.iter().copied()));
+    // An earlier run may have entered purged mailboxes in the directory, and stopped before their forwards.
+    let own = source.restorable().filter(|it| it.database.eq_ignore_ascii_case(database));
+    let forwarded: Vec<&Saved> = if record.is_resumed() { own.collect() } else { purged.clone() };
+    let forwards = SavedForwards::of(&record, &forwarded).await?;
+    forwards.plan(&dag.service, &purged, report).await?;
     match lost {
         Some(lost) if stranded > 0 => {
             report
@@ -108,6 +113,7 @@ pub async fn restore(
     let deleted = purged.iter().copied().filter(|it| it.is_deleted && !report.has_failed(it));
     let warnings = source.accounts.restore(deleted, admin).await?;
     report.warnings.extend(warnings);
+    forwards.restore(service, report).await?;
     if report.failed.is_empty() {
         holding::remove(service, record.scope()).await?;
         record.finish().await?;

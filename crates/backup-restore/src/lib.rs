@@ -16,7 +16,8 @@
 //! | `running` | a DAG that is in service during the restore |
 //! | `configuration` | databases, settings and grants |
 //! | [`accounts`] | accounts, domains and forwards |
-//! | `addresses` | the addresses and forwards that a restore does not bring back |
+//! | `addresses` | the addresses and forwards that a restore of the DAG does not bring back |
+//! | `forwards` | the forwards of purged mailboxes |
 //! | `holding` | the database that receives mail in the meantime |
 //! | [`job`] | many mailboxes in parallel, in the order of `queue` |
 //! | `transfer` | one mailbox, in the requests that `batches` forms |
@@ -48,6 +49,7 @@ pub mod dag;
 pub mod database;
 pub mod deletions;
 pub mod drill;
+mod forwards;
 mod holding;
 pub mod job;
 pub mod mailboxes;

@@ -11,6 +11,7 @@ use dag_admin::names;
 use dag_api::admin::v1::Database;
 use dag_types::MailboxId;
 
+use crate::forwards::SavedForwards;
 use crate::job::Task;
 use crate::record::Record;
 use crate::report::Report;
@@ -58,9 +59,11 @@ pub async fn restore(
     *report = Report::new(object, &record, placed);
     report.checks.extend(checks);
     let purged = pending.iter().filter(|(.., held)| held.is_none());
-    let purged = purged.map(|(mailbox, ..)| *mailbox);
-    report.accounts = source.accounts.count(purged.clone());
-    report.warnings.extend(crate::addresses::purged_forwards(source, purged));
+    let purged: Vec<&Saved> = purged.map(|(mailbox, ..)| *mailbox).collect();
+    report.accounts = source.accounts.count(purged.iter().copied());
+    let all: Vec<&Saved> = ids.iter().filter_map(|id| source.mailboxes.get(id)).collect();
+    let forwards = SavedForwards::of(&record, &all).await?;
+    forwards.plan(&dag.service, &purged, report).await?;
     report.checks.extend(dag.checks(source, pending.iter().map(|(_, to, _)| *to)));
     let deleted = pending.iter().filter(|(mailbox, _, held)| mailbox.is_deleted && held.is_none());
     report.warnings.extend(deleted.map(|(mailbox, ..)| {
@@ -80,10 +83,10 @@ pub async fn restore(
     request.transfer(&record, &dag.service, &tasks, report).await?;
     // A mailbox in a holding database has kept its account. An interrupted run may have restored the others.
     let is_held = |id| tasks.iter().any(|task| task.mailbox.id == id && task.holding.is_some());
-    let mailboxes = ids.iter().filter_map(|id| source.mailboxes.get(id));
-    let purged = mailboxes.filter(|it| !is_held(it.id) && !report.has_failed(it));
+    let purged = all.into_iter().filter(|it| !is_held(it.id) && !report.has_failed(it));
     let warnings = source.accounts.restore(purged, admin).await?;
     report.warnings.extend(warnings);
+    forwards.restore(&dag.service, report).await?;
     // After damage, the next attempt uses another point, and this one must be free to expire.
     if report.was_rejected { Ok(()) } else { record.finish().await }
 }

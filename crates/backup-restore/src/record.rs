@@ -125,6 +125,11 @@ impl Record {
         self.mark.trust_until.is_some()
     }
 
+    /// When the first run of this restore started.
+    pub fn start_time(&self) -> Timestamp {
+        self.mark.time
+    }
+
     /// What is restored.
     pub fn scope(&self) -> &Scope {
         &self.mark.scope

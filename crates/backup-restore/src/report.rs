@@ -31,6 +31,8 @@ pub struct Report {
     pub databases: Vec<DatabaseLine>,
     /// The accounts that are restored with their mailboxes.
     pub accounts: u64,
+    /// What becomes of the forwards that named purged mailboxes. The targets that are not restored come first.
+    pub forwards: Vec<String>,
     /// The mailboxes that this run has made available.
     pub restored: u64,
     /// The messages that arrived during the restore and were added to them.

@@ -1,6 +1,6 @@
 //! Calls of the `RestoreService`. Each goes to the node that can handle it, and is retried across failovers.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,8 +8,10 @@ use dag_admin::active::ActiveCopies;
 use dag_admin::admin::Admin;
 use dag_admin::failure::Result;
 pub use dag_admin::member::RestoreClient as Client;
+use dag_admin::member::{BackupClient, Stub};
 use dag_api::admin::v1::{
-    DirectoryEntry, GetStatusResponse, ListDirectoryRequest, SetRestoringRequest,
+    CloseViewRequest, DirectoryEntry, GetStatusResponse, GetTokenRequest, ListDirectoryRequest,
+    OpenViewRequest, ReadRowsRequest, SetRestoringRequest,
 };
 use dag_types::{DatabaseId, MailboxId};
 use tonic::{Request, Response, Status};
@@ -41,12 +43,12 @@ impl Service {
 
     /// Calls the node where `database` is active. `what` is a verb and its object. The failure has `gave_up` set if
     /// no node could handle the call in time.
-    pub async fn call<Q: Clone, T>(
+    pub async fn call<C: Stub, Q: Clone, T>(
         &self,
         what: &str,
         database: u64,
         request: &Q,
-        call: impl AsyncFn(&mut Client, Request<Q>) -> Result<Response<T>, Status>,
+        call: impl AsyncFn(&mut C, Request<Q>) -> Result<Response<T>, Status>,
     ) -> Result<T> {
         self.nodes.call(&format!("Cannot {what}."), database, CALL, request, call).await
     }
@@ -66,6 +68,28 @@ impl Service {
                 return Ok(directory);
             }
         }
+    }
+
+    /// The same as the rows that a backup would save. Only these have the stamps of forwards.
+    pub async fn directory_rows(&self) -> Result<BTreeMap<Bytes, Bytes>> {
+        let what = "read the directory";
+        let from = DatabaseId::DIRECTORY.0;
+        let request = GetTokenRequest { database_id: from };
+        let token = self.call(what, from, &request, BackupClient::get_token).await?.token;
+        let request = OpenViewRequest { token };
+        let view = self.call(what, from, &request, BackupClient::open_view).await?.view;
+        let mut request = ReadRowsRequest { view, ..ReadRowsRequest::default() };
+        let mut rows = BTreeMap::new();
+        loop {
+            let page = self.call(what, from, &request, BackupClient::read_rows).await?;
+            rows.extend(page.rows.into_iter().filter_map(|row| Some((row.key, row.value?))));
+            if page.next_page_token.is_empty() {
+                break;
+            }
+            request.page_token = page.next_page_token;
+        }
+        let request = CloseViewRequest { view: request.view };
+        self.call(what, from, &request, BackupClient::close_view).await.map(|_| rows)
     }
 
     /// Tells the DAG how far its restore is.

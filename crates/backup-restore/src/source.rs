@@ -6,6 +6,7 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 
 use backup::{MailboxEntry, MailboxRef, Marks, Point, PointHeader, Repository, Restore, Scanned};
 use dag_admin::check::CheckLine;
@@ -352,11 +353,22 @@ pub(crate) async fn last_entry(
     if let Some(found) = entry_in(latest) {
         return Ok(Some(found));
     }
+    last_found(repository, after + 1..latest.number, |point| entry_in(&point)).await
+}
+
+/// What `find` returns for the last of these points in which it finds anything. The search is binary, so it must find
+/// something in all earlier ones too.
+pub(crate) async fn last_found<T>(
+    repository: &Repository,
+    numbers: Range<u64>,
+    find: impl Fn(Point) -> Option<T>,
+) -> Result<Option<T>, backup::Error> {
     let mut points = repository.points();
-    points.retain(|it| after < it.number && it.number < latest.number);
-    let (mut rest, mut last) = (&points[..], None);
+    points.retain(|it| numbers.contains(&it.number));
+    let mut rest = &points[..];
+    let mut last = None;
     while let (before, [middle, later @ ..]) = rest.split_at(rest.len() / 2) {
-        let found = entry_in(&repository.point(middle.number).await?);
+        let found = find(repository.point(middle.number).await?);
         rest = if found.is_some() { later } else { before };
         last = found.or(last);
     }

@@ -114,12 +114,13 @@ fn details(report: &Report, empty: &str, skipped: &str) -> String {
     if report.accounts > 0 {
         page += &format!("\nAccounts, with the passwords of that point: {}.\n", report.accounts);
     }
-    let warnings = report.warnings.iter().map(|warning| text::line(warning)).collect();
+    let shown = |all: &[String]| shortened(all.iter().map(|it| text::line(it)).collect());
     for (title, lines) in [
         (empty, lines(&report.empty)),
         (skipped, lines(&report.skipped)),
         ("Restored without their content", lines(&report.damaged_messages)),
-        ("Warnings", shortened(warnings)),
+        ("Forwards", shown(&report.forwards)),
+        ("Warnings", shown(&report.warnings)),
         ("Notes", report.notes.clone()),
     ] {
         if !lines.is_empty() {

@@ -114,3 +114,65 @@ async fn a_resumed_restore_brings_back_nothing_that_was_removed_meanwhile() -> a
     ensure!(!admits(&client(&new, CALM)?, ANN, "of ann").await?);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purged_mailbox_gets_back_the_forwards_that_only_its_purge_has_changed()
+-> anyhow::Result<()> {
+    let (cluster, _) = filled_dag().await?;
+    let change = |lines: &[&str]| lines.iter().try_for_each(|it| ask::json(&cluster, it).map(drop));
+    let forward = |user: &str| -> anyhow::Result<String> {
+        let all = ask::json(&cluster, "forward list")?;
+        let own = ask::items(&all).filter(|it| it["source"] == format!("{user}@example.org"));
+        let targets = own.flat_map(|it| ask::items(&it["targets"])).filter_map(Value::as_str);
+        Ok(targets.collect::<Vec<_>>().join(" ").replace("@example.org", ""))
+    };
+    change(&[
+        "domain add example.org",
+        "forward add ann@example.org ann@example.org cat@example.org x@example.com",
+        "forward add team@example.org bob@example.org ann@example.org",
+        "forward add board@example.org bob@example.org ann@example.org",
+        "forward add sales@example.org ann@example.org",
+    ])?;
+    let backup = Backup::init(&cluster)?;
+    backup.once()?;
+    let at = latest_point(&backup, &cluster)?;
+    change(&["forward add later@example.org ann@example.org"])?;
+    backup.once()?;
+    // No restore point has this change while Ann still exists.
+    change(&["forward set board@example.org bob@example.org"])?;
+    cluster::mail::purge(&cluster, ANN)?;
+    cluster::mail::purge(&cluster, CAT)?;
+    change(&["mailbox create cat@example.org sales@example.org"])?;
+    backup.once()?;
+
+    let command = format!("mailbox restore {ANN} --from-backup --at {at}");
+    let plan = run(&backup, &cluster, &command)?.expect(10, "")?;
+    for text in [
+        "ann@example.org is not added to the forward of board@",
+        "ann@example.org is not added to the forward of sales@",
+        "cat@example.org is not added to the forward of ann@",
+        "added to the forward of team@example.org: ann@",
+    ] {
+        ensure!(plan["forwards"].to_string().contains(text), "{text}: {plan:#}");
+    }
+    ensure!(forward("team")? == "bob", "the plan has changed a forward");
+    ensure!(restore(&backup, &cluster, &command)?["forwards"] == plan["forwards"]);
+    for (user, targets) in [
+        ("ann", "ann x@example.com"),
+        ("team", "bob ann"),
+        ("later", "ann"),
+        ("board", "bob"),
+        ("sales", ""),
+    ] {
+        ensure!(forward(user)? == targets, "{user}: {}", forward(user)?);
+    }
+
+    // The purge removes this forward, and the copy for its own mailbox returns with it.
+    change(&["forward set ann@example.org ann@example.org bob@example.org"])?;
+    backup.once()?;
+    cluster::mail::purge(&cluster, BOB)?;
+    ensure!(forward("ann")?.is_empty());
+    restore(&backup, &cluster, "db restore DB2 --from-backup --to DB2")?;
+    ensure!(forward("ann")? == "ann bob" && forward("team")? == "ann bob");
+    Ok(())
+}
