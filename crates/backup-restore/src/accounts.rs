@@ -146,6 +146,22 @@ impl SavedAccounts {
         mailboxes.filter(|it| self.updated.contains(&it.id)).map(note).collect()
     }
 
+    /// Restores the operator's Sieve scripts.
+    pub(crate) async fn restore_scripts(&self, admin: &Admin) -> Result {
+        let client = Accounts::connect(admin).await?;
+        for ScriptRecord { name, text, .. } in self.scripts.values().filter(|it| it.text.is_some())
+        {
+            let request = SetOperatorScriptRequest {
+                name: name.clone(),
+                text: text.clone(),
+                only_new: true,
+                dry_run: false,
+            };
+            client.set_operator_script(request).await?;
+        }
+        Ok(())
+    }
+
     /// Restores the domains, the accounts of these mailboxes, and then these forwards. The directory must list the
     /// mailboxes already. Returns a warning for each item that the DAG rejects.
     pub async fn restore_all<'a>(
@@ -166,16 +182,6 @@ impl SavedAccounts {
             for (domain, result) in batch.iter().zip(&results) {
                 warnings.extend(warning(&format!("the domain {}", domain.name), result)?);
             }
-        }
-        for ScriptRecord { name, text, .. } in self.scripts.values().filter(|it| it.text.is_some())
-        {
-            let request = SetOperatorScriptRequest {
-                name: name.clone(),
-                text: text.clone(),
-                only_new: true,
-                dry_run: false,
-            };
-            client.set_operator_script(request).await?;
         }
         warnings.extend(self.restore(mailboxes, admin).await?);
         let expect = Expectation::New.into();

@@ -288,20 +288,23 @@ impl Restore<'_> {
         is_configured: bool,
         report: &mut Report,
     ) -> Result<Option<u64>> {
+        let Record { repository, source, .. } = self.record;
+        // These come first, so that no mail is held without them.
+        if !is_configured {
+            source.accounts.restore_scripts(self.admin).await?;
+        }
         let mut holding = None;
         if pending.iter().any(|mailbox| !mailbox.is_deleted) {
-            let source = &self.record.source;
             let survives_site =
                 source.databases.iter().any(|it| source.survive(it) == Survive::Site);
             let survive = if survives_site { Survive::Site } else { Survive::Unspecified };
             let placement = CreateDatabaseRequest { survive: survive.into(), ..Default::default() };
             let id = holding::provide(service, &Scope::Dag, placement).await?;
-            holding::hold(service, id, 0, pending.iter().copied()).await?;
+            holding::hold(service, repository, id, 0, pending.iter().copied()).await?;
             holding = Some(id);
         }
         if !is_configured {
             let live = pending.iter().copied().filter(|mailbox| !mailbox.is_deleted);
-            let source = &self.record.source;
             let (forwards, _) = restorable_forwards(source);
             source.accounts.restore_former_owners(service).await?;
             report.warnings.extend(source.accounts.restore_all(live, forwards, self.admin).await?);

@@ -96,7 +96,7 @@ pub async fn restore(
     let mut holding = held;
     if pending.iter().any(|mailbox| !mailbox.is_deleted) {
         let id = holding::provide(service, record.scope(), beside(to, &dag.status)).await?;
-        holding::hold(service, id, lost_id, pending.iter()).await?;
+        holding::hold(service, &record.repository, id, lost_id, pending.iter()).await?;
         let after = started.elapsed().as_millis() as u64;
         report.receiving_after_ms = Some(after);
         (request.progress)(Event::Receiving(after));

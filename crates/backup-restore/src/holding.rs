@@ -1,21 +1,27 @@
 //! The holding database, which receives the mail of mailboxes that have not been restored yet.
+//!
+//! A script needs its mailbox's folders and can reject a message only during the delivery, so a mailbox that has an
+//! active one defers its mail instead.
 
 use std::time::Duration;
 
-use backup::Scope;
+use backup::{Repository, Scope};
 use dag_admin::admin;
 use dag_admin::databases::await_mounted;
 use dag_admin::failure::Result;
 use dag_api::admin::v1::{
-    CreateDatabaseRequest, Database, EmptyHoldingDatabaseRequest, GetStatusResponse,
-    HoldMailboxesRequest, ListAwaitedMailboxesRequest, RemoveDatabaseRequest,
+    CreateDatabaseRequest, Database, DirectoryEntry, EmptyHoldingDatabaseRequest,
+    GetStatusResponse, HoldMailboxesRequest, ListAwaitedMailboxesRequest, RemoveDatabaseRequest,
 };
 use dag_types::MailboxId;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use mailbox::keys::{self, table};
 
 use super::configuration::create_database;
 use super::service::{Client, Service};
-use super::source::Saved;
+use super::source::{READS, Saved, rows_of};
+use crate::job::fit_cache;
+use crate::repository::cannot_use;
 
 /// The name of the holding database in a restore of the whole DAG.
 pub const OF_DAG: &str = "restore-holding";
@@ -61,21 +67,41 @@ pub async fn provide(
 /// Lets the live ones among these mailboxes receive mail. `lost` is the database that lists them now, or 0.
 pub async fn hold<'a>(
     service: &Service,
+    repository: &Repository,
     holding: u64,
     lost: u64,
     mailboxes: impl Iterator<Item = &'a Saved>,
 ) -> Result {
-    let live: Vec<&Saved> = mailboxes.filter(|mailbox| !mailbox.is_deleted).collect();
-    let hold = async |mailboxes: &[&Saved]| {
+    let directory = service.directory().await?;
+    let is_held = |id| directory.get(&id).is_some_and(|it| it.database_id == holding);
+    let mut due: Vec<&Saved> = mailboxes.collect();
+    fit_cache(repository, due.len());
+    due.retain(|it| !it.is_deleted && !is_held(it.id));
+    let entries = stream::iter(due).map(|mailbox| entry(repository, mailbox));
+    let entries: Vec<DirectoryEntry> = entries.buffer_unordered(READS).try_collect().await?;
+    let hold = async |mailboxes: &[DirectoryEntry]| {
         let request = HoldMailboxesRequest {
             database_id: holding,
-            mailboxes: mailboxes.iter().map(|mailbox| mailbox.entry()).collect(),
+            mailboxes: mailboxes.to_vec(),
             lost_database_id: lost,
         };
         let what = "create the holding mailboxes";
         service.call(what, holding, &request, Client::hold_mailboxes).await.map(drop)
     };
-    stream::iter(live.chunks(BATCH)).map(hold).buffer_unordered(CALLS).try_collect().await
+    stream::iter(entries.chunks(BATCH)).map(hold).buffer_unordered(CALLS).try_collect().await
+}
+
+/// A mailbox whose rows are damaged counts as having no script. It may stay closed until deferred mail would bounce.
+async fn entry(repository: &Repository, mailbox: &Saved) -> Result<DirectoryEntry> {
+    let Some(state) = &mailbox.state else { return Ok(mailbox.entry()) };
+    let has_active_script = match rows_of(repository, state.point, &state.entry, &[table::SCRIPT])
+        .await
+    {
+        Ok(scripts) => scripts.rows().contains_key(&keys::active_script(mailbox.id)),
+        Err(error @ backup::Error::Target(_)) => return Err(cannot_use("read the backup")(error)),
+        Err(_) => false,
+    };
+    Ok(DirectoryEntry { has_active_script, ..mailbox.entry() })
 }
 
 /// The held mailboxes that clients have tried to open. They only affect the order, so a failure gives none.

@@ -101,9 +101,7 @@ impl Job<'_> {
         if tasks.is_empty() {
             return Ok(());
         }
-        if tasks.len() <= PARALLEL.into() {
-            self.repository.set_cache_bytes(SMALL_CACHE_BYTES);
-        }
+        fit_cache(self.repository, tasks.len());
         let size_bytes = tasks.iter().map(|task| task.mailbox.size_bytes()).sum();
         let highest = self.repository.highest_counters().await;
         let highest = highest.map_err(cannot_use("read the highest counters"))?;
@@ -196,6 +194,13 @@ impl Job<'_> {
         let settings = response.settings.unwrap_or_default();
         let (retention_ms, quota_bytes) = (settings.retention_ms(), settings.quota_bytes());
         Ok(MailboxSettings { retention_ms, quota_bytes, ..MailboxSettings::default() })
+    }
+}
+
+/// Shrinks the repository's cache if only a few mailboxes are restored.
+pub(crate) fn fit_cache(repository: &Repository, mailboxes: usize) {
+    if mailboxes <= PARALLEL.into() {
+        repository.set_cache_bytes(SMALL_CACHE_BYTES);
     }
 }
 

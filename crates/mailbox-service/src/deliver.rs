@@ -73,7 +73,7 @@ impl MailboxServer {
     /// Delivers a whole message, whose bytes have been admitted.
     pub(super) async fn deliver(
         &self,
-        header: api::DeliverHeader,
+        mut header: api::DeliverHeader,
         body: Upload,
         deadline: Instant,
     ) -> Result<api::Delivered, Problem> {
@@ -87,6 +87,15 @@ impl MailboxServer {
         for recipient in &header.recipients {
             let mailbox = dag_api::convert::mailbox_id(&recipient.mailbox_id)?;
             self.check_home(Place { database, mailbox })?;
+        }
+        let mut deferred = Vec::new();
+        let asks_for_filter = header.filing.as_ref().is_some_and(|it| it.filter.is_some());
+        if asks_for_filter && self.node.is_holding(database) {
+            deferred = Box::pin(self.defer_held(&mut header, deadline)).await?;
+            if header.recipients.is_empty() && !deferred.is_empty() {
+                let results = deferred.into_iter().map(|(_, result)| result).collect();
+                return Ok(api::Delivered { results, ..api::Delivered::default() });
+            }
         }
         let place = Place { database, ..header.turn() };
         let bound_id = bound_id(&self.pools.reads, place, &header, &body.content).await?;
@@ -121,13 +130,15 @@ impl MailboxServer {
             return Err(unexpected(database));
         };
         let pairs = header.recipients.iter().zip(&delivered.results);
-        let results: Vec<api::DeliverResult> =
+        let mut results: Vec<api::DeliverResult> =
             pairs.map(|(recipient, result)| deliver_result(recipient, result, database)).collect();
         let seen = |result: &RecipientResult| result.code() == DeliverCode::Duplicate;
         let replayed = !delivered.results.is_empty() && delivered.results.iter().all(seen);
         if !replayed && !is_probe {
             self.node.calls.delivered(database);
         }
+        let replayed = replayed && deferred.is_empty();
+        deferred.into_iter().for_each(|(position, result)| results.insert(position, result));
         Ok(api::Delivered { replayed, results, token: Some(carried.token.into()) })
     }
 

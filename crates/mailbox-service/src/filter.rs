@@ -62,6 +62,7 @@ impl MailboxServer {
         recipients: &[Recipient],
         deadline: Instant,
     ) -> Result<bool, Problem> {
+        // `defer_held` has left only recipients for whom none would.
         if self.node.is_holding(place.database) {
             return Ok(false);
         }
@@ -82,6 +83,48 @@ impl MailboxServer {
             ids.iter().any(|id| !matches!(query::active_script(&View(&*rows), *id), Ok(None)))
         };
         parse::compute(&self.pools.reads, place.mailbox, bytes, any).await
+    }
+
+    /// Removes the recipients whose scripts cannot run because their mailboxes are still being restored. Returns a
+    /// deferral for each, with its position among the original recipients, in ascending order.
+    pub(super) async fn defer_held(
+        &self,
+        header: &mut api::DeliverHeader,
+        deadline: Instant,
+    ) -> Result<Vec<(usize, api::DeliverResult)>, Problem> {
+        let database = DatabaseId(header.database_id);
+        let ids = header.recipients.iter().map(|it| dag_api::convert::mailbox_id(&it.mailbox_id));
+        let ids = ids.collect::<Result<Vec<MailboxId>, _>>()?;
+        let has_operator_scripts = self.has_operator_scripts();
+        let place = Place { database, mailbox: ids.first().copied().unwrap_or_default() };
+        let read = self.read(place, None, deadline, move |view| {
+            let mut positions = Vec::new();
+            for (position, id) in ids.into_iter().enumerate() {
+                // The delivery to a sealed or removed mailbox tells the client to locate it again.
+                let is_open = query::mailbox_record(&view, id)?.is_some_and(|it| it.moving_to == 0);
+                if is_open && (has_operator_scripts || query::active_script(&view, id)?.is_some()) {
+                    positions.push(position);
+                }
+            }
+            Ok(positions)
+        });
+        let text =
+            "the mailbox is being restored from a backup, and its Sieve scripts need all of it";
+        let problem = Problem::new(Reason::MailboxRestoring, text).database(database);
+        let mut deferred = Vec::new();
+        for position in read.await?.value {
+            let api::Recipient { mailbox_id, address } =
+                header.recipients.remove(position - deferred.len());
+            let result = api::DeliverResult {
+                mailbox_id,
+                address,
+                code: api::DeliverCode::Refused.into(),
+                failure: Some(problem.to_failure()),
+                ..api::DeliverResult::default()
+            };
+            deferred.push((position, result));
+        }
+        Ok(deferred)
     }
 
     /// While this node has no copy of the directory, its last knowledge counts.

@@ -1,7 +1,7 @@
 //! What clients are refused while mailboxes are restored from a backup, or the directory may be incomplete.
 //!
 //! A holding mailbox takes deliveries and nothing else, so that no client sees a mailbox without its old messages,
-//! or changes what is about to be replaced.
+//! or changes what is about to be replaced. A delivery for which a script would run is deferred; see `filter`.
 
 use std::time::Duration;
 

@@ -63,6 +63,7 @@ struct Entry {
     addresses: Vec<String>,
     /// Those of the request that other mailboxes have.
     taken: Vec<String>,
+    has_active_script: bool,
 }
 
 impl Entry {
@@ -105,6 +106,7 @@ impl Restore {
             addresses: record.texts().map(String::from).collect(),
             database_id: record.database,
             deleted_until_ms: record.deleted_until_ms,
+            has_active_script: false,
         };
         let entries = page.iter().filter(|record| record.confirmed).map(entry).collect();
         Ok(api::ListDirectoryResponse { entries, next })
@@ -299,7 +301,9 @@ impl MailboxNode {
 fn look_up(view: View<'_>, wanted: api::DirectoryEntry, now_ms: u64) -> Result<Entry, Problem> {
     let id = mailbox_id(&wanted.mailbox_id)?;
     let listed = placing::listed(&view, id, now_ms).map_err(|it| directory_fault(&it))?;
-    let mut entry = Entry { id, listed, addresses: Vec::new(), taken: Vec::new() };
+    let has_active_script = wanted.has_active_script;
+    let mut entry =
+        Entry { id, listed, addresses: Vec::new(), taken: Vec::new(), has_active_script };
     if let Some(record) = &entry.listed {
         entry.addresses = record.texts().map(String::from).collect();
         return Ok(entry);

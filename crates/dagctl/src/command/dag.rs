@@ -85,9 +85,9 @@ pub enum Dag {
     Recover(RecoverArgs),
     /// Restore the whole DAG from the backup onto nodes with empty data directories
     ///
-    /// The new DAG may have any topology. All mailboxes receive mail within seconds, and each opens
-    /// for its user as soon as it is complete. Without --apply, the command only shows what it would
-    /// do. If it is interrupted, run it again to resume.
+    /// The new DAG may have any topology. Mailboxes without Sieve scripts receive mail early, and
+    /// each opens for its user as soon as it is complete. Without --apply, the command only shows
+    /// what it would do. If it is interrupted, run it again to resume.
     Restore(Box<RestoreArgs>),
 }
 

@@ -6,7 +6,9 @@ use dag_api::limits::HELD_PER_CALL_MAX;
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, MailboxId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use mailbox::command::{CreateMailbox, LeaveMailbox, SealMailbox, id_bytes};
+use mailbox::command::{
+    ChangeScript, CreateMailbox, LeaveMailbox, ScriptChange, SealMailbox, id_bytes,
+};
 use mailbox::{Outcome, query};
 
 use super::{DIRECTORY, Entry, Purpose, Restore, directory_fault, taken_addresses, unreadable};
@@ -77,14 +79,25 @@ impl Restore {
             return Ok(false);
         }
         let create = CreateMailbox::new(entry.id, entry.addresses.clone());
-        let Outcome::Rejected(rejection) = self.ask(holding, create).await? else {
-            return Ok(true);
-        };
-        match rejection.reason() {
-            MailboxExists => self.match_addresses(holding, entry).await.map(|()| true),
-            MailboxMoving | MailboxDeleted => Ok(false),
-            _ => Err(status::mailbox(&rejection, holding)),
+        if let Outcome::Rejected(rejection) = self.ask(holding, create).await? {
+            match rejection.reason() {
+                MailboxExists => self.match_addresses(holding, entry).await?,
+                MailboxMoving | MailboxDeleted => return Ok(false),
+                _ => return Err(status::mailbox(&rejection, holding)),
+            }
         }
+        if entry.has_active_script {
+            // This script never runs. It only makes deliveries wait for the real one.
+            let stand_in = ChangeScript {
+                mailbox_id: id_bytes(entry.id),
+                change: ScriptChange::Save.into(),
+                name: "restoring".into(),
+                text: "keep;".into(),
+                activates: true,
+            };
+            self.change(holding, stand_in).await?;
+        }
+        Ok(true)
     }
 
     /// The held mailboxes that clients are waiting for.

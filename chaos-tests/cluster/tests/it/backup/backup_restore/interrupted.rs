@@ -1,8 +1,12 @@
 //! Restores that cannot finish at first, because a mailbox's backup is damaged or a disk is full.
 
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+
 use cluster::front::{Front, Wire};
 
 use super::*;
+use crate::operations::users;
 
 const MESSAGE: &str = "Subject: held\r\n\r\nText.";
 
@@ -88,7 +92,7 @@ async fn a_second_disaster_during_a_restore_loses_no_saved_mail_and_reuses_no_ui
     let (old, mail) = filled_dag().await?;
     let cat = Contents::read(&mail, CAT).await?;
     // The second DAG does not get as far as this account before its point is taken.
-    crate::operations::users::run(&old, &format!("user add {CAT}"), "password of cat\n", 0, "")?;
+    users::run(&old, &format!("user add {CAT}"), "password of cat\n", 0, "")?;
     ask::json(&old, &format!("mailbox delete {CAT}"))?;
     let mut backup = Backup::init(&old)?;
     backup.once()?;
@@ -127,7 +131,7 @@ async fn a_second_disaster_during_a_restore_loses_no_saved_mail_and_reuses_no_ui
     ensure!(held > Some(unsaved_uid_of_bob), "{held:?} is not above {unsaved_uid_of_bob}");
     ask::json(&third, &format!("mailbox undelete {CAT}"))?;
     cat.expect(&mail, &[]).await?;
-    ensure!(crate::operations::users::admits(&mail, CAT, "password of cat").await?);
+    ensure!(users::admits(&mail, CAT, "password of cat").await?);
     expect_finished(&third, &["DB1", "DB2"])
 }
 
@@ -154,5 +158,51 @@ async fn a_drill_compares_every_message_and_the_status_shows_its_result() -> any
     run(&backup, &cluster, &format!("{drill} {ANN} --no-report"))?.expect(0, "")?;
     ensure!(last_drill()?["passed"] == false);
     ensure!(fs::read_dir(folder.path())?.next().is_none(), "restored mail was left behind");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mail_that_a_script_would_filter_is_deferred_until_its_mailbox_is_restored()
+-> anyhow::Result<()> {
+    const SCRIPT: &str = "require \"fileinto\"; fileinto \"Drafts\";";
+    let (old, _) = filled_dag().await?;
+    users::run(&old, &format!("sieve put {ANN} main - --activate"), SCRIPT, 0, "")?;
+    users::run(&old, &format!("sieve put {BOB} unused -"), SCRIPT, 0, "")?;
+    let backup = Backup::init(&old)?;
+    backup.once()?;
+    drop(old);
+
+    // The command is killed while it creates the databases, so every mailbox keeps waiting.
+    let front = Front::before(Scratch::shape("single-node").up().await?, "patience_seconds = 2")?;
+    let new = &front.cluster;
+    let mut command = backup.command_on(new, "dag restore --apply");
+    let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+    let mut lines = BufReader::new(child.stderr.take().context("a pipe")?).lines();
+    let is_receiving = lines.any(|line| line.is_ok_and(|it| it.contains("receive mail now")));
+    child.kill()?;
+    child.wait()?;
+    ensure!(is_receiving, "the restore has ended early");
+
+    Wire::deliver_after_outage(front.host, "held", BOB, MESSAGE)?;
+    let send = |id: &str| {
+        let envelope = format!("MAIL FROM:<>\r\nRCPT TO:<{ANN}>\r\nRCPT TO:<{BOB}>");
+        let data = format!("BDAT {} LAST\r\n{MESSAGE}", MESSAGE.len() + 2);
+        Wire::lmtp(front.host)?.codes(&format!("XFORWARD IDENT={id}\r\n{envelope}\r\n{data}"), 6)
+    };
+    let codes = send("both")?;
+    ensure!(codes == "250 250 250 250 451 250", "{codes}");
+    users::run(new, "sieve put operator before -", "keep;", 0, "")?;
+    let defers_both = || Ok(send("both")?.ends_with("451 451"));
+    ask::eventually("the operator's script counts for every mailbox", CALM, defers_both)?;
+    ask::json(new, "sieve remove operator before")?;
+
+    ensure!(restore(&backup, new, "dag restore")?["held_messages"] == 2);
+    ask::eventually("the retry is accepted", CALM, || Ok(send("both")?.ends_with("250 250")))?;
+    let mail = client(new, CALM)?;
+    for (address, inbox, drafts) in [(ANN, 4, 1), (BOB, 6, 0)] {
+        let Contents { folders, .. } = Contents::read(&mail, address).await?;
+        let found = ["INBOX", "Drafts"].map(|name| folders[name].1.len());
+        ensure!(found == [inbox, drafts], "{address}: {found:?}");
+    }
     Ok(())
 }
