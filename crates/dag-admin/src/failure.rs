@@ -81,6 +81,15 @@ impl Failure {
         self
     }
 
+    /// Fails with these reasons, unless there are none.
+    pub fn if_any(mut self, why: Vec<String>) -> Result {
+        if why.is_empty() {
+            return Ok(());
+        }
+        self.why.extend(why);
+        Err(self)
+    }
+
     /// What a node answered, in its own words.
     pub fn of_status(what: impl Into<String>, status: &Status) -> Self {
         match Problem::from_status(status) {

@@ -111,11 +111,8 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
     }
     let history = until_steady(async |_| read(args, &whose).await, |it| &it.findings).await?;
     form.print(&history, History::page)?;
-    if history.problems.is_empty() {
-        return Ok(());
-    }
     let failure = Failure::new(Exit::Failed, "The history is incomplete.");
-    Err(Failure { why: history.problems, ..failure.next("dagctl backup status") })
+    failure.next("dagctl backup status").if_any(history.problems)
 }
 
 async fn read(args: &HistoryArgs, whose: &Whose) -> Result<History> {

@@ -72,12 +72,7 @@ pub async fn run(args: &TestLockArgs, form: Form) -> Result {
     }
     let outcome = Outcome { location: repository.location().to_owned(), lock, warnings };
     form.print(&outcome, Outcome::page)?;
-    match problems.is_empty() {
-        true => Ok(()),
-        false => {
-            Err(Failure { why: problems, ..Failure::new(Exit::Unhealthy, "The lock is weak.") })
-        }
-    }
+    Failure::new(Exit::Unhealthy, "The lock is weak.").if_any(problems)
 }
 
 impl Outcome {

@@ -10,16 +10,19 @@ use std::cell::RefCell;
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
+use std::ops::AddAssign;
 use std::path::{Path, PathBuf};
 
 use backup_restore::reader::{MailboxReader, unless_lost};
 use dag_admin::connect::{cannot, connect};
 use dag_admin::folders::path;
+use dag_admin::manifest::RECOVERABLE_FILE;
 use dag_admin::reader;
 use dag_admin::snapshots::Reader;
 use dag_client::v1::Folder;
 use futures::StreamExt as _;
 use mail_import::files::INDEX_ENDING;
+use serde::{Deserialize, Serialize};
 
 use crate::admin::Admin;
 use crate::exit::Exit;
@@ -72,58 +75,101 @@ struct Exporter<'a> {
 }
 
 /// What was written.
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
 struct Count {
     messages: u64,
     bytes: u64,
     recoverable: u64,
 }
 
+impl AddAssign for Count {
+    fn add_assign(&mut self, other: Self) {
+        self.messages += other.messages;
+        self.bytes += other.bytes;
+        self.recoverable += other.recoverable;
+    }
+}
+
+/// The result of any export. `S` has the further fields of its source.
+#[derive(Debug, Serialize)]
+struct Exported<S> {
+    #[serde(flatten)]
+    count: Count,
+    into: PathBuf,
+    #[serde(flatten)]
+    source: S,
+    notes: Vec<String>,
+    /// What could not be read.
+    problems: Vec<String>,
+}
+
+impl<S: Serialize> Exported<S> {
+    /// Shows the result for the mailboxes with these names, followed by the lines that describe the source. `next` is
+    /// the command that helps if the export is incomplete.
+    fn conclude(self, names: &[&str], of_source: Vec<String>, next: &str, form: Form) -> Result {
+        let whose = match names {
+            [one] => (*one).to_owned(),
+            all => format!("{} mailboxes", all.len()),
+        };
+        let Count { messages, bytes: size, recoverable } = self.count;
+        let into = self.into.display();
+        let mut lines = vec![format!("{messages} messages ({}) of {whose} in {into}", bytes(size))];
+        lines.extend(of_source);
+        if recoverable > 0 {
+            lines.push(format!(
+                "Also exported, in {RECOVERABLE_FILE}: {recoverable} recoverable items."
+            ));
+        }
+        lines.extend(self.notes.iter().map(|it| format!("Note: {}.", it.trim_end_matches('.'))));
+        form.print(&self, |_| lines.join("\n"))?;
+        Failure::new(Exit::Failed, "The export is incomplete.").next(next).if_any(self.problems)
+    }
+}
+
 /// Carries the command out.
 pub async fn run(args: &ExportArgs, admin: &Admin, form: Form) -> Result {
     check_is_free(&args.into)?;
     let address = args.address.as_str();
-    let export = async |source: MailboxReader<'_>, folders: &[Folder]| -> Result<_> {
-        let exporter = Exporter::new(source);
-        let count = exporter.export_wanted(args, folders, &args.into).await?;
-        Ok((count, exporter.problems.into_inner()))
-    };
-    let (Count { messages, bytes: size, recoverable }, problems) = match &args.from_snapshot {
+    let ((count, problems), next) = match &args.from_snapshot {
         Some(id) => {
             let reader = &Reader::open(admin, id).await?;
             let (mailbox, folders) = reader.folders(address).await?;
-            let mailbox_id = &mailbox.mailbox_id;
-            export(MailboxReader::Snapshot { reader, mailbox_id }, &folders).await?
+            let source = MailboxReader::Snapshot { reader, mailbox_id: &mailbox.mailbox_id };
+            (args.export(source, &folders, &args.into, false).await?, "dagctl snapshot list")
         }
         None => {
             let client = &connect(admin).await?;
             let folders = client.folders(address).await;
             let folders = folders.map_err(cannot(format!("read mailbox {address}")))?;
-            export(MailboxReader::Live { client, address }, &folders).await?
+            let source = MailboxReader::Live { client, address };
+            (args.export(source, &folders, &args.into, false).await?, "dagctl mail repair --plan")
         }
     };
-    let answer = serde_json::json!({
-        "messages": messages, "bytes": size, "into": args.into, "problems": problems,
-        "recoverable": recoverable,
-    });
-    form.print(&answer, |_| {
-        let into = args.into.display();
-        let line = format!("{messages} messages ({}) of {} in {into}", bytes(size), args.address);
-        manifest::recoverable_note(recoverable)
-            .into_iter()
-            .fold(line, |line, note| line + "\n" + &note)
-    })?;
-    if problems.is_empty() {
-        return Ok(());
+    let into = args.into.clone();
+    let exported = Exported { count, into, source: (), notes: Vec::new(), problems };
+    exported.conclude(&[address], Vec::new(), next, form)
+}
+
+impl ExportArgs {
+    /// Exports the wanted folders of one mailbox, which are all of them if it is one of several. Also returns what the
+    /// source has lost.
+    async fn export(
+        &self,
+        source: MailboxReader<'_>,
+        folders: &[Folder],
+        into: &Path,
+        is_one_of_several: bool,
+    ) -> Result<(Count, Vec<String>)> {
+        let exporter = Exporter { source, problems: RefCell::default() };
+        let count = if self.all_folders || is_one_of_several {
+            exporter.export_all(folders, into, self.form).await?
+        } else {
+            let wanted = self.folder.as_deref().unwrap_or("INBOX");
+            let folder = reader::named(folders, wanted, &source.title(&self.address))?;
+            exporter.export(folder, into, self.form).await?
+        };
+        Ok((count, exporter.problems.into_inner()))
     }
-    let next = match args.from_snapshot {
-        Some(_) => "dagctl snapshot list",
-        None => "dagctl mail repair --plan",
-    };
-    Err(Failure {
-        why: problems,
-        ..Failure::new(Exit::Failed, "The export is incomplete.").next(next)
-    })
 }
 
 fn check_is_free(into: &Path) -> Result {
@@ -134,30 +180,11 @@ fn check_is_free(into: &Path) -> Result {
         .why("it already exists and will not be overwritten"))
 }
 
-impl<'a> Exporter<'a> {
-    fn new(source: MailboxReader<'a>) -> Self {
-        Self { source, problems: RefCell::default() }
-    }
-
+impl Exporter<'_> {
     /// Notes a part that the source has lost, so that the export continues without it.
     fn unless_lost<T>(&self, part: impl Display, read: Result<T>) -> Result<Option<T>> {
         let note = |why| self.problems.borrow_mut().push(format!("{part}: {why}"));
         Ok(unless_lost(read)?.map_err(note).ok())
-    }
-
-    /// Exports the folder that the arguments name, or all folders.
-    async fn export_wanted(
-        &self,
-        args: &ExportArgs,
-        folders: &[Folder],
-        into: &Path,
-    ) -> Result<Count> {
-        if args.all_folders {
-            return self.export_all(folders, into, args.form).await;
-        }
-        let wanted = args.folder.as_deref().unwrap_or("INBOX");
-        let folder = reader::named(folders, wanted, &self.source.title(&args.address))?;
-        self.export(folder, into, args.form).await
     }
 
     async fn export(&self, folder: &Folder, into: &Path, kind: ExportForm) -> Result<Count> {
@@ -211,8 +238,7 @@ impl<'a> Exporter<'a> {
                 "has_manifest": manifest.is_some(),
             });
             writeln!(index, "{line}")?;
-            all.messages += count.messages;
-            all.bytes += count.bytes;
+            all += count;
         }
         index.flush()?;
         if let Some(manifest) = &manifest {

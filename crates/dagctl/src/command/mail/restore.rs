@@ -185,11 +185,7 @@ async fn restore(
 }
 
 fn complete_unless(problems: Vec<String>) -> Result {
-    if problems.is_empty() {
-        return Ok(());
-    }
-    let failure = Failure::new(Exit::Failed, "Some messages cannot be restored.");
-    Err(Failure { why: problems, ..failure })
+    Failure::new(Exit::Failed, "Some messages cannot be restored.").if_any(problems)
 }
 
 fn show_plan(folders: &[FolderPlan], in_source: &str) -> String {

@@ -40,7 +40,7 @@ impl Exporter<'_> {
                 warn(&format!("warning: the folder {path} needs Dovecot's plugin listescape"));
             }
             let count = self.export(folder, &into, ExportForm::Maildir).await?;
-            (all.messages, all.bytes) = (all.messages + count.messages, all.bytes + count.bytes);
+            all += count;
             let keywords = fs::read_to_string(into.join("dovecot-keywords")).unwrap_or_default();
             if keywords.lines().count() == MAILDIR_KEYWORDS {
                 let path = dag_admin::text::line(&folder.path);

@@ -38,8 +38,3 @@ impl Exporter<'_> {
         Ok(count)
     }
 }
-
-/// The line that tells of a hidden file with expunged messages, unless there are none.
-pub fn recoverable_note(count: u64) -> Option<String> {
-    (count > 0).then(|| format!("Also exported, in {RECOVERABLE_FILE}: {count} recoverable items."))
-}

@@ -11,34 +11,26 @@ use dag_api::admin::v1::OfflineDatabase;
 use dag_client::v1::Mailbox;
 use serde::Serialize;
 
-use super::manifest::recoverable_note;
-use super::{Count, ExportArgs, Exporter, check_is_free};
+use super::{Count, ExportArgs, Exported, check_is_free};
 use crate::command::local::own_folder;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::places::mailbox_place;
-use crate::output::{Form, bytes, table};
+use crate::output::{Form, table};
 use crate::time::moment;
 
 /// In place of an address, which always contains `@`.
 const ALL: &str = "all";
 
-/// The result. Its JSON begins like that of any other export.
+/// What an export says about the node.
 #[derive(Debug, Serialize)]
-struct Exported {
-    messages: u64,
-    bytes: u64,
-    into: PathBuf,
-    recoverable: u64,
+struct Origin {
     node_id: u64,
     node: Option<String>,
     mailboxes: Vec<MailboxLine>,
     databases: Vec<DatabaseLine>,
     /// Databases of which the node had no copy.
     databases_elsewhere: Vec<String>,
-    notes: Vec<String>,
-    /// What could not be read.
-    problems: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -75,24 +67,19 @@ pub async fn run(args: &ExportArgs, root: &Path, form: Form) -> Result {
     let mut lost = Vec::new();
     let chosen = choose(&node, &args.address)?;
     for mailbox in chosen.iter().copied() {
-        let exporter = Exporter::new(MailboxReader::Stopped { node: &node, mailbox });
-        let folders = node.folders(mailbox)?;
-        let (place, count) = if is_all {
-            let mut place = args.into.join(mailbox_place(mailbox));
+        let mut place = args.into.clone();
+        if is_all {
+            place.push(mailbox_place(mailbox));
             // Databases that ended at different moments may each have a mailbox with this address.
             if place.exists() {
                 place = args.into.join(&mailbox.mailbox_id);
             }
-            let count = exporter.export_all(&folders, &place, args.form).await?;
-            (place, count)
-        } else {
-            (args.into.clone(), exporter.export_wanted(args, &folders, &args.into).await?)
-        };
-        let name = name_of(mailbox);
-        lost.extend(exporter.problems.take().iter().map(|problem| format!("{name}, {problem}")));
-        all.messages += count.messages;
-        all.bytes += count.bytes;
-        all.recoverable += count.recoverable;
+        }
+        let source = MailboxReader::Stopped { node: &node, mailbox };
+        let (count, problems) =
+            args.export(source, &node.folders(mailbox)?, &place, is_all).await?;
+        lost.extend(problems.iter().map(|problem| format!("{}, {problem}", name_of(mailbox))));
+        all += count;
         let (mailbox_id, addresses) = (mailbox.mailbox_id.clone(), mailbox.addresses.clone());
         lines.push(MailboxLine { mailbox_id, addresses, place, messages: count.messages });
     }
@@ -108,26 +95,18 @@ pub async fn run(args: &ExportArgs, root: &Path, form: Form) -> Result {
     if !is_all && inventory.databases.iter().filter(is_read).all(|it| it.intact) {
         notes.extend(problems.extract_if(.., |problem| inventory.problems.contains(problem)));
     }
-    let exported = Exported {
-        messages: all.messages,
-        bytes: all.bytes,
-        recoverable: all.recoverable,
-        into: args.into.clone(),
+    let source = Origin {
         node_id: inventory.node_id,
         node: Some(inventory.node_name.clone()).filter(|name| !name.is_empty()),
         mailboxes: lines,
         databases,
         databases_elsewhere: inventory.databases_elsewhere.clone(),
-        notes,
-        problems,
     };
-    form.print(&exported, Exported::page)?;
-    if exported.problems.is_empty() {
-        return Ok(());
-    }
-    let failure = Failure::new(Exit::Failed, "The export is incomplete.")
-        .next("dagctl mail export ... --from-data-dir DIR    (with another node's directory)");
-    Err(Failure { why: exported.problems, ..failure })
+    let names: Vec<&str> = chosen.iter().map(|mailbox| name_of(mailbox)).collect();
+    let of_source = source.lines();
+    let next = "dagctl mail export ... --from-data-dir DIR    (with another node's directory)";
+    let exported = Exported { count: all, into: args.into.clone(), source, notes, problems };
+    exported.conclude(&names, of_source, next, form)
 }
 
 /// The directory that will contain the export. It must lie outside of everything that is read.
@@ -205,13 +184,8 @@ fn line(known: &OfflineDatabase) -> DatabaseLine {
     }
 }
 
-impl Exported {
-    fn page(&self) -> String {
-        let whose = match &self.mailboxes[..] {
-            [one] => one.addresses.first().unwrap_or(&one.mailbox_id).clone(),
-            all => format!("{} mailboxes", all.len()),
-        };
-        let (messages, size, into) = (self.messages, bytes(self.bytes), self.into.display());
+impl Origin {
+    fn lines(&self) -> Vec<String> {
         let name = self.node.as_deref().unwrap_or("unknown");
         let rows = self.databases.iter().map(|line| {
             let after = line.missing_after.as_deref().unwrap_or_default();
@@ -224,7 +198,6 @@ impl Exported {
             ]
         });
         let mut lines = vec![
-            format!("{messages} messages ({size}) of {whose} in {into}"),
             format!("Read from node {} ({name}):", self.node_id),
             table(["DATABASE", "MISSING", "UNCONFIRMED", "COPY"], rows),
         ];
@@ -241,8 +214,6 @@ impl Exported {
             lines
                 .push(format!("This node has no copy of {}.", self.databases_elsewhere.join(", ")));
         }
-        lines.extend(recoverable_note(self.recoverable));
-        lines.extend(self.notes.iter().map(|note| format!("Note: {note}.")));
-        lines.join("\n")
+        lines
     }
 }

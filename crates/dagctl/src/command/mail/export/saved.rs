@@ -14,33 +14,25 @@ use dag_types::MailboxId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
-use super::manifest::recoverable_note;
 use super::staging::Staging;
-use super::{ExportArgs, Exporter, check_is_free};
+use super::{Count, ExportArgs, Exported, check_is_free};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::index_of;
 use crate::mail::places::mailbox_place;
-use crate::output::{Form, bytes};
+use crate::output::Form;
 
 /// Mailboxes that are read at the same time.
 const AT_ONCE: usize = 4;
 
-/// The result. Its JSON begins like that of any other export.
+/// What an export says about the restore point.
 #[derive(Debug, Serialize)]
-struct Exported {
-    messages: u64,
-    bytes: u64,
-    into: PathBuf,
-    recoverable: u64,
+struct Origin<'a> {
     point: u64,
     point_time: String,
     /// The oldest of the mailboxes' times; null if one is unknown.
     complete_until: Option<String>,
-    mailboxes: Vec<MailboxLine>,
-    notes: Vec<String>,
-    /// What could not be read.
-    problems: Vec<String>,
+    mailboxes: &'a [MailboxLine],
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -50,9 +42,8 @@ struct MailboxLine {
     addresses: Vec<String>,
     /// Null if it could not be read.
     place: Option<PathBuf>,
-    messages: u64,
-    bytes: u64,
-    recoverable: u64,
+    #[serde(flatten)]
+    count: Count,
     /// The export has every change that was acknowledged before this time.
     complete_until: Option<String>,
     problems: Vec<String>,
@@ -124,24 +115,20 @@ pub async fn run(args: &ExportArgs, form: Form) -> Result {
         .iter()
         .flat_map(|line| line.problems.iter().map(|problem| format!("{}: {problem}", line.name())));
     let read = || mailboxes.iter().filter(|line| line.place.is_some());
-    let exported = Exported {
-        messages: read().map(|line| line.messages).sum(),
-        bytes: read().map(|line| line.bytes).sum(),
-        recoverable: read().map(|line| line.recoverable).sum(),
-        into,
+    let mut count = Count::default();
+    read().for_each(|line| count += line.count);
+    let source = Origin {
         point: point.number,
         point_time: exact(point.time()),
         complete_until: read().map(|line| line.complete_until.clone()).min().flatten(),
-        problems: problems.collect(),
-        mailboxes,
-        notes,
+        mailboxes: &mailboxes,
     };
-    form.print(&exported, Exported::page)?;
-    if exported.problems.is_empty() {
-        return Ok(());
-    }
-    let failure = Failure::new(Exit::Failed, "The export is incomplete.");
-    Err(Failure { why: exported.problems, ..failure.next("dagctl backup status") })
+    let until = source.complete_until.as_deref().unwrap_or("an unknown time");
+    let of_source =
+        format!("Read from restore point {}, which is complete until {until}.", point.number);
+    let names: Vec<&str> = read().map(MailboxLine::name).collect();
+    let exported = Exported { count, into, source, notes, problems: problems.collect() };
+    exported.conclude(&names, vec![of_source], "dagctl backup status", form)
 }
 
 /// The mailboxes to export, and a note on each that is skipped.
@@ -203,21 +190,22 @@ impl Export<'_> {
             Err(error) => return Err(cannot_use(format!("export mailbox {}", line.name()))(error)),
         };
         let folders = saved.folders()?;
-        let exporter = Exporter::new(MailboxReader::Backup(&saved));
-        let (place, count) = if self.whose.is_plural() {
+        let is_plural = self.whose.is_plural();
+        let mut place = args.into.clone();
+        let mut staged = staging.path();
+        if is_plural {
             self.clear(&line)?;
-            let (name, top) = (name_of(&line), staging.path().join(name_of(&line)));
-            let count = exporter.export_all(&folders, &top, args.form).await?;
-            (args.into.join(name), count)
-        } else {
-            (args.into.clone(), exporter.export_wanted(args, &folders, &staging.path()).await?)
-        };
-        (line.place, line.messages, line.bytes) = (Some(place), count.messages, count.bytes);
-        line.recoverable = count.recoverable;
+            place.push(name_of(&line));
+            staged.push(name_of(&line));
+        }
+        let source = MailboxReader::Backup(&saved);
+        let (count, problems) = args.export(source, &folders, &staged, is_plural).await?;
+        line.place = Some(place);
+        line.count = count;
         line.complete_until =
             point.entry(id).ok().and_then(|it| point.complete_until(it)).map(exact);
-        line.problems.extend(exporter.problems.into_inner());
-        if self.whose.is_plural() {
+        line.problems.extend(problems);
+        if is_plural {
             staging.finish(&line)?;
         }
         Ok(line)
@@ -237,23 +225,4 @@ impl Export<'_> {
 fn name_of(line: &MailboxLine) -> PathBuf {
     let addresses = line.addresses.iter().map(|address| address.to_ascii_lowercase()).collect();
     mailbox_place(&Mailbox { mailbox_id: line.mailbox_id.clone(), addresses, ..Mailbox::default() })
-}
-
-impl Exported {
-    fn page(&self) -> String {
-        let read: Vec<_> = self.mailboxes.iter().filter(|line| line.place.is_some()).collect();
-        let whose = match read[..] {
-            [one] => one.name().to_owned(),
-            _ => format!("{} mailboxes", read.len()),
-        };
-        let (messages, size, into) = (self.messages, bytes(self.bytes), self.into.display());
-        let until = self.complete_until.as_deref().unwrap_or("an unknown time");
-        let mut lines = vec![
-            format!("{messages} messages ({size}) of {whose} in {into}"),
-            format!("Read from restore point {}, which is complete until {until}.", self.point),
-        ];
-        lines.extend(recoverable_note(self.recoverable));
-        lines.extend(self.notes.iter().map(|note| format!("Note: {note}")));
-        lines.join("\n")
-    }
 }
