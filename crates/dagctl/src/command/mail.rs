@@ -10,8 +10,6 @@ mod trace;
 use dag_admin::connect::{cannot, connect};
 use dag_admin::reader;
 use dag_client::Client;
-use dag_client::v1::MessageMeta;
-use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{plan_result, typed_command};
@@ -20,7 +18,6 @@ use crate::command::mail::export::ExportArgs;
 use crate::command::mail::import::ImportArgs;
 use crate::command::mail::trace::TraceArgs;
 use crate::failure::Result;
-use crate::mail::export::{flag_names, internal_date};
 use crate::mail::headline;
 use crate::output::{Form, print_message};
 
@@ -81,8 +78,7 @@ pub async fn run(command: MailCommand, admin: &Admin, form: Form) -> Result {
             let client = connect(admin).await?;
             let folder = reader::folder(&client, &address, folder.as_deref()).await?;
             let messages = reader::list_with_headers(&client, &address, &folder).await?;
-            let lines: Vec<Line> = messages.iter().map(line).collect();
-            form.print(&lines, |_| headline::show(&messages))
+            headline::print(&messages, form)
         }
         MailCommand::Fetch { address, uid, folder } => {
             let client = connect(admin).await?;
@@ -94,34 +90,6 @@ pub async fn run(command: MailCommand, admin: &Admin, form: Form) -> Result {
         MailCommand::Restore(args) => restore::run(&args, admin, form).await,
         MailCommand::Repair(args) => repair::run(&args, admin, form).await,
         MailCommand::Export(args) => export::run(&args, admin, form).await,
-    }
-}
-
-/// A message's line.
-#[derive(Debug, Serialize)]
-struct Line {
-    uid: u32,
-    size: u64,
-    flags: Vec<String>,
-    internal_date: Option<String>,
-    modseq: u64,
-    email_id: String,
-    delivery_id: String,
-    from: String,
-    subject: String,
-}
-
-fn line(message: &MessageMeta) -> Line {
-    Line {
-        uid: message.uid,
-        size: message.size,
-        flags: flag_names(message),
-        internal_date: internal_date(message).map(|date| date.to_string()),
-        modseq: message.modseq,
-        email_id: message.email_id.clone(),
-        delivery_id: message.delivery_id.clone(),
-        from: headline::from(message),
-        subject: headline::subject(message),
     }
 }
 

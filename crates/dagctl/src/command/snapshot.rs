@@ -9,14 +9,13 @@ use dag_admin::reader::named;
 use dag_admin::snapshots::{CALL, Client, Listed, Reader, find, holders, insist, list, millis};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::plan_snapshot_change_request::Request;
-use dag_api::mailbox::v1::{Mailbox, MessageMeta};
+use dag_api::mailbox::v1::Mailbox;
 use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, Plan, show_plan};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::export::{flag_names, internal_date};
 use crate::mail::headline;
 use crate::names::{self, Names};
 use crate::output::{Form, bytes, hex, print_message, span, table};
@@ -132,8 +131,7 @@ pub async fn run(command: SnapshotCommand, admin: &Admin, form: Form) -> Result 
             let (mailbox, folders) = reader.folders(&address).await?;
             let folder = named(&folders, &folder, "The mailbox, in the snapshot,")?;
             let messages = reader.messages(&mailbox.mailbox_id, &folder.folder_id).await?;
-            let lines: Vec<MessageLine> = messages.iter().map(message_line).collect();
-            form.print(&lines, |_| headline::show(&messages))
+            headline::print(&messages, form)
         }
         SnapshotCommand::Fetch { snapshot, address, email_id } => {
             fetch(&open(snapshot).await?, &address, &email_id).await
@@ -442,31 +440,6 @@ fn show_folders(lines: &[FolderLine]) -> String {
         ]
     });
     table(["FOLDER", "MESSAGES", "UNSEEN", "SIZE", "ID"], rows)
-}
-
-#[derive(Debug, Serialize)]
-struct MessageLine {
-    uid: u32,
-    email_id: String,
-    size: u64,
-    flags: Vec<String>,
-    internal_date: Option<String>,
-    envelope_from: String,
-    from: String,
-    subject: String,
-}
-
-fn message_line(message: &MessageMeta) -> MessageLine {
-    MessageLine {
-        uid: message.uid,
-        email_id: message.email_id.clone(),
-        size: message.size,
-        flags: flag_names(message),
-        internal_date: internal_date(message).map(|date| date.to_string()),
-        envelope_from: message.envelope_from.clone(),
-        from: headline::from(message),
-        subject: headline::subject(message),
-    }
 }
 
 async fn fetch(reader: &Reader, address: &str, email_id: &str) -> Result {

@@ -1,9 +1,11 @@
 //! By what people know a message in a list: who wrote it, and its subject.
 
 use dag_client::v1::MessageMeta;
+use serde::Serialize;
 
-use crate::mail::export::{flag_names_with, internal_date};
-use crate::output::{bytes, table};
+use crate::failure::Result;
+use crate::mail::export::{flag_names, flag_names_with, internal_date};
+use crate::output::{Form, bytes, table};
 
 /// Letters of a column in a table.
 const COLUMN: usize = 48;
@@ -20,8 +22,43 @@ pub fn subject(message: &MessageMeta) -> String {
     message.envelope.as_ref().map(|envelope| envelope.subject.clone()).unwrap_or_default()
 }
 
-/// Messages as a table.
-pub fn show(messages: &[MessageMeta]) -> String {
+/// A message in JSON.
+#[derive(Debug, Serialize)]
+struct Line<'a> {
+    uid: u32,
+    size: u64,
+    flags: Vec<String>,
+    internal_date: Option<String>,
+    modseq: u64,
+    email_id: &'a str,
+    delivery_id: &'a str,
+    envelope_from: &'a str,
+    from: String,
+    subject: String,
+}
+
+fn line(message: &MessageMeta) -> Line<'_> {
+    Line {
+        uid: message.uid,
+        size: message.size,
+        flags: flag_names(message),
+        internal_date: internal_date(message).map(|date| date.to_string()),
+        modseq: message.modseq,
+        email_id: &message.email_id,
+        delivery_id: &message.delivery_id,
+        envelope_from: &message.envelope_from,
+        from: from(message),
+        subject: subject(message),
+    }
+}
+
+/// Lists the messages of a folder.
+pub fn print(messages: &[MessageMeta], form: Form) -> Result {
+    let lines: Vec<Line<'_>> = messages.iter().map(line).collect();
+    form.print(&lines, |_| show(messages))
+}
+
+fn show(messages: &[MessageMeta]) -> String {
     let rows = messages.iter().map(|message| {
         [
             message.uid.to_string(),
