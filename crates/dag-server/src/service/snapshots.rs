@@ -160,18 +160,23 @@ impl SnapshotServer {
     }
 
     /// Fails as the real call would.
-    async fn plan(&self, request: api::PlanSnapshotChangeRequest) -> Result<(), Problem> {
+    async fn plan(
+        &self,
+        request: api::PlanSnapshotChangeRequest,
+    ) -> Result<api::PlanSnapshotChangeResponse, Problem> {
         use api::plan_snapshot_change_request::Request;
         match request.request.ok_or(BadMessage { field: "request", wanted: "present" })? {
             Request::Create(request) => {
                 let (_, database) = self.subject(&request)?;
-                self.apart(move |node| node.snapshots.check_take(node, database)).await
+                self.apart(move |node| node.snapshots.check_take(node, database)).await?;
             }
             Request::Delete(request) => {
                 let (id, skip) = (parse(&request.snapshot_id)?, request.skip_protection);
-                self.apart(move |node| node.snapshots.check_delete(node, id, skip).map(drop)).await
+                self.apart(move |node| node.snapshots.check_delete(node, id, skip).map(drop))
+                    .await?;
             }
         }
+        Ok(api::PlanSnapshotChangeResponse {})
     }
 
     async fn create(
@@ -239,7 +244,9 @@ impl SnapshotServer {
             let text = format!("the target database {} is not mounted", request.to_database_name);
             return Err(Problem::new(Reason::CheckFailed, text).check("target-mounted"));
         }
-        if let Some(active) = self.mounted_on(lost) {
+        let is_here = self.node.group(lost).is_ok_and(|group| group.serving().is_ok());
+        let active = if is_here { Some(self.node.id()) } else { self.node.reports.active(lost) };
+        if let Some(NodeId(active)) = active {
             let text = format!(
                 "the database is mounted on node {active}, so it is not lost. To restore \
                  individual messages, use `dagctl mail restore`"
@@ -274,23 +281,6 @@ impl SnapshotServer {
             }
         }
         Ok(api::RestoreDatabaseResponse { waiting: waiting.len() as u32, trouble })
-    }
-
-    fn mounted_on(&self, database: DatabaseId) -> Option<u64> {
-        let control = self.node.control()?;
-        let record = control.database(database)?;
-        let is_mounted = |node: NodeId| {
-            if node == self.node.id() {
-                return self.node.group(database).is_ok_and(|group| group.serving().is_ok());
-            }
-            let report = self.node.reports.of(node).filter(|report| report.is_fresh());
-            let mut copies = report.iter().flat_map(|report| &report.copies);
-            copies.any(|copy| {
-                copy.database_id == database.0 && copy.status() == api::CopyStatus::Mounted
-            })
-        };
-        let nodes = record.replicas.iter().map(|copy| copy.node());
-        nodes.into_iter().find(|node| is_mounted(*node)).map(|node| node.0)
     }
 
     async fn mailboxes(
@@ -496,6 +486,13 @@ macro_rules! with_caller {
     }};
 }
 
+/// Any other call.
+macro_rules! without_caller {
+    ($service:expr, $request:ident, $handler:ident) => {
+        respond($service.$handler($request.into_inner()).await)
+    };
+}
+
 #[tonic::async_trait]
 impl SnapshotService for SnapshotServer {
     type VerifySnapshotStream = Frames<api::VerifySnapshotResponse>;
@@ -512,18 +509,11 @@ impl SnapshotService for SnapshotServer {
             -> ListSnapshotMessagesResponse = messages;
     }
 
-    async fn list_snapshots(
-        &self,
-        request: Request<api::ListSnapshotsRequest>,
-    ) -> Result<Response<api::ListSnapshotsResponse>, Status> {
-        respond(self.list(request.into_inner()).await)
-    }
-
-    async fn plan_snapshot_change(
-        &self,
-        request: Request<api::PlanSnapshotChangeRequest>,
-    ) -> Result<Response<api::PlanSnapshotChangeResponse>, Status> {
-        respond(self.plan(request.into_inner()).await.map(|()| api::PlanSnapshotChangeResponse {}))
+    dag_api::handlers! { without_caller:
+        list_snapshots(ListSnapshotsRequest) -> ListSnapshotsResponse = list;
+        plan_snapshot_change(PlanSnapshotChangeRequest) -> PlanSnapshotChangeResponse = plan;
+        list_snapshot_mailboxes(ListSnapshotMailboxesRequest)
+            -> ListSnapshotMailboxesResponse = mailboxes;
     }
 
     async fn verify_snapshot(
@@ -531,13 +521,6 @@ impl SnapshotService for SnapshotServer {
         request: Request<api::VerifySnapshotRequest>,
     ) -> Result<Response<Self::VerifySnapshotStream>, Status> {
         respond(self.verify(request.into_inner()).await)
-    }
-
-    async fn list_snapshot_mailboxes(
-        &self,
-        request: Request<api::ListSnapshotMailboxesRequest>,
-    ) -> Result<Response<api::ListSnapshotMailboxesResponse>, Status> {
-        respond(self.mailboxes(request.into_inner()).await)
     }
 
     async fn fetch_snapshot_message(
