@@ -7,7 +7,7 @@ use dag_admin::change::Approval;
 use dag_admin::change::activation::{Activated, DatabaseLine, Goal, plan, start};
 use dag_admin::databases::{await_mounted, create, creation};
 
-use super::site::{PATIENCE, change_of, show_plan};
+use super::site::{PATIENCE, change_of, show_plan, with_next_command};
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, typed_command};
 use crate::checks::CheckLine;
@@ -89,9 +89,10 @@ pub async fn run(args: RecoverArgs, scope: Scope, admin: &Admin, form: Form) -> 
         outcome = whole.judge().map_err(|failure| failure.next("dagctl recover --plan"));
         change.operation = Some(whole);
     }
+    let has_failed = outcome.is_err();
     // An operation that was running already has left the rest of its plan to this one.
     let goal = Goal { lost: &[], ..goal };
-    if operation != 0 && planned.operation != 0 && outcome.is_ok() {
+    if planned.operation != 0 && outcome.is_ok() {
         let rest = plan(goal, admin.patience(), admin, drop).await?;
         change.object = Activated { was_so: false, ..Activated::of(goal, &rest, &status) };
     }
@@ -103,6 +104,9 @@ pub async fn run(args: RecoverArgs, scope: Scope, admin: &Admin, form: Form) -> 
                     .next("dagctl recover --plan"))
             }
         };
+    }
+    if has_failed && form == Form::Json {
+        form.print(&change, |_| String::new())?;
     }
     outcome.and_then(|()| change.done(form))
 }
@@ -140,17 +144,4 @@ async fn restore_backup(
         return Ok(());
     }
     conclude(&report, restored, form)
-}
-
-/// A new plan needs the options that were typed.
-fn with_next_command(failure: Failure, token: Option<&str>) -> Failure {
-    match failure.check.as_deref() {
-        Some("plan-token" | "loss-acknowledged") => {
-            let typed = typed_command().replace("--apply=", "--apply ");
-            let applied = format!(" --apply {}", token.unwrap_or_default());
-            failure.next(format!("{} --plan", typed.replace(&applied, "")))
-        }
-        Some("lost-is-silent") => failure.next("dagctl status"),
-        _ => failure,
-    }
 }

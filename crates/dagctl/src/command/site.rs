@@ -13,7 +13,7 @@ use dag_admin::change::activation::{Activated, DatabaseLine, Goal, plan, served,
 use dag_api::admin::v1::{ActivateSiteResponse, GetStatusResponse};
 
 use crate::admin::Admin;
-use crate::change::{Change, ChangeArgs, Object};
+use crate::change::{Change, ChangeArgs, Object, typed_command};
 use crate::checks::CheckLine;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, span, table};
@@ -153,6 +153,19 @@ pub async fn show_plan(change: Change<Activated>, verb: &str, admin: &Admin, for
     change.end(0, &format!("{verb}{shortfall}"), admin, form).await
 }
 
+/// A new plan needs the options that were typed.
+pub fn with_next_command(failure: Failure, token: Option<&str>) -> Failure {
+    match failure.check.as_deref() {
+        Some("plan-token" | "loss-acknowledged") => {
+            let typed = typed_command().replace("--apply=", "--apply ");
+            let applied = format!(" --apply {}", token.unwrap_or_default());
+            failure.next(format!("{} --plan", typed.replace(&applied, "")))
+        }
+        Some("lost-is-silent") => failure.next("dagctl status"),
+        _ => failure,
+    }
+}
+
 /// Carries a command about sites out.
 pub async fn run(command: Site, target: &TargetArgs, admin: &Admin, form: Form) -> Result {
     match command {
@@ -174,7 +187,8 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
     let goal = Goal { site: &site, lost: &lost, is_recovery: false };
     let mut answer = plan(goal, admin.patience(), admin, |text| form.say(text)).await?;
     if apply.is_some() || (!how.plan && !answer.was_so && answer.operation == 0) {
-        answer = start(goal, Approval::new(apply, how.reason), admin).await?;
+        let started = start(goal, Approval::new(apply.clone(), how.reason), admin).await;
+        answer = started.map_err(|failure| with_next_command(failure, apply.as_deref()))?;
     }
     let mut change = change_of(goal, &answer, &status);
     let verb = "become the active site";

@@ -112,7 +112,7 @@ fn details(report: &Report, empty: &str, skipped: &str) -> String {
         page += &format!("\n{}\n", table(heads, report.databases.iter().map(row)));
     }
     if report.accounts > 0 {
-        page += &format!("\nAccounts, with the passwords of that point: {}.\n", report.accounts);
+        page += &format!("\nAccounts, with their latest saved passwords: {}.\n", report.accounts);
     }
     let shown = |all: &[String]| shortened(all.iter().map(|it| text::line(it)).collect());
     for (title, lines) in [
