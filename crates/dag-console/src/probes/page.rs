@@ -1,10 +1,11 @@
 //! The page Service: what probes show, where a fault lies, availability and the error budget.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use askama::Template;
 use serde_json::{Value, json};
-use service_health::availability::{Objective, Record};
+use service_health::availability::{Condition, Objective, Record};
 use service_health::probe::{
     Component, Components, DatabaseReport, EntranceReport, Fault, Place, Report, State,
 };
@@ -21,6 +22,8 @@ use crate::words;
 
 /// Of faults, databases and interruptions, so many are listed.
 const LISTED: usize = 25;
+/// Failures that last fewer seconds and touch intermittent ones are part of those.
+const BRIEF: u64 = 15;
 
 #[derive(Template)]
 #[template(path = "view/service.html")]
@@ -76,6 +79,17 @@ struct Interruption {
     from: u64,
     to: u64,
     databases: BTreeSet<String>,
+    /// Only some attempts failed.
+    is_intermittent: bool,
+}
+
+impl Interruption {
+    fn is_part_of(&self, episode: &Self) -> bool {
+        self.to - self.from < BRIEF
+            && self.from <= episode.to
+            && episode.from <= self.to
+            && self.databases.is_subset(&episode.databases)
+    }
 }
 
 pub async fn page(visit: Visit) -> Outcome {
@@ -107,7 +121,10 @@ pub async fn json(visit: Visit) -> Outcome {
                "mailbox_seconds": {"good": it.time.good, "failing": it.time.failing,
                                    "unmeasured": it.time.unmeasured}})
     };
-    let interruption = |it: &Interruption| json!({"component": it.component.key(), "from": it.from, "to": it.to, "databases": it.databases});
+    let interruption = |it: &Interruption| {
+        json!({"component": it.component.key(), "from": it.from, "to": it.to,
+               "databases": it.databases, "intermittent": it.is_intermittent})
+    };
     let entrance = |it: &EntranceReport| (it.entrance.name.clone(), states(it.states));
     let budgets = lock(&console.probes.budgets).clone();
     let document = json!({
@@ -139,10 +156,11 @@ impl Service {
             (!it.state().is_failing(), !worst.is_failing(), worst == State::Good)
         });
         let interruption = |it: &Interruption| {
+            let kind = if it.is_intermittent { ", intermittent" } else { "" };
             let ongoing = if it.to >= report.at { ", ongoing" } else { "" };
             [
                 words::moment(it.from * 1_000),
-                format!("{}{ongoing}", words::span((it.to - it.from) * 1_000)),
+                format!("{}{kind}{ongoing}", words::span((it.to - it.from) * 1_000)),
                 title(it.component),
                 printable(words::listed(&it.databases.iter().collect::<Vec<_>>())),
             ]
@@ -322,21 +340,36 @@ fn notices(console: &Console, report: &Report) -> Vec<String> {
 fn recent(console: &Console, report: &Report) -> Vec<Interruption> {
     let period = console.settings.probes.as_ref().map_or(0, |it| it.objective().period);
     let record = console.probes.record();
-    let of =
-        |component| interruptions(&record, component, report.at.saturating_sub(period), report.at);
+    let period = report.at.saturating_sub(period)..report.at;
+    let of = |component| interruptions(&record, component, &period);
     let mut all: Vec<_> = Component::ALL.into_iter().flat_map(of).collect();
     all.sort_by_key(|it| std::cmp::Reverse(it.from));
     all.truncate(LISTED);
     all
 }
 
-/// Joins the failing spans that overlap, the newest first.
-fn interruptions(record: &Record, component: Component, from: u64, to: u64) -> Vec<Interruption> {
+/// The complete outages, and then the periods of intermittent failures.
+fn interruptions(record: &Record, component: Component, period: &Range<u64>) -> Vec<Interruption> {
+    let episodes = join(record, component, period, true);
+    let mut outages = join(record, component, period, false);
+    outages.retain(|it| !episodes.iter().any(|episode| it.is_part_of(episode)));
+    outages.extend(episodes);
+    outages
+}
+
+/// Joins the failing spans of one kind that overlap, the newest first.
+fn join(
+    record: &Record,
+    component: Component,
+    period: &Range<u64>,
+    is_intermittent: bool,
+) -> Vec<Interruption> {
     let mut spans = Vec::new();
     for database in record.databases() {
-        let failing = record
-            .measured(database, component, from..to)
-            .filter(|it| it.condition.failing_percent() > 0);
+        let failing = record.measured(database, component, period.clone()).filter(|it| {
+            it.condition.failing_percent() > 0
+                && matches!(it.condition, Condition::Intermittent(_)) == is_intermittent
+        });
         spans.extend(failing.map(|span| (span.to, span.from, database)));
     }
     spans.sort_unstable();
@@ -351,10 +384,33 @@ fn interruptions(record: &Record, component: Component, from: u64, to: u64) -> V
                 from,
                 to,
                 databases: [database.to_owned()].into(),
+                is_intermittent,
             });
         } else {
             break;
         }
     }
     joined
+}
+
+#[cfg(test)]
+mod tests {
+    use service_health::availability::Span;
+
+    use super::*;
+
+    #[test]
+    fn an_outage_is_listed_separately_from_the_intermittent_failures_before_it() {
+        let mut record = Record::default();
+        for (from, to, condition) in [
+            (98, 100, Condition::Failing),
+            (100, 200, Condition::Intermittent(50)),
+            (200, 260, Condition::Failing),
+        ] {
+            record.set("DB1", Component::Reading, Span { from, to, condition });
+        }
+        let found = interruptions(&record, Component::Reading, &(0..300));
+        let listed: Vec<_> = found.iter().map(|it| (it.from, it.to, it.is_intermittent)).collect();
+        assert_eq!(listed, [(200, 260, false), (100, 200, true)]);
+    }
 }

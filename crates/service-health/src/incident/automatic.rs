@@ -108,7 +108,10 @@ impl Announcer {
                 let resolved =
                     resolved.filter_map(|it| it.resolved_ms).filter(|at| *at <= horizon_ms);
                 let since_ms = resolved.fold(*since_ms, u64::max);
-                if now_ms.saturating_sub(since_ms) < self.periods.open_ms {
+                // An incident must not call the failures intermittent while all attempts fail.
+                let is_understated = *level > Level::Degraded
+                    && announced.is_some_and(|(_, last)| last.level == Level::Degraded);
+                if now_ms.saturating_sub(since_ms) < self.periods.open_ms && !is_understated {
                     return None;
                 }
                 let mut note = self.failure(since_ms, *level, scope, shown, id);

@@ -132,6 +132,15 @@ fn two_bad_minutes_open_an_incident_and_ten_good_ones_resolve_it() {
 }
 
 #[test]
+fn an_outage_after_intermittent_failures_is_announced_immediately() {
+    let mut console = Console::new("a");
+    console.measure(&failing(START, Level::Degraded), 3);
+    assert_eq!(console.only().title, "Mail works only intermittently");
+    console.measure(&failing(console.now, Level::MajorOutage), 0);
+    assert_eq!(console.only().title, "Mailboxes cannot be reached");
+}
+
+#[test]
 fn only_a_person_resolves_what_a_person_has_written_to() {
     let mut console = in_outage("a");
     console.stage(Stage::Identified);

@@ -31,6 +31,8 @@ pub(super) struct View {
     pub shown_at: u64,
     /// It precedes the stretch.
     episode: Option<Episode>,
+    /// When a port last had an episode that made no difference to users. No episode reaches back beyond that.
+    unaffected_at: u64,
     /// The first sign of trouble since the latest success.
     doubted: Option<u64>,
 }
@@ -38,7 +40,7 @@ pub(super) struct View {
 impl View {
     pub fn unmeasured(since: u64) -> Self {
         let stretch = Stretch { condition: Condition::Unmeasured, since };
-        Self { stretch, shown_at: since, episode: None, doubted: None }
+        Self { stretch, shown_at: since, episode: None, unaffected_at: 0, doubted: None }
     }
 
     pub fn is_good(&self) -> bool {
@@ -256,18 +258,27 @@ impl Monitor {
         }
     }
 
-    /// An interruption that is older than an episode is not made milder by it.
+    /// An episode makes no difference to users while another port works, or while their database is down anyway. It
+    /// counts again once an attempt through its port succeeds.
     fn update_episodes(&mut self, component: Component) {
-        let episode = |database: &Database| {
+        let judge = |database: &Database| {
             let view = &database.views[component];
-            let is_older = |it: &Episode| view.is_failing() && view.stretch.since < it.since;
-            let episode = self.episode_of(database, component).filter(|it| !is_older(it));
-            episode.filter(|_| self.vantage.blind_since.is_none())
+            let episode = self.episode_of(database, component).filter(|it| {
+                it.until > view.unaffected_at && !self.has_outage(database, component)
+            });
+            (episode, episode.is_none() && self.has_episode(database, component))
         };
-        let episodes: Vec<_> = self.databases.values().map(episode).collect();
-        for (database, episode) in self.databases.values_mut().zip(episodes) {
+        let judged: Vec<_> = self.databases.values().map(judge).collect();
+        for (database, (episode, is_unaffected)) in self.databases.values_mut().zip(judged) {
             let view = &mut database.views[component];
-            view.episode = episode;
+            if is_unaffected {
+                view.unaffected_at = self.now;
+            }
+            // An interruption that is older than an episode is not made milder by it.
+            let is_older = |it: &Episode| view.is_failing() && view.stretch.since < it.since;
+            let episode = episode.filter(|it| !is_older(it) && self.vantage.blind_since.is_none());
+            view.episode =
+                episode.map(|it| Episode { since: it.since.max(view.unaffected_at), ..it });
             view.stretch.since = view.stretch.since.max(episode.map_or(0, |it| it.until));
         }
     }
@@ -399,8 +410,8 @@ impl Monitor {
                 let comes_and_goes = |via: &usize| {
                     self.episode_through(database, *via, component).is_some_and(|it| it.is_current)
                 };
-                if let Some(streak) =
-                    failure(database, component).filter(|_| !open.iter().any(comes_and_goes))
+                if let Some(streak) = failure(database, component)
+                    && (!open.iter().any(comes_and_goes) || self.has_outage(database, component))
                 {
                     let place = match lost_node {
                         Some(node) => Place::Node(node.clone()),

@@ -1,7 +1,8 @@
 //! Failures that come and go.
 //!
 //! Ordinary probes follow their own results, so they cannot tell which share of the attempts fails. After a recovery, a
-//! port therefore gets *samples* at a steady pace, until it has worked, or has failed, for a minute.
+//! port therefore gets *samples* at a steady pace, until it has worked, or has failed, for a minute. A run of failures
+//! that is much longer than those before it also ends the samples, because it is an interruption of its own.
 
 use alloc::string::String;
 
@@ -37,6 +38,8 @@ pub(super) struct Sampler {
     /// When the latest run started, and the failures and samples before it.
     latest_run: (u64, (u32, u32)),
     longest_pause: u64,
+    /// The most failures in one finished run.
+    longest_run: u32,
 }
 
 /// A period in which some attempts have failed.
@@ -72,6 +75,7 @@ impl Sampler {
             Outcome::Rejected(_) => return,
             Outcome::Good if self.run_since.take().is_some() => {
                 (self.until, self.settled) = (at, self.counted);
+                self.longest_run = self.longest_run.max(self.latest_failures());
             }
             Outcome::Good => {}
             Outcome::Silent(cause) | Outcome::Unreachable(cause) | Outcome::Failed(cause) => {
@@ -100,8 +104,16 @@ impl Sampler {
         self.longest_pause = self.longest_pause.max(pause);
     }
 
+    /// The failures in the latest run.
+    fn latest_failures(&self) -> u32 {
+        let (_, (before, _)) = self.latest_run;
+        self.counted.0.saturating_sub(before)
+    }
+
     pub fn is_steady(&self, now: u64) -> bool {
-        now >= self.run_since.unwrap_or(self.until) + STEADY * self.retry
+        let usual = (2 * u64::from(self.longest_run)).max(BRIEF * SAMPLES_PER_RETRY);
+        let is_outage = self.runs >= RUNS_MIN && u64::from(self.latest_failures()) > usual;
+        is_outage || now >= self.run_since.unwrap_or(self.until) + STEADY * self.retry
     }
 
     pub fn episode(&self, now: u64) -> Option<Episode> {
@@ -132,6 +144,22 @@ impl Monitor {
         let failed_at = database.paths[via].tracks[component].failed_at;
         let episode = sampler.episode(self.now)?;
         (sampler.is_port_wide || failed_at >= Some(episode.since)).then_some(episode)
+    }
+
+    /// Whether any of the ports that the users of a database take has an episode.
+    pub(super) fn has_episode(&self, database: &Database, component: Component) -> bool {
+        let mut entrances =
+            self.offering(component).filter(|via| self.is_for_users(*via, component));
+        entrances.any(|via| self.episode_through(database, via, component).is_some())
+            || self.relays_for_users(component).any(|it| it.episode(self.now).is_some())
+    }
+
+    /// Whether a database fails through the entrances without an episode, and has not worked through any since.
+    pub(super) fn has_outage(&self, database: &Database, component: Component) -> bool {
+        let mut steady = self.open_entrances(component);
+        steady.retain(|via| self.episode_through(database, *via, component).is_none());
+        let failure = self.failure_through(database, component, &steady);
+        failure.is_some_and(|streak| !database.has_worked_since(component, streak.since))
     }
 
     /// What the users of a database experience: the best of their entrances, or the mail servers if those are worse.

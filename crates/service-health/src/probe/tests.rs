@@ -7,7 +7,7 @@ use core::cell::Cell;
 use core::ops::Range;
 
 use super::*;
-use crate::availability::{Availability, Record, Recorder};
+use crate::availability::{Availability, Condition, Record, Recorder};
 
 const TICK: u64 = 500;
 const TIMEOUT: u64 = 10_000;
@@ -598,6 +598,58 @@ fn a_long_run_of_failures_is_no_longer_called_intermittent() {
     world.run(25, closed_to_users);
     assert_eq!(world.places(), [Place::Entrance("public".into())]);
     assert_eq!(world.report.databases[0].intermittent[Component::Reading], None);
+}
+
+/// Like [`half`], for the gateway g0. All other probes of the database `down` fail.
+fn half_of_g0(world: &mut World, seconds: u64, down: Option<u64>) {
+    let of_database = |subject: Subject| {
+        let is_down = down.is_some_and(|id| subject == Subject::Database(id));
+        is_down.then(|| (Outcome::Failed("451".into()), 0))
+    };
+    for _ in 0..seconds / 6 {
+        world.run(3, |subject, via, _| match via {
+            0 => Some((Outcome::Unreachable("closed".into()), 0)),
+            _ => of_database(subject),
+        });
+        world.run(3, |subject, _, _| of_database(subject));
+    }
+}
+
+#[test]
+fn an_outage_that_follows_intermittent_failures_is_recorded_with_its_own_length() {
+    for has_public in [true, false] {
+        let mut world = World::new(2, has_public, 0);
+        match has_public {
+            true => half(&mut world, 120),
+            false => half_of_g0(&mut world, 120, None),
+        }
+        let start = WALL + world.now / 1_000;
+        world.run(40, |_, via, _| {
+            (via != RELAY).then(|| (Outcome::Unreachable("closed".into()), 0))
+        });
+        world.run(90, healthy);
+        let spans = world.record.spans("DB1", Component::Reading, WALL + 60..start + 90);
+        let outages = spans.iter().filter(|it| it.condition == Condition::Failing);
+        let longest = outages.map(|it| it.seconds()).max().unwrap_or(0);
+        assert!((30..=50).contains(&longest), "{spans:?}");
+        // The other gateway has served the users until the outage.
+        let before = world.record.availability(["DB1"], Component::Reading, WALL + 60..start);
+        assert_eq!(before.failing > 0, has_public, "{spans:?}");
+    }
+}
+
+#[test]
+fn a_database_that_is_down_beside_an_intermittent_gateway_is_an_outage() {
+    // Only one of the two provides the samples.
+    for id in [1, 2] {
+        let mut world = World::new(2, false, 0);
+        half_of_g0(&mut world, 120, None);
+        half_of_g0(&mut world, 42, Some(id));
+        let name = format!("DB{id}");
+        assert!(world.report.database(&name).unwrap().is_down(Component::Reading), "{name}");
+        let places = world.places();
+        assert!(places.contains(&Place::Node(format!("n{}", id % 2))), "{places:?}");
+    }
 }
 
 #[test]
