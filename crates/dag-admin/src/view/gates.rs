@@ -1,6 +1,6 @@
 //! Why a node may or may not serve.
 
-use dag_api::admin::v1::{GateConfirmation, GateState, GateStatus, GetStatusResponse};
+use dag_api::admin::v1::{GateConfirmation, GateState, GateStatus};
 use serde::Serialize;
 
 use crate::names::Names;
@@ -39,22 +39,6 @@ pub struct SiteLine {
     pub heard: Vec<String>,
     pub silent: Vec<String>,
     pub enough: bool,
-}
-
-/// A reachable site without an open gate, and the unreachable sites that it waits for, as `--lost` takes them.
-pub fn stranded_site(status: &GetStatusResponse) -> Option<(&str, String)> {
-    if status.gates.iter().any(|gate| known_state(gate) == GateState::Open) {
-        return None;
-    }
-    let responds = |site: &str| {
-        let reachable = status.nodes.iter().filter(|known| known.reachable && !known.witness);
-        let mut nodes = reachable.filter_map(|known| known.node.as_ref());
-        nodes.any(|node| node.site == site)
-    };
-    let lost = status.sites.iter().filter(|site| site.started && !responds(&site.name));
-    let lost: Vec<&str> = lost.map(|site| site.name.as_str()).collect();
-    let left = status.sites.iter().find(|site| responds(&site.name))?;
-    (!lost.is_empty()).then(|| (left.name.as_str(), lost.join(",")))
 }
 
 /// A lease that was over before it could be heard of again is not known to be open.

@@ -1,10 +1,11 @@
 //! `dagctl gate explain`: why a node may or may not serve, from any single node, without a quorum.
 
-use dag_admin::view::gates::{ConfirmationLine, GateLine, line, stranded_site};
-use dag_api::admin::v1::GateStatus;
+use dag_admin::verdict::Verdict;
+use dag_admin::view::gates::{ConfirmationLine, GateLine, known_state, line};
+use dag_api::admin::v1::{GateState, GateStatus};
 use serde::Serialize;
 
-use crate::admin::Admin;
+use crate::admin::{Admin, Survey};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
@@ -46,13 +47,12 @@ pub async fn run(gate: Gate, admin: &Admin, form: Form) -> Result {
     }
     let failure =
         Failure::new(Exit::Unhealthy, format!("Not known to be open: {}.", closed.join(", ")));
-    Err(match stranded_site(&status) {
-        Some((site, lost)) => failure
-            .why(format!(
-                "no gate can open in {site} while {lost} is unreachable: start the nodes there, \
-                 or make sure that they are shut down and activate {site}"
-            ))
-            .next(format!("dagctl site activate {site} --lost {lost} --plan")),
+    let is_any_open = status.gates.iter().any(|gate| known_state(gate) == GateState::Open);
+    let verdict = Verdict::of(&Survey { responses: vec![status], unanswered: Vec::new() });
+    Err(match verdict.causes.first().filter(|cause| cause.needs_operator && !is_any_open) {
+        Some(cause) => {
+            Failure { next: cause.action.command.clone(), ..failure.why(&cause.message) }
+        }
         None => failure,
     })
 }

@@ -67,8 +67,8 @@ fn show(sites: &[SiteLine]) -> String {
         lines.extend(if_lost.as_ref().map(|loss| loss.words(site)));
         if *state == "FORKED" {
             lines.push(format!(
-                "{site} is running separately (split brain). Choose one site: `dagctl site \
-                 activate SITE --plan`"
+                "{site} is running separately (split brain). Choose one site: `dagctl recover \
+                 --site SITE --plan`"
             ));
         }
     }

@@ -229,12 +229,12 @@ async fn with_one_server_in_each_site_the_first_serves_after_the_second_is_lost(
     front.cluster.restart(&["n1".into()]).await?;
     ask::wait_for(&front.cluster, "main rejoins", PATIENCE, |status| !is_given_up(status))?;
 
-    let command = "site activate main --lost far";
+    let advice = "dagctl recover --lost n2 --plan";
     // The advice appears when the lease of n2 has expired.
-    ask::wait_for(&front.cluster, "gate explain advises the activation", PATIENCE, |_| {
-        ask::refused(&front.cluster, "gate explain").is_ok_and(|text| text.contains(command))
+    ask::wait_for(&front.cluster, "gate explain advises the recovery", PATIENCE, |_| {
+        ask::refused(&front.cluster, "gate explain").is_ok_and(|text| text.contains(advice))
     })?;
-    let done = ask::json(&front.cluster, &format!("{command} --timeout 90"))?;
+    let done = ask::json(&front.cluster, "site activate main --lost far --timeout 90")?;
     ensure!(done["active"] == true, "{done:#}");
     deliver(&front, "third")?;
     Inbox::expect(&front, &["first", "second", "third"])?;
