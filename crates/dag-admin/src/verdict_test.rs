@@ -464,15 +464,16 @@ fn a_database_that_was_restored_elsewhere_is_no_outage() {
 }
 
 #[test]
-fn a_node_with_an_empty_disk_is_not_to_be_brought_back() {
+fn an_empty_node_that_stops_a_database_gets_the_advice_for_the_database() {
     const SALVAGE: &str = "dagctl db salvage DB1 --plan";
+    const ADVICE: &str = "check whether a2 is empty; if that is not possible soon, salvage";
     let mut world = World::new();
     world.lose(&[2], "").also(empty(2)).stop(9_200);
     let lost =
         world.find("DATABASE_MAJORITY_LOST", (0, DB1), SALVAGE).best().warnings.last_mut().unwrap();
-    lost.advice = format!("bring back a2{}salvage", active_manager::health::advice::WITHOUT_NODES);
+    lost.advice = ADVICE.into();
     lost.message = format!("no majority; {}", lost.advice);
     let Action { advice, command, .. } = verdict_of(&world).action;
-    assert!(advice.starts_with("if its disk") && advice.ends_with("otherwise salvage"), "{advice}");
+    assert_eq!(advice, ADVICE, "not the advice to replace the node");
     assert_eq!(command.unwrap(), SALVAGE);
 }

@@ -25,9 +25,6 @@ const UNREACHABLE: Millis = Millis(4_000);
 /// An automatic site failover that is this late is no longer expected.
 const OVERDUE: Millis = Millis(30_000);
 
-/// What separates the advice to bring nodes back from the recoveries that do without them.
-pub const WITHOUT_NODES: &str = "; if that is not possible soon, ";
-
 /// What to do about a finding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Advice {
@@ -137,7 +134,8 @@ impl<'a> Adviser<'a> {
         }
         let ranked = sources::ranked(self.state, self.reports, database);
         let nodes = ranked.iter().find(|it| it.source == Source::Nodes);
-        let mut text = nodes.map(|it| format!("{}{WITHOUT_NODES}", it.words)).unwrap_or_default();
+        let first = nodes.map(|it| format!("{}; if that is not possible soon, ", it.words));
+        let mut text = first.unwrap_or_default();
         let Some(best) = ranked.iter().find(|it| it.command.is_some() && !it.is_unreadable) else {
             let text = match nodes {
                 Some(nodes) => format!("{}; no other source is known", nodes.words),

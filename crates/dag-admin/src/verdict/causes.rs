@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use active_manager::health::CODES;
-use active_manager::health::advice::WITHOUT_NODES;
 use dag_api::admin::v1::{
     CopyAilment, CopyStatus, GetStatusResponse, NodeState, NodeStatus, Severity, Warning,
 };
@@ -45,9 +44,6 @@ const OF_A_NODE: [&str; 4] = ["GATE_CLOSED", "CONTROL_COPY_DOWN", "LINEAGE_DIFFE
 const OF_A_DATABASE: [&str; 4] =
     ["ACTIVATION_BLOCKED", "COPY_FAILED", "COPY_SUSPENDED", "WITNESS_LOG_FAILED"];
 
-const IF_UNMOUNTED: &str =
-    "if its disk is only unmounted, mount it and restart the node; otherwise ";
-
 /// Something that is wrong, with everything that follows from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Cause {
@@ -72,9 +68,6 @@ pub struct Cause {
     /// The databases that it affects.
     #[serde(skip)]
     databases: BTreeSet<u64>,
-    /// Its node runs with an empty data directory, which the other nodes take for unreachable.
-    #[serde(skip)]
-    is_empty_node: bool,
 }
 
 /// The findings of one code.
@@ -124,7 +117,6 @@ impl Cause {
             findings: Vec::new(),
             nodes: BTreeSet::new(),
             databases: BTreeSet::new(),
-            is_empty_node: false,
         }
     }
 
@@ -141,11 +133,6 @@ impl Cause {
         // The advice for a single node or copy assumes that the others form a majority.
         if stops_service(warning) && !self.needs_operator {
             (self.needs_operator, self.action) = (true, split(warning).1);
-            if self.is_empty_node
-                && let Some((_, recoveries)) = self.action.advice.split_once(WITHOUT_NODES)
-            {
-                self.action.advice = format!("{IF_UNMOUNTED}{recoveries}");
-            }
             self.message = format!("{}; {}", self.summary, self.action.advice);
         }
         match self.findings.iter_mut().find(|known| known.code == warning.code) {
@@ -463,13 +450,13 @@ fn of_one(
     let start = || Action::words(format!("start {name} or repair its network"));
     let reported = best.warnings.iter().find(|it| is_about_absence(it) && it.node_id == id(node));
     let cause = match response {
-        Some(own) if own.state() == NodeState::Unprovisioned => Cause {
-            is_empty_node: true,
-            ..new(
-                format!("{name} is running with an empty data directory"),
-                Action::run(IF_UNMOUNTED, format!("dagctl node replace {name}")),
-            )
-        },
+        Some(own) if own.state() == NodeState::Unprovisioned => new(
+            format!("{name} is running with an empty data directory"),
+            Action::run(
+                "if its disk is only unmounted, mount it and restart the node; otherwise ",
+                format!("dagctl node replace {name}"),
+            ),
+        ),
         Some(own) if own.rolled_back => new(
             format!("{name} is rejected, because its disk is older than the one that it last had"),
             Action::words(format!(
