@@ -139,11 +139,16 @@ pub struct Verdict {
 impl Verdict {
     /// The verdict on what the nodes have answered to a command.
     pub fn of(survey: &Survey) -> Self {
-        Self::for_asker(survey, &COMMAND)
+        let responses: Vec<&GetStatusResponse> = survey.responses.iter().collect();
+        Self::for_asker(&responses, &survey.unanswered, &COMMAND)
     }
 
-    /// The verdict on what the nodes have answered to `asker`.
-    pub fn for_asker(Survey { responses, unanswered }: &Survey, asker: &Asker) -> Self {
+    /// The verdict on what the nodes have answered to `asker`. The best response is the first.
+    pub fn for_asker(
+        responses: &[&GetStatusResponse],
+        unanswered: &[Unanswered],
+        asker: &Asker,
+    ) -> Self {
         let Some(best) = responses.first().filter(|best| status::knows_databases(best)) else {
             return Self::unknown(responses, asker);
         };
@@ -177,7 +182,7 @@ impl Verdict {
         Self { state: State::Unknown, summary, action, causes: Vec::new(), outlook: None }
     }
 
-    fn unknown(responses: &[GetStatusResponse], asker: &Asker) -> Self {
+    fn unknown(responses: &[&GetStatusResponse], asker: &Asker) -> Self {
         let (summary, action) = match responses.first() {
             Some(best) => without_knowledge(best, asker),
             None => (
@@ -193,7 +198,7 @@ impl Verdict {
 }
 
 /// An address that is silent then belongs to no member, for example because its node was removed.
-fn have_all_responded(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> bool {
+fn have_all_responded(best: &GetStatusResponse, responses: &[&GetStatusResponse]) -> bool {
     let responders =
         responses.iter().filter(|it| it.dag_id == best.dag_id).flat_map(|it| &it.answered_by);
     best.nodes
@@ -244,7 +249,7 @@ fn without_knowledge(best: &GetStatusResponse, Asker { naming, .. }: &Asker) -> 
 
 fn judge(
     best: &GetStatusResponse,
-    responses: &[GetStatusResponse],
+    responses: &[&GetStatusResponse],
     causes: &[Cause],
 ) -> (State, String, Action) {
     let has = |code: &str| best.warnings.iter().any(|warning| warning.code == code);
@@ -431,7 +436,7 @@ fn interruption(best: &GetStatusResponse) -> Option<(String, Option<u64>)> {
 }
 
 /// A fork whose sides cannot reach each other shows only to somebody who reaches both.
-fn unseen_fork(best: &GetStatusResponse, all: &[GetStatusResponse]) -> Option<(String, Action)> {
+fn unseen_fork(best: &GetStatusResponse, all: &[&GetStatusResponse]) -> Option<(String, Action)> {
     let serves = |side: &GetStatusResponse, database: u64| {
         let known = side.databases.iter().find(|it| it.database_id == database)?;
         let gate = side.gates.iter().find(|gate| gate.node_id == known.active_node)?;

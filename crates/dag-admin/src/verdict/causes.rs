@@ -224,7 +224,7 @@ fn findings(best: &GetStatusResponse) -> Vec<&Warning> {
 }
 
 /// The causes of all findings of `best`, the most urgent first. The other responses tell why a node is missing.
-pub(super) fn of(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> Vec<Cause> {
+pub(super) fn of(best: &GetStatusResponse, responses: &[&GetStatusResponse]) -> Vec<Cause> {
     let warnings = findings(best);
     let mut causes = absences(best, &warnings, responses);
     let absent = causes.len();
@@ -385,11 +385,11 @@ fn id(node: &NodeStatus) -> u64 {
 fn absences(
     best: &GetStatusResponse,
     warnings: &[&Warning],
-    responses: &[GetStatusResponse],
+    responses: &[&GetStatusResponse],
 ) -> Vec<Cause> {
     let response_of = |node: &NodeStatus| {
         let named = node.node.as_ref().map(|it| (it.node_id, &it.name));
-        let mut all = responses.iter();
+        let mut all = responses.iter().copied();
         all.find(|it| it.answered_by.as_ref().map(|it| (it.node_id, &it.name)) == named)
     };
     let is_empty =

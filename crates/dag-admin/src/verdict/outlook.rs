@@ -63,7 +63,7 @@ fn answer(answer: impl Into<String>, why: impl Into<String>) -> Answer {
 
 impl Outlook {
     /// None unless there are two sites that count, one of them is reachable, and no database is down for another cause.
-    pub fn of(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> Option<Self> {
+    pub fn of(best: &GetStatusResponse, responses: &[&GetStatusResponse]) -> Option<Self> {
         let is_reachable = |site: &str| sites::data_nodes(best, site).any(|node| node.reachable);
         let has_data = |site: &str| sites::data_nodes(best, site).next().is_some();
         let started = best.sites.iter().filter(|site| site.started && has_data(&site.name));
@@ -120,8 +120,8 @@ fn name(node: &NodeStatus) -> &str {
     node.node.as_ref().map_or("", |node| &node.name)
 }
 
-fn gone(best: &GetStatusResponse, responses: &[GetStatusResponse], site: &str) -> Answer {
-    let members = responses.iter().filter(|it| it.dag_id == best.dag_id);
+fn gone(best: &GetStatusResponse, responses: &[&GetStatusResponse], site: &str) -> Answer {
+    let members = responses.iter().copied().filter(|it| it.dag_id == best.dag_id);
     for response in members.clone() {
         let reached = sites::data_nodes(response, site).filter(|node| node.reachable);
         if let Some(node) = reached.min_by_key(|node| name(node) != responder(response)) {

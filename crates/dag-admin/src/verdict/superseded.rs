@@ -8,7 +8,7 @@ use dag_api::admin::v1::{GetStatusResponse, ProbeOutage, Warning};
 /// tell which they are, so every response counts.
 pub(super) fn set_aside<'a>(
     best: &'a GetStatusResponse,
-    responses: &[GetStatusResponse],
+    responses: &[&GetStatusResponse],
 ) -> Cow<'a, GetStatusResponse> {
     let same = responses.iter().filter(|it| it.dag_id == best.dag_id && it.lineage == best.lineage);
     let mut status = Cow::Borrowed(best);

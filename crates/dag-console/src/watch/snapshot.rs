@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use dag_admin::admin::{Survey, Unanswered, standing};
+use dag_admin::admin::{Unanswered, standing};
 use dag_admin::verdict::{Asker, State, Verdict};
 use dag_admin::view::status::knows_databases;
 use dag_api::admin::v1::{CopyStatus, Database, GetStatusResponse};
@@ -64,11 +64,10 @@ impl Snapshot {
         let heard_ms = saved.as_ref().map_or(0, |(_, heard_ms)| *heard_ms);
         let age = Duration::from_millis(now_ms().saturating_sub(heard_ms));
         let best = saved.map(|(status, _)| status);
-        let alone = |it: &GetStatusResponse| judge(vec![it.clone()], Vec::new());
         Self {
             turn: 1,
-            verdict: judge(Vec::new(), Vec::new()),
-            last_verdict: best.as_ref().map(alone),
+            verdict: judge(&[], &[]),
+            last_verdict: best.as_ref().map(|it| judge(&[it], &[])),
             since: None,
             responders: Vec::new(),
             unanswered: Vec::new(),
@@ -138,7 +137,7 @@ impl Snapshot {
             && responses.iter().map(Arc::as_ptr).eq(self.responses.iter().map(Arc::as_ptr));
         let verdict = match is_same {
             true => self.verdict.clone(),
-            false => judge(evidence(&responses), missed.clone()),
+            false => judge(&Vec::from_iter(responses.iter().map(|it| &**it)), &missed),
         };
         let is_doubtful = (self.verdict.state, verdict.state) == (State::Well, State::AtRisk)
             && missed.is_empty()
@@ -232,27 +231,8 @@ fn responders(responses: &[Arc<GetStatusResponse>]) -> Vec<String> {
     names
 }
 
-/// What the verdict reads: all of the best response, and of the others whom they reach and what they serve.
-fn evidence(responses: &[Arc<GetStatusResponse>]) -> Vec<GetStatusResponse> {
-    let Some((best, others)) = responses.split_first() else { return Vec::new() };
-    let brief = |it: &Arc<GetStatusResponse>| GetStatusResponse {
-        answered_by: it.answered_by.clone(),
-        state: it.state,
-        starting: it.starting,
-        // A member without any copy counts as starting.
-        copies: it.copies.iter().take(1).cloned().collect(),
-        dag_id: it.dag_id.clone(),
-        lineage: it.lineage.clone(),
-        nodes: it.nodes.clone(),
-        gates: it.gates.clone(),
-        databases: if it.lineage == best.lineage { Vec::new() } else { it.databases.clone() },
-        ..GetStatusResponse::default()
-    };
-    std::iter::once(GetStatusResponse::clone(best)).chain(others.iter().map(brief)).collect()
-}
-
 /// The verdict of `dagctl status`, in which the console takes the place of the command.
-fn judge(responses: Vec<GetStatusResponse>, unanswered: Vec<Unanswered>) -> Arc<Verdict> {
+fn judge(responses: &[&GetStatusResponse], unanswered: &[Unanswered]) -> Arc<Verdict> {
     let console = Asker {
         name: "this console",
         nodes: "the addresses",
@@ -260,7 +240,7 @@ fn judge(responses: Vec<GetStatusResponse>, unanswered: Vec<Unanswered>) -> Arc<
         place: "this console",
         elsewhere: "open the console of another site, or run `dagctl status` on a node",
     };
-    Arc::new(Verdict::for_asker(&Survey { responses, unanswered }, &console))
+    Arc::new(Verdict::for_asker(responses, unanswered, &console))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Which answer is shown, and what is left when there is none.
 
+use dag_admin::admin::Survey;
 use dag_api::admin::v1::{NodeState, StateAge};
 
 use super::*;
@@ -79,13 +80,14 @@ fn only_a_node_that_is_expected_puts_the_dag_at_risk_by_its_silence() {
 }
 
 #[test]
-fn the_verdict_is_that_of_dagctl_although_it_reads_less_of_the_other_responses() {
+fn the_verdict_is_that_of_dagctl() {
     let forked = GetStatusResponse { lineage: lineage(2), ..without_alpha(3, 1) };
     let mut serving = forked.clone();
     serving.databases[0].active_node = 3;
     for responses in [
         vec![without_alpha(3, 2), healthy(5, 2)],
         vec![without_alpha(3, 2), aged(healthy(1, 2), 9_000)],
+        vec![healthy(3, 1), GetStatusResponse { rolled_back: true, ..healthy(2, 1) }],
         vec![forked, healthy(1, 1)],
         vec![serving, healthy(1, 1)],
     ] {

@@ -14,7 +14,7 @@ const SHOWN: usize = 10;
 pub async fn run(admin: &Admin, form: Form) -> Result {
     let status = admin.get_status().await?;
     let sites: Vec<SiteLine> = status.sites.iter().map(|site| line(&status, site)).collect();
-    let outlook = Outlook::of(&status, std::slice::from_ref(&status));
+    let outlook = Outlook::of(&status, &[&status]);
     let capacity = outlook.map(|outlook| {
         let [.., (question, answer)] = outlook.lines();
         let switch = outlook.rehearsed_switch.iter().map(|it| format!("\nRehearsed: {it}."));
