@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dag_api::admin::v1::{CopyAilment, CopyStatus, GetStatusResponse};
+use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
 use dag_client::v1::{Account, Forward, ListAccountsRequest, Mailbox, ResolveAddressResponse};
 use dag_types::DatabaseId;
 use serde::Serialize;
@@ -13,6 +13,7 @@ use crate::addresses::AddressSet;
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::view::status::is_stalled;
 
 /// The account is a part of other answers, which do not wait for a directory that is down.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -157,12 +158,7 @@ impl Service {
                 "No service",
                 "The database has no active copy. New mail waits with its senders.",
             );
-        } else if active.is_some_and(|it| it.ailment() == CopyAilment::LowDisk)
-            || status
-                .warnings
-                .iter()
-                .any(|it| crate::view::status::stops_writes(&it.code) && it.database_id == database)
-        {
+        } else if active.is_some_and(|it| is_stalled(status, it)) {
             service.interrupt(
                 "Cannot store mail",
                 "The database accepts no changes. New mail waits with its senders.",

@@ -16,8 +16,7 @@ pub mod outlook;
 mod superseded;
 
 use dag_api::admin::v1::{
-    CopyAilment, CopyStatus, DatabaseCopy, GateState, GetStatusResponse, Interruption, NodeState,
-    SiteStatus,
+    CopyStatus, DatabaseCopy, GateState, GetStatusResponse, Interruption, NodeState, SiteStatus,
 };
 use dag_types::DatabaseId;
 use serde::Serialize;
@@ -421,16 +420,7 @@ fn interruption(best: &GetStatusResponse) -> Option<(String, Option<u64>)> {
         let since = of_mail.map(|it| it.since_ms).max();
         return Some((format!("no service from {}", listed(&names)), since));
     }
-    let is_stalled = |id: u64| {
-        let mut own = best.warnings.iter().filter(|it| it.database_id == id);
-        own.any(|it| status::stops_writes(&it.code) || it.code == "DISK_LOW")
-    };
-    let impaired = best.copies.iter().filter(|copy| {
-        let is_full = copy.ailment() == CopyAilment::LowDisk;
-        copy.status() == CopyStatus::Mounted
-            && copy.database_id != DatabaseId::CONTROL.0
-            && (is_full || is_stalled(copy.database_id))
-    });
+    let impaired = best.copies.iter().filter(|copy| status::is_stalled(best, copy));
     let names: Vec<&str> = impaired.map(|copy| &*copy.database_name).collect();
     (!names.is_empty()).then(|| (format!("{} cannot store mail", listed(&names)), None))
 }

@@ -1,6 +1,8 @@
 //! How the DAG is, from any single node, and how many nodes it can still lose.
 
-use dag_api::admin::v1::{CopyStatus, GetStatusResponse, Interruption, Severity};
+use dag_api::admin::v1::{
+    CopyAilment, CopyStatus, DatabaseCopy, GetStatusResponse, Interruption, Severity, Warning,
+};
 use dag_types::DatabaseId;
 use serde::Serialize;
 
@@ -28,9 +30,15 @@ const OF_A_START: [&str; 9] = [
     "COPY_DISCONNECTED",
 ];
 
-/// Whether a finding with this code means that its database is mounted, and stores no new mail.
-pub fn stops_writes(code: &str) -> bool {
-    matches!(code, "WRITES_STALLED" | "NO_SECOND_DISK")
+/// Whether this is the active copy of a database or of the directory, and stores no new mail.
+pub fn is_stalled(status: &GetStatusResponse, copy: &DatabaseCopy) -> bool {
+    let stops_writes = |it: &Warning| {
+        it.database_id == copy.database_id
+            && matches!(&*it.code, "WRITES_STALLED" | "NO_SECOND_DISK" | "DISK_LOW")
+    };
+    copy.status() == CopyStatus::Mounted
+        && copy.database_id != DatabaseId::CONTROL.0
+        && (copy.ailment() == CopyAilment::LowDisk || status.warnings.iter().any(stops_writes))
 }
 
 /// A node's line.
@@ -246,7 +254,7 @@ fn gate_of(status: &GetStatusResponse, node: u64) -> &'static str {
 }
 
 fn warning_lines(status: &GetStatusResponse, names: &Names) -> Vec<WarningLine> {
-    let line = |warning: &dag_api::admin::v1::Warning| WarningLine {
+    let line = |warning: &Warning| WarningLine {
         code: warning.code.clone(),
         severity: match warning.severity() {
             Severity::Error => "ERROR",
@@ -260,7 +268,7 @@ fn warning_lines(status: &GetStatusResponse, names: &Names) -> Vec<WarningLine> 
 
 #[cfg(test)]
 mod tests {
-    use dag_api::admin::v1::{Database, DatabaseCopy, NodeState};
+    use dag_api::admin::v1::{Database, NodeState};
 
     use super::*;
 
@@ -296,8 +304,19 @@ mod tests {
     }
 
     #[test]
+    fn a_database_whose_other_voters_are_full_stores_no_mail() {
+        let mut status = GetStatusResponse::default();
+        let active = copy(1, CopyStatus::Mounted);
+        status.warnings.push(Warning { code: "DISK_LOW".into(), node_id: 2, ..Warning::default() });
+        assert!(!is_stalled(&status, &active));
+        status.warnings[0].database_id = active.database_id;
+        assert!(is_stalled(&status, &active));
+        assert!(!is_stalled(&status, &copy(2, CopyStatus::Healthy)));
+    }
+
+    #[test]
     fn a_start_hides_no_error_that_stays() {
-        use dag_api::admin::v1::{GateStatus, NodeIdentity, NodeStatus, Warning};
+        use dag_api::admin::v1::{GateStatus, NodeIdentity, NodeStatus};
         let error = |code: &str| Warning {
             code: code.into(),
             severity: Severity::Error.into(),

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use dag_admin::served::{Service, State};
 use dag_admin::view::gates;
+use dag_admin::view::status::is_stalled;
 use dag_api::admin::v1::{
-    CopyAilment, CopyStatus, DatabaseCopy, GateState, GateStatus, GetStatusResponse, NodeStatus,
-    Severity, Warning,
+    CopyStatus, DatabaseCopy, GateState, GateStatus, GetStatusResponse, NodeStatus, Severity,
+    Warning,
 };
 use dag_types::DatabaseId;
 
@@ -251,14 +252,10 @@ impl Group<'_> {
         link(&format!("/databases/{}", segment(self.name)))
     }
 
-    fn judge(&self) -> Health {
-        let is_full =
-            |it: &&DatabaseCopy| it.node_id == self.active && it.ailment() == CopyAilment::LowDisk;
+    fn judge(&self, status: &GetStatusResponse) -> Health {
         if self.active == 0 {
             Health::Unserved
-        } else if self.copies.iter().any(is_full)
-            || self.findings.iter().any(|it| dag_admin::view::status::stops_writes(&it.code))
-        {
+        } else if self.copies.iter().any(|it| is_stalled(status, it)) {
             Health::Stalled
         } else if self.copies.iter().any(|it| !it.status().is_well())
             || self.findings.iter().any(|it| it.severity() == Severity::Error)
@@ -311,7 +308,7 @@ fn groups<'a>(snapshot: &'a Snapshot, status: &'a GetStatusResponse) -> Vec<Grou
             }
         }
     }
-    let judged = groups.into_values().map(|group| Group { health: group.judge(), ..group });
+    let judged = groups.into_values().map(|group| Group { health: group.judge(status), ..group });
     let mut groups: Vec<Group> = judged.collect();
     groups.sort_by_cached_key(|it| (it.health, it.is_directory(), natural(it.name)));
     groups
