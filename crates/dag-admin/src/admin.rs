@@ -166,7 +166,7 @@ impl Admin {
         loop {
             let best = self.survey().await?.responses.swap_remove(0);
             let is_member = best.state() == NodeState::Member;
-            if is_member && !best.is_starting() {
+            if is_member && !best.starting {
                 if best.is_rejected() {
                     let node = best.answered_by.as_ref().map_or("", |node| &node.name);
                     self.rejected.get_or_init(|| node.to_owned());
@@ -478,7 +478,7 @@ fn in_order(nodes: &[Known], first: Option<Known>) -> Vec<Known> {
 pub fn standing(status: &GetStatusResponse) -> (bool, bool, u64, std::cmp::Reverse<u64>) {
     let age = status.age.as_ref().map_or(u64::MAX, |age| age.age_ms);
     let epoch = status.lineage.as_ref().map_or(0, |lineage| lineage.epoch);
-    let knows = status.state() == NodeState::Member && !status.is_starting();
+    let knows = status.state() == NodeState::Member && !status.starting;
     (!status.dag_id.is_empty(), knows, epoch, std::cmp::Reverse(age))
 }
 

@@ -190,7 +190,7 @@ impl Verdict {
             ),
         };
         // What a starting node finds wrong is only what it has not heard yet.
-        let best = responses.first().filter(|best| !best.is_starting());
+        let best = responses.first().filter(|best| !best.starting);
         let causes = best.map(|best| causes::of(best, &[])).unwrap_or_default();
         Self { state: State::Unknown, summary, action, causes, outlook: None }
     }
@@ -221,7 +221,7 @@ fn unconfirmed(unanswered: &[Unanswered], asker: &Asker) -> (State, String, Acti
 fn without_knowledge(best: &GetStatusResponse, Asker { naming, .. }: &Asker) -> (String, Action) {
     let node = responder(best);
     match best.state() {
-        NodeState::Member if best.is_starting() => (
+        NodeState::Member if best.starting => (
             format!("{node} is starting and does not know the state of the DAG yet"),
             Action::wait_for_start(),
         ),

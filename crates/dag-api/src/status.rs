@@ -1,6 +1,6 @@
 //! What a status response can be relied on for.
 
-use crate::admin::v1::{GetStatusResponse, NodeState};
+use crate::admin::v1::GetStatusResponse;
 
 impl GetStatusResponse {
     /// The `message` of a member that has nothing to report about itself.
@@ -12,11 +12,5 @@ impl GetStatusResponse {
     /// Whether another node rejects the responding one, for example because that was removed.
     pub fn is_rejected(&self) -> bool {
         self.message.starts_with(Self::REJECTED)
-    }
-
-    /// Whether the responding node is a member that cannot tell yet what exists and who is reachable. A node of an
-    /// older release does not say so, but lists no copies until it has read its control log.
-    pub fn is_starting(&self) -> bool {
-        self.starting || (self.state() == NodeState::Member && self.copies.is_empty())
     }
 }

@@ -141,7 +141,7 @@ impl Nodes {
         };
         let status = self.call(address, BRIEF, call).await?;
         ensure!(status.state() == NodeState::Member, "{address}: it is not a member of a DAG");
-        ensure!(!status.is_starting(), "{address}: it is still starting");
+        ensure!(!status.starting, "{address}: it is still starting");
         let is_configured =
             self.0.known.lock().expect("no panic while held").is_configured(address);
         // After a start, the repository decides whether this is the right DAG.

@@ -464,9 +464,7 @@ fn of_one(
                  aside, start it, and run `dagctl node replace {name}`"
             )),
         ),
-        Some(own) if own.is_starting() => {
-            new(format!("{name} is starting"), Action::wait_for_start())
-        }
+        Some(own) if own.starting => new(format!("{name} is starting"), Action::wait_for_start()),
         Some(own) if own.dag_id == best.dag_id => new(
             format!("{name} is running and {} cannot reach it", responder(best)),
             Action::words(format!(

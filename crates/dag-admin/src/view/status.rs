@@ -129,7 +129,7 @@ fn control_leader(status: &GetStatusResponse) -> Option<u64> {
 
 /// Whether the responding node knows which databases exist. The directory always does.
 pub fn knows_databases(status: &GetStatusResponse) -> bool {
-    !status.is_starting() && status.copies.iter().any(|it| it.database_id != DatabaseId::CONTROL.0)
+    !status.starting && status.copies.iter().any(|it| it.database_id != DatabaseId::CONTROL.0)
 }
 
 fn errors(status: &GetStatusResponse) -> impl Iterator<Item = &str> {
@@ -153,7 +153,7 @@ pub fn is_only_starting(status: &GetStatusResponse) -> bool {
     let others_start = status.gates.iter().any(|gate| gate.starting)
         && status.nodes.iter().all(|node| node.reachable);
     !is_healthy(status)
-        && (status.is_starting() || others_start)
+        && (status.starting || others_start)
         && errors(status).all(|code| OF_A_START.contains(&code))
 }
 

@@ -292,12 +292,11 @@ fn groups<'a>(snapshot: &'a Snapshot, status: &'a GetStatusResponse) -> Vec<Grou
     for it in &status.interruptions {
         groups.entry(it.database_id).and_modify(|group| group.last_active = it.last_active_node);
     }
-    // A node counts only the mailboxes of its own copies, and those of the released versions count none.
+    // A node counts only the mailboxes of its own copies.
     let others = snapshot.responses.iter().map(|it| &**it).filter(|it| it.dag_id == status.dag_id);
     for response in std::iter::once(status).chain(others) {
         let own = response.answered_by.as_ref().map_or(0, |node| node.node_id);
-        let counts = response.databases.iter().any(|it| it.mailboxes > 0);
-        for database in response.databases.iter().filter(|_| counts) {
+        for database in &response.databases {
             let Some(group) = groups.get_mut(&database.database_id) else { continue };
             let is_whole = |it: &&DatabaseCopy| {
                 let is_waiting = it.status() == CopyStatus::DisconnectedAndHealthy;

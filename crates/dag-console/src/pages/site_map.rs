@@ -126,5 +126,5 @@ fn is_linked(dag: &Dag, left: &str, right: &str) -> Option<bool> {
         Some(reached.flat_map(|it| &it.node).any(|node| node.site == other))
     };
     let ours = dag.snapshot.responses.iter().filter(|it| it.dag_id == dag.status.dag_id);
-    ours.filter(|it| !it.is_starting()).filter_map(|it| reaches(it)).max()
+    ours.filter(|it| !it.starting).filter_map(|it| reaches(it)).max()
 }

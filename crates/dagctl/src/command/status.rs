@@ -47,7 +47,7 @@ pub async fn run(args: &StatusArgs, admin: &Admin, form: Form) -> Result {
     let mut silent_since = None;
     loop {
         let survey = admin.survey().await;
-        if survey.as_ref().is_ok_and(|it| it.responses[0].is_starting())
+        if survey.as_ref().is_ok_and(|it| it.responses[0].starting)
             && std::time::Instant::now() < started
         {
             tokio::time::sleep(Duration::from_millis(50)).await;
