@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use active_manager::founding::FIRST_CONTACT_MS;
-use dag_api::admin::v1::{CreateDatabaseRequest, Database, GetStatusResponse, Survive};
+use dag_api::admin::v1::{CreateDatabaseRequest, Database, GetStatusResponse, NodeStatus, Survive};
 
 use crate::admin::{Admin, Client};
 use crate::exit::Exit;
@@ -41,9 +41,8 @@ pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<G
 
 /// Whether a node has been silent for longer than the nodes of a new DAG take to hear of each other.
 pub fn is_away(status: &GetStatusResponse, node: u64) -> bool {
-    let mut silent =
-        status.nodes.iter().filter(|it| !it.reachable && it.last_heard_ms > FIRST_CONTACT_MS);
-    silent.any(|it| it.node.as_ref().is_some_and(|it| it.node_id == node))
+    let is_silent = |it: &NodeStatus| !it.reachable && it.last_heard_ms > FIRST_CONTACT_MS;
+    status.nodes.iter().any(|it| it.id() == node && is_silent(it))
 }
 
 /// Until the witness votes, the first copy does so alone. That only ends while a second server is running.

@@ -51,8 +51,7 @@ impl Names {
 
 /// Whether the node that gave this status can reach the node with this number.
 pub fn is_reachable(status: &GetStatusResponse, id: u64) -> bool {
-    let reachable = status.nodes.iter().filter(|node| node.reachable);
-    reachable.flat_map(|node| &node.node).any(|node| node.node_id == id)
+    status.nodes.iter().any(|node| node.id() == id && node.reachable)
 }
 
 /// The database of this name, however its letters are cased.

@@ -81,7 +81,7 @@ impl Service {
         if database == DatabaseId::DIRECTORY.0 {
             return service;
         }
-        if status.warnings.iter().any(|it| it.code == "DIRECTORY_NOT_MOUNTED") {
+        if status.has_warning("DIRECTORY_NOT_MOUNTED") {
             service
                 .interrupt("No logins", "The directory has no active copy, so nobody can log in.");
         }

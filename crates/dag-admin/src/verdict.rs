@@ -172,7 +172,7 @@ impl Verdict {
 
     /// Such a node takes the others for lost, and its advice would be to replace a DAG that may be well.
     fn rejected(best: &GetStatusResponse) -> Self {
-        let node = responder(best);
+        let node = best.responder();
         let summary = format!("the other nodes reject {node}, so it does not know the DAG's state");
         let action = Action::words(format!(
             "ask them on their own machines; if {node} was removed, stop it, and if it has another \
@@ -200,10 +200,7 @@ impl Verdict {
 fn have_all_responded(best: &GetStatusResponse, responses: &[&GetStatusResponse]) -> bool {
     let responders =
         responses.iter().filter(|it| it.dag_id == best.dag_id).flat_map(|it| &it.answered_by);
-    best.nodes
-        .iter()
-        .flat_map(|it| &it.node)
-        .all(|node| responders.clone().any(|it| it.node_id == node.node_id))
+    best.nodes.iter().all(|node| responders.clone().any(|it| it.node_id == node.id()))
 }
 
 /// The caller notices a failure before the nodes do.
@@ -219,7 +216,7 @@ fn unconfirmed(unanswered: &[Unanswered], asker: &Asker) -> (State, String, Acti
 }
 
 fn without_knowledge(best: &GetStatusResponse, Asker { naming, .. }: &Asker) -> (String, Action) {
-    let node = responder(best);
+    let node = best.responder();
     match best.state() {
         NodeState::Member if best.starting => (
             format!("{node} is starting and does not know the state of the DAG yet"),
@@ -251,11 +248,10 @@ fn judge(
     responses: &[&GetStatusResponse],
     causes: &[Cause],
 ) -> (State, String, Action) {
-    let has = |code: &str| best.warnings.iter().any(|warning| warning.code == code);
     let first = causes.first();
     let because = first.map_or_else(String::new, |cause| format!(": {}", cause.summary));
     let first_action = first.map(|cause| cause.action.clone()).unwrap_or_default();
-    if has("FORKED") {
+    if best.has_warning("FORKED") {
         return (State::Forked, format!("two sides accept mail{because}"), first_action);
     }
     if let Some((summary, action)) = unseen_fork(best, responses) {
@@ -288,8 +284,10 @@ fn judge(
         }
         _ if needs_operator || since_ms >= Some(LONG_MS) => (State::Outage, first_action),
         _ if status::is_only_starting(best) => (State::Issue, Action::wait_for_start()),
-        _ if has("NO_SECOND_DISK") => without_second_disk(best),
-        _ if has("WRITES_STALLED") || since_ms.is_none() && has("DISK_LOW") => {
+        _ if best.has_warning("NO_SECOND_DISK") => without_second_disk(best),
+        _ if best.has_warning("WRITES_STALLED")
+            || since_ms.is_none() && best.has_warning("DISK_LOW") =>
+        {
             (State::Issue, first_action)
         }
         // The network keeps that gate closed.
@@ -388,8 +386,8 @@ fn passing(best: &GetStatusResponse, cause: &Cause) -> Option<Action> {
         return Some(Action::wait_for_start());
     }
     let is_meant = |site: &&SiteStatus| {
-        let mut nodes = sites::data_nodes(best, &site.name).flat_map(|it| &it.node);
-        cause.code == "GATE_CLOSED" && nodes.any(|node| cause.is_about(node.node_id))
+        cause.code == "GATE_CLOSED"
+            && sites::data_nodes(best, &site.name).any(|node| cause.is_about(node.id()))
     };
     if let Some(SiteStatus { name, .. }) = best.sites.iter().filter(|it| !it.started).find(is_meant)
     {
@@ -411,7 +409,7 @@ fn passing(best: &GetStatusResponse, cause: &Cause) -> Option<Action> {
 fn interruption(best: &GetStatusResponse) -> Option<(String, Option<u64>)> {
     let stopped = best.databases.iter().filter(|database| database.active_node == 0);
     let mut names: Vec<&str> = stopped.map(|database| &*database.name).collect();
-    if best.warnings.iter().any(|warning| warning.code == "DIRECTORY_NOT_MOUNTED") {
+    if best.has_warning("DIRECTORY_NOT_MOUNTED") {
         names.push("the directory");
     }
     if !names.is_empty() {
@@ -432,10 +430,7 @@ fn unseen_fork(best: &GetStatusResponse, all: &[&GetStatusResponse]) -> Option<(
         let gate = side.gates.iter().find(|gate| gate.node_id == known.active_node)?;
         (gates::known_state(gate) == GateState::Open).then_some(known.active_node)
     };
-    let is_unreachable = |id: u64| {
-        let mut unreachable = best.nodes.iter().filter(|it| !it.reachable).flat_map(|it| &it.node);
-        unreachable.any(|node| node.node_id == id)
-    };
+    let is_unreachable = |id: u64| best.nodes.iter().any(|it| it.id() == id && !it.reachable);
     let mut others = all.iter().filter(|it| it.dag_id == best.dag_id && it.lineage != best.lineage);
     let (database, here, there) = others.find_map(|other| {
         best.databases.iter().find_map(|database| {
@@ -452,10 +447,6 @@ fn unseen_fork(best: &GetStatusResponse, all: &[&GetStatusResponse]) -> Option<(
          their mail is merged once they are reachable"
     );
     Some((summary, Action::words(advice)))
-}
-
-fn responder(response: &GetStatusResponse) -> &str {
-    response.answered_by.as_ref().map_or("", |node| &node.name)
 }
 
 /// The first few names, and the number of the others.

@@ -176,7 +176,7 @@ impl Source {
     fn of(snapshot: &Snapshot, place: String, is_overview: bool) -> Self {
         let (now, ago) = (now_ms(), words::ago(snapshot.age().as_millis() as u64));
         let best = snapshot.best();
-        let by = best.and_then(|it| it.answered_by.as_ref()).map_or("", |node| &node.name);
+        let by = best.map_or("", |it| it.responder());
         let seen = match best {
             Some(_) if snapshot.is_live() => {
                 format!("as seen by {}, {ago}", words::listed(&snapshot.responders))

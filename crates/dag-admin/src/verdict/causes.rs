@@ -9,8 +9,8 @@ use dag_api::admin::v1::{
 use serde::Serialize;
 use units::show::span_in_hours as span;
 
-use super::{Action, listed, responder};
-use crate::names::Names;
+use super::{Action, listed};
+use crate::names::{Names, is_reachable};
 use crate::view::sites;
 
 /// Findings that follow from the failure of a node or of a copy of their database, if there is one.
@@ -204,10 +204,9 @@ fn is_about_absence(warning: &Warning) -> bool {
 /// that moment a node finds the majority lost although the database is served and no voter is missing.
 fn findings(best: &GetStatusResponse) -> Vec<&Warning> {
     use CopyStatus::{Healthy, Initializing, Mounted, Resynchronizing, Seeding, SeedingSource};
-    let is_reachable = |node: u64| best.nodes.iter().any(|it| id(it) == node && it.reachable);
     let (mut served, mut weakened) = (BTreeSet::new(), BTreeSet::new());
     for copy in best.copies.iter().filter(|copy| copy.voter) {
-        match (is_reachable(copy.node_id), copy.status()) {
+        match (is_reachable(best, copy.node_id), copy.status()) {
             (true, Mounted) => _ = served.insert(copy.database_id),
             (true, Healthy | SeedingSource | Seeding | Initializing | Resynchronizing) => {}
             _ => _ = weakened.insert(copy.database_id),
@@ -229,7 +228,7 @@ pub(super) fn of(best: &GetStatusResponse, responses: &[&GetStatusResponse]) -> 
     let mut causes = absences(best, &warnings, responses);
     let absent = causes.len();
     let is_stopped = best.warnings.iter().any(|it| stops_service(it) && it.database_id == 0);
-    let is_forked = best.warnings.iter().any(|warning| warning.code == "FORKED");
+    let is_forked = best.has_warning("FORKED");
     let is_unmounted =
         |id| best.databases.iter().any(|it| it.database_id == id && it.active_node == 0);
     // Gates close when the control group stops.
@@ -377,10 +376,6 @@ fn members(best: &GetStatusResponse) -> BTreeMap<u64, BTreeSet<u64>> {
     members
 }
 
-fn id(node: &NodeStatus) -> u64 {
-    node.node.as_ref().map_or(0, |node| node.node_id)
-}
-
 /// One cause for each missing site or node, or one for all of them if together they stop the service.
 fn absences(
     best: &GetStatusResponse,
@@ -422,11 +417,12 @@ fn absences(
 }
 
 fn of_many(best: &GetStatusResponse, missing: &[&NodeStatus], action: Action) -> Cause {
-    let (names, ids) = (Names::of(best), missing.iter().map(|node| id(node)).collect());
-    let mut rest: BTreeSet<u64> = BTreeSet::clone(&ids);
+    let names = Names::of(best);
+    let ids: BTreeSet<u64> = missing.iter().map(|node| node.id()).collect();
+    let mut rest = ids.clone();
     let mut parts = Vec::new();
     for site in &best.sites {
-        let nodes: Vec<u64> = sites::data_nodes(best, &site.name).map(id).collect();
+        let nodes: Vec<u64> = sites::data_nodes(best, &site.name).map(NodeStatus::id).collect();
         if nodes.len() > 1 && nodes.iter().all(|node| rest.contains(node)) {
             parts.push(format!("site {} ({})", site.name, names.list(&nodes).join(", ")));
             rest.retain(|node| !nodes.contains(node));
@@ -444,11 +440,11 @@ fn of_one(
     node: &NodeStatus,
     response: Option<&GetStatusResponse>,
 ) -> Cause {
-    let name = Names::of(best).name(id(node));
+    let name = Names::of(best).name(node.id());
     let code = if node.witness { "WITNESS_UNREACHABLE" } else { "NODE_UNREACHABLE" };
     let new = |summary, action| Cause::new(code, Severity::Error, summary, action);
     let start = || Action::words(format!("start {name} or repair its network"));
-    let reported = best.warnings.iter().find(|it| is_about_absence(it) && it.node_id == id(node));
+    let reported = best.warnings.iter().find(|it| is_about_absence(it) && it.node_id == node.id());
     let cause = match response {
         Some(own) if own.state() == NodeState::Unprovisioned => new(
             format!("{name} is running with an empty data directory"),
@@ -466,7 +462,7 @@ fn of_one(
         ),
         Some(own) if own.starting => new(format!("{name} is starting"), Action::wait_for_start()),
         Some(own) if own.dag_id == best.dag_id => new(
-            format!("{name} is running and {} cannot reach it", responder(best)),
+            format!("{name} is running and {} cannot reach it", best.responder()),
             Action::words(format!(
                 "if this persists, repair the network between them; `dagctl gate explain {name}` shows more"
             )),
@@ -476,5 +472,5 @@ fn of_one(
             reported.map_or_else(start, |warning| split(warning).1),
         ),
     };
-    Cause { nodes: BTreeSet::from([id(node)]), ..cause }
+    Cause { nodes: BTreeSet::from([node.id()]), ..cause }
 }

@@ -11,7 +11,7 @@ use dag_api::admin::v1::{
 use serde::Serialize;
 use units::show::span_in_hours as span;
 
-use super::{listed, responder};
+use super::listed;
 use crate::names::{Names, is_reachable};
 use crate::view::site_loss::Loss;
 use crate::view::{gates, rehearsals, sites};
@@ -68,8 +68,7 @@ impl Outlook {
         let has_data = |site: &str| sites::data_nodes(best, site).next().is_some();
         let started = best.sites.iter().filter(|site| site.started && has_data(&site.name));
         let served = |site: &str| {
-            let nodes = sites::data_nodes(best, site).flat_map(|it| &it.node);
-            let ids: Vec<u64> = nodes.map(|node| node.node_id).collect();
+            let ids: Vec<u64> = sites::data_nodes(best, site).map(NodeStatus::id).collect();
             Reverse(best.databases.iter().filter(|it| ids.contains(&it.active_node)).count())
         };
         let rank = |it: &&SiteStatus| (is_reachable(&it.name), served(&it.name), !it.primary);
@@ -77,7 +76,7 @@ impl Outlook {
         let others = started.filter(|other| other.name != *site && is_reachable(&other.name));
         let other = &others.min_by_key(|other| !other.primary)?.name;
         // The answers are about the loss of a site, and would misstate any other outage.
-        let lacks_majority = best.warnings.iter().any(|it| it.code == "DATABASE_MAJORITY_LOST");
+        let lacks_majority = best.has_warning("DATABASE_MAJORITY_LOST");
         if lacks_majority
             && is_reachable(site)
             && best.databases.iter().any(|it| it.active_node == 0)
@@ -116,28 +115,24 @@ impl Outlook {
     }
 }
 
-fn name(node: &NodeStatus) -> &str {
-    node.node.as_ref().map_or("", |node| &node.name)
-}
-
 fn gone(best: &GetStatusResponse, responses: &[&GetStatusResponse], site: &str) -> Answer {
     let members = responses.iter().copied().filter(|it| it.dag_id == best.dag_id);
     for response in members.clone() {
         let reached = sites::data_nodes(response, site).filter(|node| node.reachable);
-        if let Some(node) = reached.min_by_key(|node| name(node) != responder(response)) {
-            return match (responder(response), name(node)) {
+        if let Some(node) = reached.min_by_key(|node| node.name() != response.responder()) {
+            return match (response.responder(), node.name()) {
                 (own, node) if own == node => answer("no", format!("{node} responds")),
                 (other, node) => answer("no", format!("{other} can reach {node}")),
             };
         }
     }
-    let observers: Vec<&str> = members.clone().map(responder).collect();
+    let observers: Vec<&str> = members.clone().map(GetStatusResponse::responder).collect();
     let silences = members.flat_map(|it| sites::data_nodes(it, site)).map(|it| it.last_heard_ms);
     let silence = span(silences.min().unwrap_or(0));
     let evidence = format!("{} had no contact for {silence}", listed(&observers));
     let mut here = best.gates.iter().filter(|gate| is_reachable(best, gate.node_id));
     let has_leader = best.control.as_ref().is_some_and(|control| control.leader_node != 0);
-    let has_majority = !best.warnings.iter().any(|it| it.code == "CONTROL_MAJORITY_LOST");
+    let has_majority = !best.has_warning("CONTROL_MAJORITY_LOST");
     if has_leader && has_majority && here.any(|it| gates::known_state(it) == GateState::Open) {
         return answer("yes", format!("{evidence}, and it cannot serve without their majority"));
     }
@@ -178,24 +173,24 @@ fn duration(loss: Option<&Loss>) -> Answer {
 fn capacity(best: &GetStatusResponse, site: &str, other: &str) -> Answer {
     let is_full =
         |id: u64| best.warnings.iter().any(|it| it.code == "DISK_LOW" && it.node_id == id);
-    let id = |node: &NodeStatus| node.node.as_ref().map_or(0, |node| node.node_id);
     let obstacle = |node: &NodeStatus| match node.maintenance.as_str() {
-        _ if !node.reachable => Some(format!("{} is unreachable", name(node))),
-        _ if is_full(id(node)) => Some(format!("the disk of {} is nearly full", name(node))),
+        _ if !node.reachable => Some(format!("{} is unreachable", node.name())),
+        _ if is_full(node.id()) => Some(format!("the disk of {} is nearly full", node.name())),
         "" => None,
-        imposed => Some(format!("{} is {imposed}", name(node))),
+        imposed => Some(format!("{} is {imposed}", node.name())),
     };
     let nodes = sites::data_nodes(best, other);
     let usable: Vec<&NodeStatus> = nodes.clone().filter(|it| obstacle(it).is_none()).collect();
-    let is_there = |it: &Database| nodes.clone().any(|node| id(node) == it.active_node);
+    let is_there = |it: &Database| nodes.clone().any(|node| node.id() == it.active_node);
     if !best.databases.is_empty() && best.databases.iter().all(is_there) {
         return answer("yes", "it serves every database now");
     }
-    let both: Vec<u64> = sites::data_nodes(best, site).chain(nodes.clone()).map(id).collect();
+    let both: Vec<u64> =
+        sites::data_nodes(best, site).chain(nodes.clone()).map(NodeStatus::id).collect();
     let load =
         best.databases.iter().filter(|it| it.active_node == 0 || both.contains(&it.active_node));
     let is_usable = |copy: &&DatabaseCopy| {
-        sites::is_whole(copy) && usable.iter().any(|node| id(node) == copy.node_id)
+        sites::is_whole(copy) && usable.iter().any(|node| node.id() == copy.node_id)
     };
     let covered: BTreeSet<u64> =
         best.copies.iter().filter(is_usable).map(|it| it.database_id).collect();
@@ -212,7 +207,7 @@ fn capacity(best: &GetStatusResponse, site: &str, other: &str) -> Answer {
     let (limit, needed) = (limits.sum::<Option<usize>>(), load.count());
     match limit.filter(|limit| *limit < needed) {
         Some(limit) => {
-            let ids: Vec<u64> = usable.iter().map(|node| id(node)).collect();
+            let ids: Vec<u64> = usable.iter().map(|node| node.id()).collect();
             let nodes = listed(&Names::of(best).list(&ids));
             answer("no", format!("the limits of {nodes} allow {limit} of {needed} databases"))
         }

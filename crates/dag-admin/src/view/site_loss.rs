@@ -41,18 +41,15 @@ impl Loss {
     /// None: nothing is active in the site or waits for it, or all of it goes on elsewhere by itself.
     pub fn of(status: &GetStatusResponse, site: &str, to: &str) -> Option<Self> {
         let is_in = |copy: &DatabaseCopy, wanted: &str| {
-            let mut known = status.nodes.iter().filter_map(|node| node.node.as_ref());
-            known.any(|node| node.node_id == copy.node_id && node.site == wanted)
+            status.nodes.iter().any(|node| node.id() == copy.node_id && node.site() == wanted)
         };
         let mut copies = BTreeMap::<u64, Vec<&DatabaseCopy>>::new();
         for copy in status.copies.iter().filter(|copy| is_in(copy, to)) {
             copies.entry(copy.database_id).or_default().push(copy);
         }
         let there = |database: u64| copies.get(&database).into_iter().flatten().copied();
-        let is_elsewhere = |id| {
-            let mut known = status.nodes.iter().flat_map(|it| &it.node);
-            known.any(|it| it.node_id == id && it.site != site)
-        };
+        let is_elsewhere =
+            |id: u64| status.nodes.iter().any(|it| it.id() == id && it.site() != site);
         let logs = status.witness_logs.iter();
         let logs = logs.filter(|log| log.running && log.voter && is_elsewhere(log.node_id));
         let witnessed: BTreeSet<u64> = logs.map(|log| log.database_id).collect();

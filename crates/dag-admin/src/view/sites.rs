@@ -135,9 +135,8 @@ impl Merged {
 /// A site as people see it.
 pub fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
     let names = Names::of(status);
-    let nodes = status.nodes.iter().filter_map(|it| Some((it.node.as_ref()?, it.reachable)));
-    let nodes: BTreeMap<u64, bool> =
-        nodes.filter(|(it, _)| it.site == site.name).map(|(it, up)| (it.node_id, up)).collect();
+    let nodes = status.nodes.iter().filter(|it| it.site() == site.name);
+    let nodes: BTreeMap<u64, bool> = nodes.map(|it| (it.id(), it.reachable)).collect();
     let silent_nodes: Vec<String> =
         nodes.iter().filter(|(_, up)| !**up).map(|(id, _)| names.name(*id)).collect();
     let copies =
@@ -150,8 +149,8 @@ pub fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
     let no_gateway = crate::served::has_no_gateway(status, Some(&site.name));
     let is_ready = !whole.is_empty() && without_whole_copy.is_empty() && !no_gateway;
     let mut gates = status.gates.iter().filter(|gate| nodes.get(&gate.node_id) == Some(&true));
-    let is_forked = status.warnings.iter().any(|warning| warning.code == "FORKED")
-        && gates.any(|gate| gate.lineage != status.lineage);
+    let is_forked =
+        status.has_warning("FORKED") && gates.any(|gate| gate.lineage != status.lineage);
     // A site counts as started a moment before its gates open, and cannot take a database until they do.
     let reachable = status.gates.iter().filter(|gate| is_reachable(status, gate.node_id));
     let open = reachable.filter(|gate| gate.state() == GateState::Open);
@@ -205,6 +204,5 @@ pub(crate) fn data_nodes<'a>(
     status: &'a GetStatusResponse,
     site: &'a str,
 ) -> impl Iterator<Item = &'a NodeStatus> + Clone {
-    let is_there = move |it: &&NodeStatus| it.node.as_ref().is_some_and(|node| node.site == site);
-    status.nodes.iter().filter(|node| !node.witness).filter(is_there)
+    status.nodes.iter().filter(move |node| !node.witness && node.site() == site)
 }

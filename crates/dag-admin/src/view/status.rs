@@ -171,7 +171,7 @@ pub fn shown(survey: &Survey) -> Shown {
         healthy: is_healthy(status),
         starting: is_only_starting(status),
         restoring: status.restoring,
-        answered_by: status.answered_by.as_ref().map_or(String::new(), |node| node.name.clone()),
+        answered_by: status.responder().to_owned(),
         state: state_name(status.state().as_str_name(), "NODE_STATE_"),
         age_ms: status.age.as_ref().map(|age| age.age_ms),
         dag_name: status.dag_name.clone(),
@@ -218,7 +218,7 @@ fn failure_tolerance(status: &GetStatusResponse) -> Option<u64> {
         (well.count() + witness.count()).saturating_sub(needed) as u64
     };
     let spare = status.databases.iter().map(spare).min();
-    let cannot_fail_over = status.warnings.iter().any(|it| it.code == "NO_FAILOVER_TARGET");
+    let cannot_fail_over = status.has_warning("NO_FAILOVER_TARGET");
     spare.map(|spare| if cannot_fail_over { 0 } else { spare })
 }
 

@@ -26,8 +26,8 @@ fn backup(dag: &Dag, backup: &BackupStatus) -> Backup {
         if progress.location.is_empty() { &backup.repository_id } else { &progress.location };
     let is_behind = backup.age_ms > Some(backup_age_limit_ms(progress.interval_ms));
     // Only the nodes know whether mailboxes have been unprotected for too long.
-    let is_incomplete = progress.unprotected_mailboxes > 0
-        && dag.status.warnings.iter().any(|it| it.code == "BACKUP_INCOMPLETE");
+    let is_incomplete =
+        progress.unprotected_mailboxes > 0 && dag.status.has_warning("BACKUP_INCOMPLETE");
     let age = backup.age_ms.map(|age| words::span(age.saturating_add(dag.snapshot.lag_ms())));
     let is_damaged = progress.damaged_objects > 0 || backup.awaits_repair;
     let state = match age {

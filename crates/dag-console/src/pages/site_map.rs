@@ -122,8 +122,7 @@ fn is_linked(dag: &Dag, left: &str, right: &str) -> Option<bool> {
     let reaches = |status: &GetStatusResponse| {
         let own = &status.answered_by.as_ref()?.site;
         let other = [(left, right), (right, left)].into_iter().find(|(site, _)| site == own)?.1;
-        let reached = status.nodes.iter().filter(|it| it.reachable);
-        Some(reached.flat_map(|it| &it.node).any(|node| node.site == other))
+        Some(status.nodes.iter().any(|node| node.reachable && node.site() == other))
     };
     let ours = dag.snapshot.responses.iter().filter(|it| it.dag_id == dag.status.dag_id);
     ours.filter(|it| !it.starting).filter_map(|it| reaches(it)).max()

@@ -25,7 +25,7 @@ pub fn gateway_report_age(lint: &Lint) -> Option<Duration> {
 pub fn is_isolated(status: &GetStatusResponse, responders: &[String], third_site: bool) -> bool {
     let is_silent = |it: &NodeStatus| it.node.iter().all(|node| !responders.contains(&node.name));
     let voters = status.control.as_ref().map_or(&[][..], |control| &control.voters);
-    let is_voter = |it: &&NodeStatus| it.node.iter().any(|node| voters.contains(&node.node_id));
+    let is_voter = |it: &&NodeStatus| voters.contains(&it.id());
     let hidden = status.nodes.iter().filter(is_voter).filter(|it| is_silent(it)).count();
     // At a third site, the console and the nodes that respond are two independent observers.
     let is_corroborated = third_site && !responders.is_empty();
@@ -33,13 +33,9 @@ pub fn is_isolated(status: &GetStatusResponse, responders: &[String], third_site
 
     let data_nodes = || status.nodes.iter().filter(|it| !it.witness);
     let is_site_hidden = |running: &NodeStatus| {
-        running.reachable && data_nodes().filter(|it| site(it) == site(running)).all(is_silent)
+        running.reachable && data_nodes().filter(|it| it.site() == running.site()).all(is_silent)
     };
     is_majority_hidden || data_nodes().any(is_site_hidden)
-}
-
-fn site(node: &NodeStatus) -> Option<&str> {
-    node.node.as_ref().map(|node| node.site.as_str())
 }
 
 #[cfg(test)]

@@ -198,9 +198,7 @@ fn targets(
     record: &Record,
 ) -> Vec<Target> {
     let target = |database: &Database| {
-        let mut reachable = status.nodes.iter().filter(|it| it.reachable).flat_map(|it| &it.node);
-        let node =
-            reachable.find(|it| it.node_id == database.active_node).map(|it| it.name.clone());
+        let node = status.nodes.iter().find(|it| it.reachable && it.id() == database.active_node);
         let mailboxes = match counts {
             Some(counts) => counts.get(&database.database_id).copied().unwrap_or(0),
             None => record.mailboxes(&database.name).max(database.mailboxes).max(1),
@@ -208,7 +206,7 @@ fn targets(
         Target {
             id: database.database_id,
             name: database.name.clone(),
-            node,
+            node: node.map(|it| it.name().to_owned()),
             mailboxes,
             is_canary: database.canary,
         }
