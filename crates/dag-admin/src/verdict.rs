@@ -49,15 +49,15 @@ pub enum State {
 }
 
 impl State {
-    /// The word that a status begins with.
+    /// Its name for people. The console's history stores it, so it never changes.
     pub fn label(self) -> &'static str {
         match self {
-            Self::Unknown => "UNKNOWN",
-            Self::Forked => "FORKED",
-            Self::Outage => "OUTAGE",
-            Self::Issue => "ISSUE",
-            Self::AtRisk => "AT RISK",
-            Self::Well => "WELL",
+            Self::Unknown => "Unknown",
+            Self::Forked => "Forked",
+            Self::Outage => "Outage",
+            Self::Issue => "Issue",
+            Self::AtRisk => "At risk",
+            Self::Well => "Well",
         }
     }
 }
@@ -167,7 +167,7 @@ impl Verdict {
 
     /// The first line of a status.
     pub fn headline(&self) -> String {
-        format!("{}: {}", self.state.label(), self.summary)
+        format!("{}: {}", self.state.label().to_uppercase(), self.summary)
     }
 
     /// Such a node takes the others for lost, and its advice would be to replace a DAG that may be well.

@@ -223,12 +223,11 @@ pub fn service_mark(service: &Service) -> Mark {
 
 /// The verdict in a word and a shape.
 pub fn verdict_mark(state: State) -> Mark {
-    match state {
-        State::Unknown => Icon::UNKNOWN.with("Unknown"),
-        State::Forked => Icon::STOP.with("Forked"),
-        State::Outage => Icon::STOP.with("Outage"),
-        State::Issue => Icon::WARN.with("Issue"),
-        State::AtRisk => Icon::WARN.with("At risk"),
-        State::Well => Icon::OK.with("Well"),
-    }
+    let icon = match state {
+        State::Unknown => Icon::UNKNOWN,
+        State::Forked | State::Outage => Icon::STOP,
+        State::Issue | State::AtRisk => Icon::WARN,
+        State::Well => Icon::OK,
+    };
+    icon.with(state.label())
 }

@@ -102,8 +102,8 @@ impl Outlook {
         })
     }
 
-    /// The questions with their answers, for people.
-    pub fn lines(&self) -> [(String, String); 4] {
+    /// The questions with their answers.
+    pub fn questions(&self) -> [(String, &Answer); 4] {
         let Self { site, other_site, .. } = self;
         [
             (format!("Is {site} gone?"), &self.gone),
@@ -111,7 +111,11 @@ impl Outlook {
             ("How long would it take?".to_owned(), &self.duration),
             (format!("Can {other_site} carry the load?"), &self.capacity),
         ]
-        .map(|(question, it)| (question, format!("{}: {}", it.answer, it.why)))
+    }
+
+    /// The same with each answer as one line.
+    pub fn lines(&self) -> [(String, String); 4] {
+        self.questions().map(|(question, it)| (question, format!("{}: {}", it.answer, it.why)))
     }
 }
 

@@ -166,13 +166,7 @@ fn activation(verdict: &Verdict) -> Option<(Action, bool)> {
 }
 
 fn answers(dag: &Dag, outlook: &Outlook, proof: impl Fn(&str) -> Option<Answer>) -> [Reply; 4] {
-    let Outlook { site, other_site, gone, missing, duration, capacity, loss, unreachable, .. } =
-        outlook;
-    let reply = |question: String, Answer { answer, why }: &Answer| Reply {
-        question,
-        answer: words::sentence(answer, |_| false).trim_end_matches('.').to_owned(),
-        why: words::prose(&dag.sentence(why)),
-    };
+    let Outlook { site, other_site, missing, capacity, loss, unreachable, .. } = outlook;
     let known = loss.as_ref().filter(|loss| loss.unknown.is_empty());
     let earliest = known.and_then(|loss| loss.whole_until.values().min().copied());
     let missing = match known.zip(earliest) {
@@ -199,12 +193,13 @@ fn answers(dag: &Dag, outlook: &Outlook, proof: impl Fn(&str) -> Option<Answer>)
         "rehearsed" => Answer { why: format!("{}; {}", usual.why, capacity.why), ..usual },
         _ => usual,
     });
-    [
-        reply(format!("Is {site} gone?"), gone),
-        reply("What would be missing?".to_owned(), &missing),
-        reply("How long would it take?".to_owned(), duration),
-        reply(format!("Can {other_site} carry the load?"), proven.as_ref().unwrap_or(capacity)),
-    ]
+    let capacity = proven.unwrap_or_else(|| capacity.clone());
+    let shown = Outlook { missing, capacity, ..outlook.clone() };
+    shown.questions().map(|(question, Answer { answer, why })| Reply {
+        question,
+        answer: words::sentence(answer, |_| false).trim_end_matches('.').to_owned(),
+        why: words::prose(&dag.sentence(why)),
+    })
 }
 
 fn caveats(dag: &Dag) -> Vec<(String, Markup)> {

@@ -3,7 +3,7 @@
 //! It holds no address of a mailbox: a mailbox appears by its ID, and addresses are removed from free text.
 
 use dag_admin::recorded;
-use dag_admin::verdict::{State, Verdict};
+use dag_admin::verdict::Verdict;
 use dag_admin::view::events;
 use dag_admin::wording::readable;
 use dag_api::admin::v1::DagEvent;
@@ -95,16 +95,8 @@ impl Event {
 
     /// A verdict that this console reached.
     pub fn observed(verdict: &Verdict, time_ms: u64) -> Self {
-        let action = match verdict.state {
-            State::Unknown => "Unknown",
-            State::Forked => "Forked",
-            State::Outage => "Outage",
-            State::Issue => "Issue",
-            State::AtRisk => "At risk",
-            State::Well => "Well",
-        };
         let object = bounded(&without_addresses(&verdict.summary));
-        Self { time_ms, action: action.to_owned(), object, ..Self::default() }
+        Self { time_ms, action: verdict.state.label().to_owned(), object, ..Self::default() }
     }
 
     /// Something else that this console has noticed, such as a surge of deliveries.
