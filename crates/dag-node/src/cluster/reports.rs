@@ -14,7 +14,7 @@ use std::time::Duration;
 use active_manager::control::backup::BackupRecord;
 use active_manager::control::command::EndMerge;
 use dag_api::admin::v1::{
-    CopyStatus, DatabaseCopy, GateStatus, ListCopiesResponse, Warning, WitnessLog,
+    CopyStatus, DatabaseCopy, GateStatus, ListCopiesResponse, NodeFacts, Warning, WitnessLog,
 };
 use dag_types::{DagVersion, DatabaseId, Lineage, LineageChain, Millis, NodeId, ReadableVersions};
 use prost::Message as _;
@@ -70,7 +70,7 @@ pub struct Report {
 }
 
 /// What a node said of itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Facts {
     /// The version of its program.
     pub version: String,
@@ -132,10 +132,11 @@ impl Word {
         }
         Some(Self { answer, asked: Some(began), chain: None, forked_from: None })
     }
+}
 
-    fn facts(&self) -> Option<Facts> {
-        let said = self.answer.facts.as_ref()?;
-        Some(Facts {
+impl Facts {
+    pub(crate) fn of(said: &NodeFacts) -> Self {
+        Self {
             version: said.version.clone(),
             commit: said.commit.clone(),
             settings_operator: said.settings_operator.clone(),
@@ -167,7 +168,7 @@ impl Word {
                     Some((DatabaseId(it.database_id), (id, Millis(it.taken_ms))))
                 })
                 .collect(),
-        })
+        }
     }
 }
 
@@ -197,7 +198,7 @@ impl Report {
 impl PeerReports {
     /// Keeps a node's word.
     pub fn heard(&self, node: NodeId, word: Word) {
-        let facts = word.facts();
+        let facts = word.answer.facts.as_ref().map(Facts::of);
         let merged = word.answer.facts.as_ref().map(|facts| facts.merged.clone());
         let merged = merged.and_then(|order| EndMerge::decode(order).ok());
         let merged = merged.filter(|order| order.node == node.0);

@@ -13,8 +13,7 @@ use prost::Message as _;
 use replication::peer::PeerRegistry as _;
 use replication::peer::Refusal;
 
-use crate::cluster::identity::VERSION;
-use crate::cluster::reports::{STALE, gates};
+use crate::cluster::reports::{Facts, STALE, gates};
 use crate::cluster::{Member, peers};
 use crate::copies::reports::copies::known_copies;
 use crate::copies::reports::seeds;
@@ -47,47 +46,15 @@ impl Node {
         let peers = self.member().map(|member| &member.peers);
         peers.iter().for_each(|peers| peers.heard(asking));
         let facts = api::NodeFacts {
-            version: VERSION.to_owned(),
-            insecure: self.is_insecure(),
-            disk_low: self.admission.disk_is_low(),
-            nearly_full: self.admission.nearly_full().iter().map(|id| id.0).collect(),
-            waits: self.waits.reported().into_iter().collect(),
-            unmerged_messages: self.lost_tails.missing(),
-            relayed_connections: self
-                .relayed_connections
-                .load(std::sync::atomic::Ordering::Relaxed),
             time_ms: self.own_wall_clock().0,
             steady_time: self.steady_time(),
-            future_times_ms: self.time.future_times().iter().map(|(id, at)| (id.0, at.0)).collect(),
-            mail_to_restore: self.snapshots.to_restore().iter().map(|id| id.0).collect(),
-            snapshots: self
-                .snapshots
-                .newest()
-                .into_iter()
-                .map(|(database, (id, taken))| api::NewestSnapshot {
-                    database_id: database.0,
-                    snapshot_id: id.to_be_bytes().to_vec().into(),
-                    taken_ms: taken.0,
-                })
-                .collect(),
-            oldest_dag_version: self.offered_versions().oldest.0,
-            newest_dag_version: self.offered_versions().newest.0,
-            running_ms: self.running().0,
-            round_trips_us: self
-                .reports
-                .round_trips_us()
-                .into_iter()
-                .map(|(node, us)| (node.0, us))
-                .collect(),
             links: peers.map(|peers| links::beside(&peers.chain())).unwrap_or_default(),
             merged: self.merges.ended().map(|end| end.encode_to_vec().into()).unwrap_or_default(),
-            commit: self.settings.commit.to_owned(),
             access_revision: self.access.revision(),
-            settings_operator: self.settings_operator(),
-            timeouts_index: self.timeouts_index(),
             certificate_warnings: self.own_certificate_warnings(),
             consoles: self.consoles.heard(&self.access.policy()),
             backups: self.backups.all().iter().map(|it| it.encode_to_vec().into()).collect(),
+            ..self.own_facts()
         };
         let acknowledged = self.store.entries_to_tell(asking);
         let age = Some(self.age());
@@ -262,14 +229,7 @@ impl Node {
         let mounted =
             |copy: &&api::DatabaseCopy| here(copy) && copy.status() == api::CopyStatus::Mounted;
         let unheard = self.started.elapsed().as_millis() as u64;
-        let said = report.as_ref().and_then(|report| report.facts.as_ref());
-        let insecure = if own { self.is_insecure() } else { said.is_some_and(|f| f.insecure) };
-        let (version, commit) = match own {
-            true => (VERSION.to_owned(), self.settings.commit.to_owned()),
-            false => {
-                said.map(|said| (said.version.clone(), said.commit.clone())).unwrap_or_default()
-            }
-        };
+        let Facts { insecure, version, commit, .. } = self.facts_of(id);
         api::NodeStatus {
             node: Some(api::NodeIdentity {
                 node_id: id.0,

@@ -114,25 +114,43 @@ impl CopyNode {
         times
     }
 
-    fn own_facts(&self) -> Facts {
-        Facts {
+    /// The part of this node's report that becomes its [`Facts`], here as on the other nodes.
+    pub(crate) fn own_facts(&self) -> api::NodeFacts {
+        let snapshots = self.snapshots.newest().into_iter();
+        let snapshots = snapshots.map(|(database, (id, taken))| api::NewestSnapshot {
+            database_id: database.0,
+            snapshot_id: id.to_be_bytes().to_vec().into(),
+            taken_ms: taken.0,
+        });
+        let round_trips = self.reports.round_trips_us().into_iter();
+        api::NodeFacts {
             version: VERSION.to_owned(),
             commit: self.settings.commit.to_owned(),
             insecure: self.is_insecure(),
             disk_low: self.admission.disk_is_low(),
-            nearly_full: self.admission.nearly_full(),
-            waits: self.waits.reported(),
-            has_relayed_clients: self.relayed_connections.load(Ordering::Relaxed) > 0,
+            nearly_full: self.admission.nearly_full().iter().map(|id| id.0).collect(),
+            waits: self.waits.reported().into_iter().collect(),
+            relayed_connections: self.relayed_connections.load(Ordering::Relaxed),
             unmerged_messages: self.lost_tails.missing(),
-            future_times: self.time.future_times(),
-            reads: self.offered_versions(),
-            running: self.running(),
+            future_times_ms: self.time.future_times().iter().map(|(id, at)| (id.0, at.0)).collect(),
+            oldest_dag_version: self.offered_versions().oldest.0,
+            newest_dag_version: self.offered_versions().newest.0,
+            running_ms: self.running().0,
             settings_operator: self.settings_operator(),
             timeouts_index: self.timeouts_index(),
-            round_trips_us: self.reports.round_trips_us(),
-            mail_to_restore: self.snapshots.to_restore(),
-            snapshots: self.snapshots.newest(),
+            round_trips_us: round_trips.map(|(node, us)| (node.0, us)).collect(),
+            mail_to_restore: self.snapshots.to_restore().iter().map(|id| id.0).collect(),
+            snapshots: snapshots.collect(),
+            ..api::NodeFacts::default()
         }
+    }
+
+    /// What a node, which may be this one, last said of itself. The default if it has said nothing.
+    pub(crate) fn facts_of(&self, node: NodeId) -> Facts {
+        if node == self.id() {
+            return Facts::of(&self.own_facts());
+        }
+        self.reports.of(node).and_then(|report| report.facts.clone()).unwrap_or_default()
     }
 
     fn node_report(&self, gate: &api::GateStatus, fresh: Duration) -> NodeReport {
@@ -147,10 +165,7 @@ impl CopyNode {
         });
         let reachable = answers && apart.is_none();
         let lineage = gate.lineage.as_ref().and_then(|lineage| Lineage::try_from(lineage).ok());
-        let facts = match own {
-            true => Some(self.own_facts()),
-            false => self.reports.of(node).and_then(|report| report.facts.clone()),
-        };
+        let facts = self.facts_of(node);
         NodeReport {
             node,
             reachable,
@@ -167,24 +182,19 @@ impl CopyNode {
             is_empty: !answers && self.reports.is_empty(node),
             control_copy_runs: reachable,
             control_copy_disconnected: false,
-            disk_low: facts.as_ref().is_some_and(|facts| facts.disk_low),
-            nearly_full: facts.as_ref().map(|it| it.nearly_full.clone()).unwrap_or_default(),
-            withholds_failover: facts
-                .as_ref()
-                .is_some_and(|it| it.waits.contains_key(&crate::cluster::waits::SITE_FAILOVER)),
-            has_relayed_clients: facts.as_ref().is_some_and(|facts| facts.has_relayed_clients),
-            unmerged_messages: facts.as_ref().map_or(0, |facts| facts.unmerged_messages),
+            disk_low: facts.disk_low,
+            nearly_full: facts.nearly_full,
+            withholds_failover: facts.waits.contains_key(&crate::cluster::waits::SITE_FAILOVER),
+            has_relayed_clients: facts.has_relayed_clients,
+            unmerged_messages: facts.unmerged_messages,
             clock_skew: self.clock_skew(node),
-            insecure: facts.as_ref().is_some_and(|facts| facts.insecure),
-            mail_to_restore: facts
-                .as_ref()
-                .map(|it| it.mail_to_restore.clone())
-                .unwrap_or_default(),
-            snapshots: facts.as_ref().map(|it| it.snapshots.clone()).unwrap_or_default(),
-            round_trips_us: facts.as_ref().map(|it| it.round_trips_us.clone()).unwrap_or_default(),
-            reads: facts.as_ref().map(|facts| facts.reads).unwrap_or_default(),
-            running: facts.as_ref().map_or(Millis(0), |facts| facts.running),
-            version: facts.map(|facts| facts.version).unwrap_or_default(),
+            insecure: facts.insecure,
+            mail_to_restore: facts.mail_to_restore,
+            snapshots: facts.snapshots,
+            round_trips_us: facts.round_trips_us,
+            reads: facts.reads,
+            running: facts.running,
+            version: facts.version,
         }
     }
 }
