@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::cluster::ClusterNode;
 use crate::cluster::access::caller::one_line;
+use crate::cluster::reports::as_warning;
 
 /// The end of the year 9999, after which RFC 3339 has no dates.
 const TIME_MAX_MS: u64 = 253_402_300_799_000;
@@ -145,21 +146,7 @@ impl ClusterNode {
     pub fn console_warnings(&self) -> Vec<api::Warning> {
         let Some(state) = self.control().filter(|_| !self.is_starting()) else { return Vec::new() };
         let found = consoles::findings(&state, &self.known_consoles());
-        let shown = found.into_iter().map(|(finding, advice)| {
-            let is_error = finding.code.is_error();
-            let severity = if is_error { api::Severity::Error } else { api::Severity::Warning };
-            api::Warning {
-                code: finding.code.name().to_owned(),
-                severity: severity.into(),
-                message: format!("{}; {}", finding.message, advice.text),
-                node_id: finding.node.map_or(0, |id| id.0),
-                database_id: finding.database.map_or(0, |id| id.0),
-                advice: advice.text,
-                command: advice.command.unwrap_or_default(),
-                site_to_activate: advice.site_to_activate.unwrap_or_default(),
-            }
-        });
-        shown.collect()
+        found.into_iter().map(|(finding, advice)| as_warning(&finding, advice)).collect()
     }
 
     /// The databases whose users have no service, according to every console that probes them.

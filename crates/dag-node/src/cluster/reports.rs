@@ -13,8 +13,11 @@ use std::time::Duration;
 
 use active_manager::control::backup::BackupRecord;
 use active_manager::control::command::EndMerge;
+use active_manager::health::Finding;
+use active_manager::health::advice::Advice;
 use dag_api::admin::v1::{
-    CopyStatus, DatabaseCopy, GateStatus, ListCopiesResponse, NodeFacts, Warning, WitnessLog,
+    CopyStatus, DatabaseCopy, GateStatus, ListCopiesResponse, NodeFacts, Severity, Warning,
+    WitnessLog,
 };
 use dag_types::{DagVersion, DatabaseId, Lineage, LineageChain, Millis, NodeId, ReadableVersions};
 use prost::Message as _;
@@ -175,6 +178,20 @@ impl Facts {
 /// What a program can be a node of, by its own word; 0: it does not say.
 pub fn readable(oldest: u32, newest: u32) -> ReadableVersions {
     ReadableVersions { oldest: DagVersion::of(oldest), newest: DagVersion::of(newest) }
+}
+
+/// A finding with its advice, as the status has it.
+pub(crate) fn as_warning(finding: &Finding, advice: Advice) -> Warning {
+    Warning {
+        code: finding.code.name().to_owned(),
+        severity: if finding.code.is_error() { Severity::Error } else { Severity::Warning }.into(),
+        message: format!("{}; {}", finding.message, advice.text),
+        node_id: finding.node.map_or(0, |id| id.0),
+        database_id: finding.database.map_or(0, |id| id.0),
+        advice: advice.text,
+        command: advice.command.unwrap_or_default(),
+        site_to_activate: advice.site_to_activate.unwrap_or_default(),
+    }
 }
 
 impl Report {

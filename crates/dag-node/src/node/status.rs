@@ -13,7 +13,7 @@ use prost::Message as _;
 use replication::peer::PeerRegistry as _;
 use replication::peer::Refusal;
 
-use crate::cluster::reports::{Facts, STALE, gates};
+use crate::cluster::reports::{Facts, STALE, as_warning, gates};
 use crate::cluster::{Member, peers};
 use crate::copies::reports::copies::known_copies;
 use crate::copies::reports::seeds;
@@ -318,7 +318,7 @@ impl Node {
         if self.not_counted().is_some() {
             adviser.distrust_outage();
         }
-        failed.chain(found.iter().map(|found| shown(&adviser, found))).collect()
+        failed.chain(found.iter().map(|found| as_warning(found, adviser.advice(found)))).collect()
     }
 }
 
@@ -368,23 +368,6 @@ fn is_redundant(found: &health::Finding, gates: &[api::GateStatus], told: &[api:
             gate.is_none_or(|gate| gate.lineage.is_none())
         }
         _ => false,
-    }
-}
-
-fn shown(adviser: &Adviser<'_>, found: &health::Finding) -> api::Warning {
-    let severity = match found.code.is_error() {
-        true => api::Severity::Error,
-        false => api::Severity::Warning,
-    };
-    let advice = adviser.advice(found);
-    let text = format!("{}; {}", found.message, advice.text);
-    let node = found.node.map_or(0, |node| node.0);
-    let database = found.database.map_or(0, |id| id.0);
-    api::Warning {
-        advice: advice.text,
-        command: advice.command.unwrap_or_default(),
-        site_to_activate: advice.site_to_activate.unwrap_or_default(),
-        ..warning(found.code.name(), severity, &text, node, database)
     }
 }
 
