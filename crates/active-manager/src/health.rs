@@ -34,202 +34,208 @@ const CREATION_MS: u64 = 30_000;
 /// An obstacle to indexing is reported once it has lasted this long.
 const INDEX_STALLED_MS: u64 = 600_000;
 
+#[derive(PartialEq, Eq)]
+enum Severity {
+    Error,
+    Warning,
+}
+
 codes! {
     /// What is wrong. Names are stable. The text says what helps, and `docs/health.md` has the same rows.
     pub enum Code {
-        ControlCopyDown = "CONTROL_COPY_DOWN",
+        ControlCopyDown: Error = "CONTROL_COPY_DOWN",
             "keep the node's data directory; the copy is rebuilt automatically while the control \
              group has a majority, and `dagctl copies` shows what it is waiting for";
-        NoControlLeader = "NO_CONTROL_LEADER",
+        NoControlLeader: Error = "NO_CONTROL_LEADER",
             "run `dagctl gate explain` to see which nodes are unreachable";
-        DirectoryNotMounted = "DIRECTORY_NOT_MOUNTED",
+        DirectoryNotMounted: Error = "DIRECTORY_NOT_MOUNTED",
             "run `dagctl copies` to see which of its copies are unavailable, and why";
-        NodeUnreachable = "NODE_UNREACHABLE",
+        NodeUnreachable: Error = "NODE_UNREACHABLE",
             "start the node or repair its network; if it or its disk is permanently lost, see \
              docs/runbooks/node-lost.md";
-        ControlMajorityAtRisk = "CONTROL_MAJORITY_AT_RISK",
+        ControlMajorityAtRisk: Error = "CONTROL_MAJORITY_AT_RISK",
             "restore the other control voters first";
-        WitnessUnreachable = "WITNESS_UNREACHABLE",
+        WitnessUnreachable: Error = "WITNESS_UNREACHABLE",
             "start the witness; if it is permanently lost, run `dagctl witness replace --to \
              HOST:PORT`";
-        DatabaseRedundancy = "DATABASE_REDUNDANCY",
+        DatabaseRedundancy: Error = "DATABASE_REDUNDANCY",
             "run `dagctl copies DB` to see why the other copies are unavailable; once the \
              database is mounted, `dagctl copy add DB@NODE` adds a copy";
-        DatabaseNotMounted = "DATABASE_NOT_MOUNTED",
+        DatabaseNotMounted: Error = "DATABASE_NOT_MOUNTED",
             "run `dagctl copies DB` and `dagctl gate explain` to see what is missing";
-        CopySuspended = "COPY_SUSPENDED",
+        CopySuspended: Warning = "COPY_SUSPENDED",
             "run `dagctl copy resume DB@NODE`";
-        CopyFailed = "COPY_FAILED",
+        CopyFailed: Error = "COPY_FAILED",
             "no action is needed: the copy is reseeded automatically; `dagctl copies DB` shows \
              why it failed";
-        CopyInitializing = "COPY_INITIALIZING",
+        CopyInitializing: Warning = "COPY_INITIALIZING",
             "no action is needed unless this persists";
-        CopyDisconnected = "COPY_DISCONNECTED",
+        CopyDisconnected: Error = "COPY_DISCONNECTED",
             "repair its node or network; the copy then catches up automatically";
-        CopyQueueLong = "COPY_QUEUE_LONG",
+        CopyQueueLong: Warning = "COPY_QUEUE_LONG",
             "check that node for a slow disk or network";
-        ReplayQueueLong = "REPLAY_QUEUE_LONG",
+        ReplayQueueLong: Warning = "REPLAY_QUEUE_LONG",
             "check that node for a slow disk or CPU";
-        GateClosed = "GATE_CLOSED",
+        GateClosed: Error = "GATE_CLOSED",
             "run `dagctl gate explain`";
-        LineageDiffers = "LINEAGE_DIFFERS",
+        LineageDiffers: Error = "LINEAGE_DIFFERS",
             "no action is needed while the node catches up; an isolated node adopts the current \
              lineage once it is reachable";
-        ControlMajorityLost = "CONTROL_MAJORITY_LOST",
+        ControlMajorityLost: Error = "CONTROL_MAJORITY_LOST",
             "restore the control voters; if they are lost, run `dagctl recover --plan`";
-        DatabaseMajorityLost = "DATABASE_MAJORITY_LOST",
+        DatabaseMajorityLost: Error = "DATABASE_MAJORITY_LOST",
             "bring back the nodes that hold its other copies; otherwise run `dagctl recover --plan`";
-        DatabaseOneFromStopping = "DATABASE_ONE_FROM_STOPPING",
+        DatabaseOneFromStopping: Warning = "DATABASE_ONE_FROM_STOPPING",
             "restore the other copies before another node goes down";
-        NotOnPreferredCopy = "NOT_ON_PREFERRED_COPY",
+        NotOnPreferredCopy: Warning = "NOT_ON_PREFERRED_COPY",
             "the database moves back automatically after the move block time; to move it now, run \
              `dagctl db move DB`";
-        NotInPreferredSite = "NOT_IN_PREFERRED_SITE",
+        NotInPreferredSite: Warning = "NOT_IN_PREFERRED_SITE",
             "databases do not move back to another site automatically; to switch sites, run \
              `dagctl site activate SITE`";
-        ForgottenByPeople = "FORGOTTEN",
+        ForgottenByPeople: Warning = "FORGOTTEN",
             "end the maintenance or suspension if it is no longer needed";
-        DiskLow = "DISK_LOW",
+        DiskLow: Error = "DISK_LOW",
             "free disk space on NODE or enlarge the volume; databases move to copies with room \
              automatically, and without such a copy they accept only deletions";
-        ClockSkew = "CLOCK_SKEW",
+        ClockSkew: Warning = "CLOCK_SKEW",
             "synchronize the node's clock with NTP; until then, the node uses the time of the \
              majority";
-        MajorityDistant = "MAJORITY_DISTANT",
+        MajorityDistant: Warning = "MAJORITY_DISTANT",
             "check the link to NODE for congestion, or place the voters closer together";
-        ContentDiffers = "CONTENT_DIFFERS",
+        ContentDiffers: Error = "CONTENT_DIFFERS",
             "run `dagctl db verify DB --deep` to list the affected mailboxes; preserve the \
              differing copy with `dagctl snapshot create DB --node NODE`, then run `dagctl copy \
              reseed DB@NODE`";
-        CopyStandsStill = "COPY_STANDS_STILL",
+        CopyStandsStill: Error = "COPY_STANDS_STILL",
             "no action is needed while its queue shrinks; otherwise check the disk of NODE and \
              the bandwidth and MTU of its links, and if they are sound, run `dagctl copy reseed \
              DB@NODE`";
-        MailToRestore = "MAIL_TO_RESTORE",
+        MailToRestore: Warning = "MAIL_TO_RESTORE",
             "find the snapshot with `dagctl snapshot list`; run `dagctl mail restore ADDRESS \
              --from-snapshot ID` for each mailbox; then run `dagctl snapshot delete ID --skip \
              snapshot-protected`";
-        DatabaseOneCopy = "DATABASE_ONE_COPY",
+        DatabaseOneCopy: Warning = "DATABASE_ONE_COPY",
             "add a copy with `dagctl copy add DB@NODE`";
-        SiteGivenUp = "SITE_GIVEN_UP",
+        SiteGivenUp: Warning = "SITE_GIVEN_UP",
             "start or replace the site's nodes; the site then rejoins automatically, and `dagctl \
              site status` shows its progress";
-        Forked = "FORKED",
+        Forked: Error = "FORKED",
             "choose the site that should serve with `dagctl recover --site SITE --plan`; the other \
              site's mail is then merged into it";
-        WitnessLogFailed = "WITNESS_LOG_FAILED",
+        WitnessLogFailed: Error = "WITNESS_LOG_FAILED",
             "no action is needed: the witness starts a new log once its disk has space and the \
              servers have caught up; if it was restored from an image, run `dagctl node replace \
              NODE`";
-        WitnessNotVoting = "WITNESS_NOT_VOTING",
+        WitnessNotVoting: Error = "WITNESS_NOT_VOTING",
             "the witness resumes voting automatically once both servers are running and its disk \
              has room; `dagctl events` shows the cause";
-        WitnessFilling = "WITNESS_FILLING",
+        WitnessFilling: Warning = "WITNESS_FILLING",
             "restore the other server or give the witness more disk space; once the witness is \
              full, new mail is deferred";
-        WritesStalled = "WRITES_STALLED",
+        WritesStalled: Error = "WRITES_STALLED",
             "the database fails over as soon as another copy can serve; if this persists, check \
              the disks of all voters and the bandwidth and MTU of the links between them";
-        DiskSlow = "DISK_SLOW",
+        DiskSlow: Warning = "DISK_SLOW",
             "check the disk of NODE for errors and for other load";
-        ClocksJumped = "CLOCKS_JUMPED",
+        ClocksJumped: Warning = "CLOCKS_JUMPED",
             "run `dagctl dag time`; correct the clocks if they are wrong, or else run `dagctl dag \
              time --accept`";
-        DatabaseTimeAhead = "DATABASE_TIME_AHEAD",
+        DatabaseTimeAhead: Warning = "DATABASE_TIME_AHEAD",
             "correct the clocks; Holdfast then corrects the database";
-        ActivationBlocked = "ACTIVATION_BLOCKED",
+        ActivationBlocked: Error = "ACTIVATION_BLOCKED",
             "lift the block, drain, suspension or limit that keeps the copy on NODE from serving";
-        NoFailoverTarget = "NO_FAILOVER_TARGET",
+        NoFailoverTarget: Warning = "NO_FAILOVER_TARGET",
             "lift the block, drain, suspension or limit that keeps the copy on NODE from taking \
              over";
-        NodeBlocked = "NODE_BLOCKED",
+        NodeBlocked: Warning = "NODE_BLOCKED",
             "if the block is no longer needed, run `dagctl node allow NODE`";
-        ErasureOverdue = "ERASURE_OVERDUE",
+        ErasureOverdue: Warning = "ERASURE_OVERDUE",
             "run `dagctl db erase DB --apply`";
-        IndexStalled = "INDEX_STALLED",
+        IndexStalled: Warning = "INDEX_STALLED",
             "free disk space on NODE or repair its disk; indexing then resumes automatically";
-        BackupBehind = "BACKUP_BEHIND",
+        BackupBehind: Warning = "BACKUP_BEHIND",
             "check the log of holdfast-backup; if the repository is no longer used, run `dagctl \
              backup forget REPOSITORY`";
-        BackupIncomplete = "BACKUP_INCOMPLETE",
+        BackupIncomplete: Warning = "BACKUP_INCOMPLETE",
             "run `dagctl backup status` on the agent's machine to see what is affected; a first \
              backup may just need more time";
-        BackupDrillFailed = "BACKUP_DRILL_FAILED",
+        BackupDrillFailed: Warning = "BACKUP_DRILL_FAILED",
             "fix the cause, wait until the agent has saved the failed mailboxes again, and repeat \
              `dagctl backup drill`";
-        RestoreUnfinished = "RESTORE_UNFINISHED",
+        RestoreUnfinished: Warning = "RESTORE_UNFINISHED",
             "no action is needed while the restore is running; if it was interrupted, run the \
              same command again";
-        ProbeFailing = "PROBE_FAILING",
+        ProbeFailing: Error = "PROBE_FAILING",
             "check the gateways and their network to the nodes, as described in \
              docs/runbooks/probe-failing.md";
-        ProbeMisconfigured = "PROBE_MISCONFIGURED",
+        ProbeMisconfigured: Warning = "PROBE_MISCONFIGURED",
             "correct the probe settings of the console or the gateway, as described in \
              docs/runbooks/probe-failing.md";
-        SloBurning = "SLO_BURNING",
+        SloBurning: Warning = "SLO_BURNING",
             "find the cause of the interruptions, as described in docs/runbooks/slo-burning.md";
-        NoticeOverdue = "NOTICE_OVERDUE",
+        NoticeOverdue: Warning = "NOTICE_OVERDUE",
             "publish a note on the status page, as described in docs/runbooks/notice-overdue.md";
-        TrafficQuiet = "TRAFFIC_QUIET",
+        TrafficQuiet: Warning = "TRAFFIC_QUIET",
             "check DNS, the mail servers and their queues, as described in \
              docs/runbooks/traffic-quiet.md";
-        MassDeletion = "MASS_DELETION",
+        MassDeletion: Warning = "MASS_DELETION",
             "find out whether it was intended, as described in docs/runbooks/mass-deletion.md";
-        ConsoleSilent = "CONSOLE_SILENT",
+        ConsoleSilent: Warning = "CONSOLE_SILENT",
             "start the console or repair its network, or revoke its roles if it was removed, as \
              described in docs/runbooks/console-silent.md";
-        ProbesUnknown = "PROBES_UNKNOWN",
+        ProbesUnknown: Warning = "PROBES_UNKNOWN",
             "test the gateways yourself and restore a console, as described in \
              docs/runbooks/console-silent.md";
-        RehearsalFailed = "REHEARSAL_FAILED",
+        RehearsalFailed: Warning = "REHEARSAL_FAILED",
             "run `dagctl site rehearsals` to see the report, and fix the cause as described in \
              docs/runbooks/rehearsal.md";
-        StatusPageFailing = "STATUS_PAGE_FAILING",
+        StatusPageFailing: Warning = "STATUS_PAGE_FAILING",
             "repair the publishing console, as described in docs/runbooks/status-page-stale.md";
-        MessageLost = "MESSAGE_LOST",
+        MessageLost: Error = "MESSAGE_LOST",
             "run `dagctl mail repair --from-backup` on a machine that has the backup's key; \
              without a backup, see docs/runbooks/message-damaged.md";
-        BodiesUnrepaired = "BODIES_UNREPAIRED",
+        BodiesUnrepaired: Warning = "BODIES_UNREPAIRED",
             "start the nodes that hold the other copies of DB, or repair their network; if one is \
              permanently lost, remove or replace it";
-        DiskFailing = "DISK_FAILING",
+        DiskFailing: Error = "DISK_FAILING",
             "run `dagctl node drain NODE`, and replace its disk as described in \
              docs/runbooks/disk-replaced.md";
-        AddressesDeferred = "ADDRESSES_DEFERRED",
+        AddressesDeferred: Warning = "ADDRESSES_DEFERRED",
             "add the addresses that are missing, and then run `dagctl dag deferral --end`";
-        TimeoutsChanging = "TIMEOUTS_CHANGING",
+        TimeoutsChanging: Warning = "TIMEOUTS_CHANGING",
             "no action is needed while all nodes run; `dagctl dag timeouts` shows which are \
              awaited";
-        PostfixStopped = "POSTFIX_STOPPED",
+        PostfixStopped: Error = "POSTFIX_STOPPED",
             "run `systemctl restart postfix` on NODE, and read `journalctl -u 'postfix*'` there";
-        PostfixQueueOld = "POSTFIX_QUEUE_OLD",
+        PostfixQueueOld: Warning = "POSTFIX_QUEUE_OLD",
             "run `postqueue -p` on NODE to see why, correct that, and run `postqueue -f`";
-        PostfixDiffers = "POSTFIX_DIFFERS",
+        PostfixDiffers: Warning = "POSTFIX_DIFFERS",
             "compare the output of `postconf -n` on the servers, and give all the same value";
-        PostfixUnprotected = "POSTFIX_UNPROTECTED",
+        PostfixUnprotected: Warning = "POSTFIX_UNPROTECTED",
             "correct that cause on NODE, and see docs/mail-queue.md";
-        UpkeepFailing = "UPKEEP_FAILING",
+        UpkeepFailing: Warning = "UPKEEP_FAILING",
             "read `journalctl -u holdfast-upkeep` on that machine, and see docs/upkeep.md";
-        GatewayStopped = "GATEWAY_STOPPED",
+        GatewayStopped: Error = "GATEWAY_STOPPED",
             "start holdfast-front on NODE, as described in docs/runbooks/gateway-down.md";
-        MergeUnresolved = "MERGE_UNRESOLVED",
+        MergeUnresolved: Warning = "MERGE_UNRESOLVED",
             "decide on the entries of `dagctl site unmerged`, and then run `dagctl site release`";
-        DagVersionTooOld = "DAG_VERSION_TOO_OLD",
+        DagVersionTooOld: Error = "DAG_VERSION_TOO_OLD",
             "run `dagctl dag version --raise`; if it reports a node with an older release, \
              upgrade or stop that node";
-        RunsAlone = "RUNS_ALONE",
+        RunsAlone: Error = "RUNS_ALONE",
             "restore the other site or the link to it; the database pairs again automatically \
              once a copy there has caught up";
-        NoSecondDisk = "NO_SECOND_DISK",
+        NoSecondDisk: Error = "NO_SECOND_DISK",
             "start another node with a copy, or the witness; to accept new mail on one disk until \
              then, run `dagctl dag accept-one-disk`";
-        OneDiskAccepted = "ONE_DISK_ACCEPTED",
+        OneDiskAccepted: Error = "ONE_DISK_ACCEPTED",
             "start or replace another node with a copy; the consent then ends automatically";
-        DatabaseInOneSite = "DATABASE_IN_ONE_SITE",
+        DatabaseInOneSite: Warning = "DATABASE_IN_ONE_SITE",
             "add a copy in the other site with `dagctl copy add DB@NODE`";
-        ClientsRelayed = "CLIENTS_RELAYED",
+        ClientsRelayed: Error = "CLIENTS_RELAYED",
             "repair the network or the firewall between the gateways and the client port of NODE";
-        LogNotMerged = "LOG_NOT_MERGED",
+        LogNotMerged: Error = "LOG_NOT_MERGED",
             "raise the quota, or undo the change of the mailbox, and the merge is repeated within a minute; to \
              give these messages up, run `dagctl node replace NODE`";
     }
@@ -273,52 +279,7 @@ impl Code {
 
     /// Whether mail is not served, or one loss from not being served.
     pub fn is_error(self) -> bool {
-        !matches!(
-            self,
-            Self::CopySuspended
-                | Self::CopyInitializing
-                | Self::CopyQueueLong
-                | Self::ReplayQueueLong
-                | Self::NotOnPreferredCopy
-                | Self::NotInPreferredSite
-                | Self::ForgottenByPeople
-                | Self::ClockSkew
-                | Self::MajorityDistant
-                | Self::ClocksJumped
-                | Self::DatabaseTimeAhead
-                | Self::DatabaseOneFromStopping
-                | Self::MailToRestore
-                | Self::DatabaseOneCopy
-                | Self::DatabaseInOneSite
-                | Self::SiteGivenUp
-                | Self::WitnessFilling
-                | Self::DiskSlow
-                | Self::NoFailoverTarget
-                | Self::NodeBlocked
-                | Self::ErasureOverdue
-                | Self::IndexStalled
-                | Self::BackupBehind
-                | Self::BackupIncomplete
-                | Self::BackupDrillFailed
-                | Self::RestoreUnfinished
-                | Self::ProbeMisconfigured
-                | Self::SloBurning
-                | Self::NoticeOverdue
-                | Self::TrafficQuiet
-                | Self::MassDeletion
-                | Self::ConsoleSilent
-                | Self::ProbesUnknown
-                | Self::RehearsalFailed
-                | Self::StatusPageFailing
-                | Self::BodiesUnrepaired
-                | Self::AddressesDeferred
-                | Self::TimeoutsChanging
-                | Self::PostfixQueueOld
-                | Self::PostfixDiffers
-                | Self::PostfixUnprotected
-                | Self::UpkeepFailing
-                | Self::MergeUnresolved
-        )
+        self.severity() == Severity::Error
     }
 }
 
