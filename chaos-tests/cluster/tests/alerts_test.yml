@@ -94,6 +94,19 @@ tests:
         expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
         exp_samples: []
 
+  - name: an exceeded sending limit is a warning
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x20'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="SENDING_LIMITED"}'
+        values: '1x5 0x14'
+    promql_expr_test:
+      - eval_time: 3m
+        expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastSendingLimited", severity="warning"}', value: 1}
+
   - name: a database that runs alone is critical until it has paired again
     interval: 1m
     input_series:

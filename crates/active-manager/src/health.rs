@@ -235,6 +235,8 @@ codes! {
             "add a copy in the other site with `dagctl copy add DB@NODE`";
         ClientsRelayed: Error = "CLIENTS_RELAYED",
             "repair the network or the firewall between the gateways and the client port of NODE";
+        SendingLimited: Warning = "SENDING_LIMITED",
+            "run `dagctl mail limits` to see the sender, and disable the account or raise its limit";
         LogNotMerged: Error = "LOG_NOT_MERGED",
             "raise the quota, or undo the change of the mailbox, and the merge is repeated within a minute; to \
              give these messages up, run `dagctl node replace NODE`";
@@ -457,6 +459,12 @@ fn of_node(
     }
     if let count @ 1.. = report.unmerged_messages {
         say(Code::LogNotMerged, format!("{name} keeps messages that could not be merged: {count}"));
+    }
+    if report.limits_sending {
+        say(
+            Code::SendingLimited,
+            "a sending limit has deferred mail in the last 15 minutes".into(),
+        );
     }
     if report.has_relayed_clients {
         say(Code::ClientsRelayed, format!("clients reach {name} only through other nodes"));

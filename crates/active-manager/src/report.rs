@@ -238,6 +238,8 @@ pub struct NodeReport {
     pub has_relayed_clients: bool,
     /// The messages in its replaced logs that their databases could not store.
     pub unmerged_messages: u64,
+    /// A sending limit has recently deferred mail.
+    pub limits_sending: bool,
     /// How far its wall clock is from the majority's.
     pub clock_skew: Millis,
     /// The version of its program; empty: it did not say.

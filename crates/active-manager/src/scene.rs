@@ -152,6 +152,7 @@ impl Scene {
             withholds_failover: false,
             has_relayed_clients: false,
             unmerged_messages: 0,
+            limits_sending: false,
             clock_skew: Millis(0),
             version: "1.0.0".into(),
             reads: ReadableVersions::OURS,

@@ -22,7 +22,8 @@ fn is_restored(table: Table) -> bool {
         | Table::Domains
         | Table::Forwards
         | Table::Releases
-        | Table::Scripts => true,
+        | Table::Scripts
+        | Table::Sending => true,
         Table::Moves => false,
         // These are not saved.
         Table::Addresses

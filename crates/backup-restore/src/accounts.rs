@@ -8,17 +8,21 @@ use backup::Point;
 use bytes::Bytes;
 use dag_admin::accounts::{Accounts, Mode, granted, is_retryable, rejection};
 use dag_admin::admin::Admin;
+use dag_admin::connect::{cannot, connect};
 use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
+use dag_api::Reason;
 use dag_api::admin::v1::{FormerOwner, RestoreFormerOwnersRequest};
 use dag_client::ITEMS_MAX;
 use dag_client::v1::{
-    AccountChange, AppPassword, DomainChange, Effect, Expectation, Forward, ForwardChange,
-    ItemResult, SetOperatorScriptRequest, TextList,
+    AccountChange, AppPassword, ChangeDkimKeyRequest, DkimChange, DomainChange, Effect,
+    Expectation, Forward, ForwardChange, ItemResult, SetOperatorScriptRequest,
+    SetSendingLimitRequest, TextList,
 };
 use dag_types::{DatabaseId, MailboxId};
 use directory::accounts::release::ReleaseRecord;
 use directory::accounts::scripts::ScriptRecord;
+use directory::accounts::sending::{KEYS, SendingRecord};
 use directory::accounts::{AccountRecord, DomainRecord, ForwardRecord};
 use directory::table::Table;
 use prost::Message;
@@ -38,6 +42,7 @@ pub struct SavedAccounts {
     forwards: BTreeMap<Bytes, ForwardRecord>,
     releases: BTreeMap<Bytes, ReleaseRecord>,
     scripts: BTreeMap<Bytes, ScriptRecord>,
+    sending: BTreeMap<Bytes, SendingRecord>,
     updated: BTreeSet<MailboxId>,
 }
 
@@ -53,6 +58,7 @@ impl SavedAccounts {
                 Table::Forwards => saved.forwards = table(rows, kind)?,
                 Table::Releases => saved.releases = table(rows, kind)?,
                 Table::Scripts => saved.scripts = table(rows, kind)?,
+                Table::Sending => saved.sending = table(rows, kind)?,
                 // These are restored with the mailboxes.
                 Table::Mailboxes | Table::Moves => {}
                 // These are not saved.
@@ -81,6 +87,7 @@ impl SavedAccounts {
         complete(&mut self.forwards, &origin.forwards);
         complete(&mut self.releases, &origin.releases);
         complete(&mut self.scripts, &origin.scripts);
+        complete(&mut self.sending, &origin.sending);
     }
 
     /// Tells a new DAG which addresses have had other owners.
@@ -119,6 +126,8 @@ impl SavedAccounts {
     /// Replaces the accounts with those of a later point, so that no old password or withdrawn access returns. A
     /// mailbox that was purged by then has lost its account for that reason alone, and keeps the earlier one.
     pub(crate) fn update_to(&mut self, point: &Point) -> Result {
+        // The published DNS records are those of the later keys.
+        self.sending.extend(table(&point.directory_rows, Table::Sending)?);
         let mut later = table::<AccountRecord>(&point.directory_rows, Table::Accounts)?;
         for id in point.directory.values().map(|record| record.id()) {
             let (Some(own), Some(newer)) =
@@ -162,6 +171,45 @@ impl SavedAccounts {
         Ok(())
     }
 
+    /// Returns a warning for each limit or key whose mailbox or domain is not restored.
+    async fn restore_sending(&self, admin: &Admin) -> Result<Vec<String>> {
+        let client = connect(admin).await?;
+        let mut warnings = Vec::new();
+        for SendingRecord { subject, limit, keys, .. } in self.sending.values() {
+            let restored = async {
+                if limit.is_some() {
+                    let request = SetSendingLimitRequest {
+                        subject: subject.clone(),
+                        recipients_per_hour: *limit,
+                        dry_run: false,
+                    };
+                    client.set_sending_limit(request).await?;
+                }
+                for key in keys {
+                    let activation = key.is_active.then_some(DkimChange::Activate);
+                    for change in [DkimChange::Add].into_iter().chain(activation) {
+                        let request = ChangeDkimKeyRequest {
+                            domain: subject.trim_start_matches(KEYS).into(),
+                            selector: key.selector.clone(),
+                            change: change.into(),
+                            private_key: key.private_key.clone(),
+                            dry_run: false,
+                        };
+                        client.change_dkim_key(request).await?;
+                    }
+                }
+                Ok(())
+            };
+            match restored.await.map_err(cannot("restore the sending limits and DKIM keys")) {
+                Err(failure) if failure.is(Reason::CheckFailed) => {
+                    warnings.push(format!("{subject} is not restored: {}", failure.why.join("; ")));
+                }
+                result => result?,
+            }
+        }
+        Ok(warnings)
+    }
+
     /// Restores the domains, the accounts of these mailboxes, and then these forwards. The directory must list the
     /// mailboxes already. Returns a warning for each item that the DAG rejects.
     pub async fn restore_all<'a>(
@@ -183,6 +231,8 @@ impl SavedAccounts {
                 warnings.extend(warning(&format!("the domain {}", domain.name), result)?);
             }
         }
+        // The keys come before the accounts, so that no user sends unsigned mail.
+        warnings.extend(self.restore_sending(admin).await?);
         warnings.extend(self.restore(mailboxes, admin).await?);
         let expect = Expectation::New.into();
         let change = |Forward { source, targets }| ForwardChange { source, targets, expect };

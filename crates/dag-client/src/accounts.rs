@@ -65,6 +65,20 @@ calls! {
         |request, question| batch(question, request.dry_run);
     /// Lists the operator's Sieve scripts, or returns one.
     list_operator_scripts(ListOperatorScriptsRequest) -> ListOperatorScriptsResponse, |_, _| ();
+    /// Sets or removes a sending limit.
+    set_sending_limit(SetSendingLimitRequest) -> SetSendingLimitResponse,
+        |request, question| batch(question, request.dry_run);
+    /// Lists the sending limits, and who has exceeded one.
+    list_sending_limits(ListSendingLimitsRequest) -> ListSendingLimitsResponse, |_, question| question.extra = BULK;
+    /// Counts the recipients of a message, unless they exceed a limit. A retry may count them again.
+    admit_sending(AdmitSendingRequest) -> AdmitSendingResponse, |_, _| ();
+    /// Adds, activates or removes a DKIM key.
+    change_dkim_key(ChangeDkimKeyRequest) -> ChangeDkimKeyResponse,
+        |request, question| batch(question, request.dry_run);
+    /// Lists one page of public DKIM keys.
+    list_dkim_keys(ListDkimKeysRequest) -> ListDkimKeysResponse, |_, _| ();
+    /// Returns the private key that signs a domain's mail.
+    get_signing_key(GetSigningKeyRequest) -> GetSigningKeyResponse, |_, _| ();
     /// Reads accounts for logins. An error never means that a user does not exist. The response may have fewer logins
     /// than the request has users, but it has at least one.
     get_logins(GetLoginsRequest) -> GetLoginsResponse, |request, question| {

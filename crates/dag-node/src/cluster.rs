@@ -87,6 +87,8 @@ pub struct ClusterNode {
     pub waits: waits::Waits,
     /// The open connections of clients that reach this node through another one.
     pub relayed_connections: AtomicU64,
+    /// Until this running time, in milliseconds, the node reports that a sending limit has deferred mail.
+    pub limits_sending_until: AtomicU64,
     /// The failovers to this node that the control log does not have yet.
     pub failovers: Arc<notes::Notes<failovers::Failover>>,
 }
@@ -132,6 +134,7 @@ impl ClusterNode {
             time: time::Timekeeper::open(store, &*base.host),
             steps: steps::Steps::of(&store.root),
             relayed_connections: AtomicU64::new(0),
+            limits_sending_until: AtomicU64::new(0),
             failovers: Arc::default(),
             waits: waits::Waits::default(),
             base: Arc::new(base),

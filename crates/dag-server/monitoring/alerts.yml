@@ -201,6 +201,16 @@ groups:
           description: "Run `dagctl status` to see the server."
           runbook: docs/upkeep.md
 
+      - alert: HoldfastSendingLimited
+        expr: max by (code) (holdfast_health{code="SENDING_LIMITED"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An account or a domain has exceeded its sending limit"
+          description: "Run `dagctl mail limits` to see the sender. Its password may have been stolen."
+          runbook: docs/sending.md
+
       # These conditions do not stop mail and may be intentional, so the alert waits for a day.
       - alert: HoldfastNeedsCare
         expr: max by (code) (holdfast_health{code=~"ACCESS_OPEN|ADDRESSES_DEFERRED|BACKUP_BEHIND|BACKUP_DRILL_FAILED|BACKUP_INCOMPLETE|CLOCKS_JUMPED|CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|DATABASE_TIME_AHEAD|DISK_SLOW|DUPLICATE_NODE|FORGOTTEN|INDEX_STALLED|INSECURE_LISTENER|MAIL_TO_RESTORE|MAJORITY_DISTANT|NODE_BLOCKED|NO_FAILOVER_TARGET|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|OPERATOR_IN_SETTINGS|POSTFIX_DIFFERS|REPLAY_QUEUE_LONG|RESTORE_UNFINISHED|SITE_GIVEN_UP|TIMEOUTS_CHANGING|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED|UPKEEP_FAILING"}) > 0

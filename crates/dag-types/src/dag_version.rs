@@ -31,6 +31,8 @@ impl DagVersion {
     pub const NAMED_CONFLICTS: Self = Self(5);
     /// The directory's index of shares has the rights on each folder.
     pub const RECORDED_RIGHTS: Self = Self(5);
+    /// The directory has sending limits and DKIM keys.
+    pub const SENDING: Self = Self(5);
 
     /// The version that a stored number stands for; 0 is the first.
     pub fn of(stored: u32) -> Self {

@@ -29,6 +29,7 @@ pub mod release;
 mod reservation;
 pub mod routing;
 pub mod scripts;
+pub mod sending;
 
 pub use change::expired;
 pub(super) use change::{forget, retire, set_accounts};

@@ -57,6 +57,7 @@ pub fn apply<V: StateView>(
         Order::ConfirmHolds(order) => holds::confirm(&mut change, order)?,
         Order::IndexShares(order) => crate::shares::index(&mut change, order)?,
         Order::SetScript(order) => accounts::scripts::set(&mut change, order)?,
+        Order::SetSending(order) => accounts::sending::set(&mut change, order)?,
         Order::Join(order) => accounts::release::join(&mut change, order)?,
         Order::RestoreReleases(order) => accounts::release::restore(&mut change, order)?,
     };

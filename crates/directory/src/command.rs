@@ -26,7 +26,7 @@ pub struct Command {
     /// What.
     #[prost(
         oneof = "Order",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33"
     )]
     pub order: Option<Order>,
 }
@@ -103,6 +103,9 @@ pub enum Order {
     /// The index of shares changes.
     #[prost(message, tag = "32")]
     IndexShares(super::shares::IndexShares),
+    /// A sending limit or the keys of a domain change. From DAG version 5.
+    #[prost(message, tag = "33")]
+    SetSending(super::accounts::sending::SetSending),
 }
 
 /// Enters mailboxes from a backup, or points their entries at another database. See [`super::placing`].

@@ -3,6 +3,7 @@
 use crate::accounts::history::History;
 use crate::accounts::release::ReleaseRecord;
 use crate::accounts::scripts::ScriptRecord;
+use crate::accounts::sending::SendingRecord;
 use crate::accounts::{AccountRecord, DomainRecord, ForwardRecord};
 use crate::record::{MailboxCount, MailboxKey, MailboxRecord, MoveRecord};
 use crate::report::UnmergedChange;
@@ -146,6 +147,15 @@ dag_types::kinds! {
             restore: Restore::Derived,
             export: Export::Derived,
             audit: Audit::Internal,
+        }
+        // hash of the subject
+        Sending as SENDING = 0x1f, "Sending limits and DKIM keys" {
+            key: Key::Shared, record: SendingRecord, since: 5,
+            expiry: Expiry::Never,
+            merge: Merge::LaterWins,
+            restore: Restore::AsSaved,
+            export: Export::Omitted("They belong to no mailbox."),
+            audit: Audit::Staff,
         }
     }
 }

@@ -13,11 +13,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::auth::{Authenticator, Origin};
 use crate::budget::Budget;
+use crate::dkim::Signers;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
 use crate::queues::Queues;
 use crate::quota_warning::QuotaWarnings;
 use crate::recent_mailboxes::RecentMailboxes;
+use crate::sending::Sending;
 use crate::settings::{KeyPair, Settings};
 use crate::slots::Slots;
 
@@ -42,6 +44,8 @@ pub struct Gateway {
     pub authenticator: Authenticator,
     pub recent_mailboxes: RecentMailboxes,
     pub quota_warnings: QuotaWarnings,
+    pub sending: Sending,
+    pub signers: Signers,
     pub metrics: Metrics,
     /// Connections that have not logged in; this bounds how fast an address can guess.
     pub guests: Slots<Origin>,
@@ -83,6 +87,8 @@ impl Gateway {
             certificate: settings.tls.as_ref().map(KeyPair::open).transpose()?,
             authenticator: Authenticator::new(&settings, &client)?,
             quota_warnings: QuotaWarnings::new(settings.quota_warnings.clone(), client.clone()),
+            sending: Sending::new(client.clone()),
+            signers: Signers::new(client.clone()),
             client,
             members: Mutex::new(members),
             recent_mailboxes: RecentMailboxes::default(),

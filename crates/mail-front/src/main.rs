@@ -7,6 +7,7 @@
 //! | [`lmtp`], [`imap`], [`pop3`], [`managesieve`] | the protocols |
 //! | [`sign_in`], [`stuffing`] | what several of them share: SASL, and messages that end with a dot |
 //! | [`outbox`] | redirects, replies and lessons for the spam filter |
+//! | [`sending`], [`dkim`] | the limits on outgoing mail; its signatures |
 //! | [`api`], [`socket`] | the gRPC API for front ends; Unix sockets |
 //! | [`postfix`] | Postfix's password checks, lookups, quota policy and shadows |
 //! | [`auth`], [`account`] | who logs in; their mailbox, for any protocol |
@@ -29,6 +30,7 @@ mod auth;
 mod budget;
 mod connection;
 mod delivery;
+mod dkim;
 mod folders;
 mod gateway;
 mod imap;
@@ -51,6 +53,7 @@ mod queues;
 mod quota_warning;
 mod recent_mailboxes;
 mod run;
+mod sending;
 mod settings;
 mod sign_in;
 mod slots;

@@ -23,7 +23,7 @@ use tonic::Code;
 
 use self::lease::Lease;
 use crate::gateway::{Gateway, reason};
-use crate::members;
+use crate::{dkim, members};
 
 /// A node responds to a claim within ten seconds.
 const CLAIM_TIME: Duration = Duration::from_secs(20);
@@ -38,6 +38,8 @@ enum Verdict {
     Accepted,
     /// For good, with its reason.
     Refused(String),
+    /// It exceeds a sending limit, and was not offered.
+    Limited,
 }
 
 /// The sender of either mail or lessons.
@@ -142,6 +144,7 @@ impl Sender {
             let failure = match self.send(mailbox, &outgoing).await {
                 Ok(Verdict::Accepted) => String::new(),
                 Ok(Verdict::Refused(why)) => why,
+                Ok(Verdict::Limited) => return count("deferred"),
                 Err(error) => {
                     let (kind, error) = (format!("{:?}", outgoing.kind()), format!("{error:#}"));
                     tracing::warn!(mailbox_id = %mailbox, kind, error, "cannot send from the outbox; it is tried again later");
@@ -169,7 +172,17 @@ impl Sender {
     }
 
     async fn send(&self, mailbox: MailboxId, outgoing: &api::Outgoing) -> anyhow::Result<Verdict> {
-        let (settings, mut content) = (&self.gateway.settings, outgoing.content.clone());
+        let Gateway { settings, sending, signers, .. } = &*self.gateway;
+        if !self.lessons && sending.objection(&mailbox.to_string(), 1).await?.is_some() {
+            return Ok(Verdict::Limited);
+        }
+        let mut content = outgoing.content.clone();
+        // A redirect has no content here, and is never signed. A script can name only authors that its user may use.
+        if let Some(author) = dkim::author(&content)
+            && let Some(signature) = signers.sign(&author, content.clone()).await?
+        {
+            content = [signature.as_bytes(), &content].concat().into();
+        }
         if !outgoing.email_id.is_empty() {
             let request = api::FetchMessageRequest {
                 email_id: outgoing.email_id.clone(),

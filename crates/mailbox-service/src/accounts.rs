@@ -7,15 +7,20 @@
 //! | `change` | the changes, and the creation of an account's mailbox |
 //! | `read` | lists, logins and lookups |
 //! | `scripts` | the operator's Sieve scripts |
+//! | `limits`, `usage` | sending limits; the recipients of the last hour |
+//! | `dkim` | the domains' keys |
 //!
 //! The witness holds the audit log, so its rows have mailbox ids, field names and counts, and nothing else. Nothing
 //! here writes an address, a domain or a hash to the node's log.
 
 mod batch;
 mod change;
+mod dkim;
 pub(super) mod input;
+mod limits;
 mod read;
 mod scripts;
+pub(super) mod usage;
 
 use std::time::Duration;
 
@@ -110,6 +115,8 @@ impl AccountService for MailboxServer {
         set_forwards(SetForwardsRequest) -> SetForwardsResponse = change_forwards;
         set_operator_script(SetOperatorScriptRequest)
             -> SetOperatorScriptResponse = change_operator_script;
+        set_sending_limit(SetSendingLimitRequest) -> SetSendingLimitResponse = change_limit;
+        change_dkim_key(ChangeDkimKeyRequest) -> ChangeDkimKeyResponse = change_key;
         change_password(ChangePasswordRequest) -> ChangePasswordResponse = change_own_password;
     }
 
@@ -118,12 +125,16 @@ impl AccountService for MailboxServer {
         list_forwards(ListForwardsRequest) -> ListForwardsResponse = forward_page;
         list_operator_scripts(ListOperatorScriptsRequest)
             -> ListOperatorScriptsResponse = operator_scripts;
+        list_sending_limits(ListSendingLimitsRequest) -> ListSendingLimitsResponse = limits;
+        list_dkim_keys(ListDkimKeysRequest) -> ListDkimKeysResponse = key_page;
         watch_logins(WatchLoginsRequest) -> WatchLoginsResponse = changed_logins;
     }
 
     dag_api::handlers! { look_up:
         get_logins(GetLoginsRequest) -> GetLoginsResponse = logins;
         resolve_address(ResolveAddressRequest) -> ResolveAddressResponse = resolve;
+        admit_sending(AdmitSendingRequest) -> AdmitSendingResponse = admit_recipients;
+        get_signing_key(GetSigningKeyRequest) -> GetSigningKeyResponse = signing_key;
     }
 
     async fn list_accounts(

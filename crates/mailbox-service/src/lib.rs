@@ -113,6 +113,7 @@ pub struct MailboxServer {
     /// The bodies that are being staged.
     staging: Arc<Turns>,
     filters: Arc<filter::Filters>,
+    usage: Arc<accounts::usage::Usage>,
 }
 
 type Frames<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -172,6 +173,7 @@ impl MailboxServer {
             slow_commits: Arc::default(),
             staging: Arc::default(),
             filters: Arc::default(),
+            usage: Arc::default(),
             pools,
             node,
         }

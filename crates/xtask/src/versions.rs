@@ -25,6 +25,7 @@ const CURRENT: &[&str] = &[
     "TWO_DISKS",
     "NAMED_CONFLICTS",
     "RECORDED_RIGHTS",
+    "SENDING",
     "of",
 ];
 

@@ -91,6 +91,8 @@ pub struct Facts {
     pub has_relayed_clients: bool,
     /// The messages in its replaced logs that their databases could not store.
     pub unmerged_messages: u64,
+    /// A sending limit has recently deferred mail.
+    pub limits_sending: bool,
     /// The times of its active databases that are in the future.
     pub future_times: BTreeMap<DatabaseId, Millis>,
     /// What its program can be a node of.
@@ -150,6 +152,7 @@ impl Facts {
             waits: said.waits.clone().into_iter().collect(),
             has_relayed_clients: said.relayed_connections > 0,
             unmerged_messages: said.unmerged_messages,
+            limits_sending: said.limits_sending,
             future_times: said
                 .future_times_ms
                 .iter()

@@ -1,5 +1,7 @@
 //! `dagctl domain`: the domains for which mail is received.
 
+mod keys;
+
 use dag_admin::accounts::{Accounts, key};
 use dag_client::v1::DomainChange;
 use enrolment::layout::Terms;
@@ -25,8 +27,11 @@ pub enum DomainCommand {
     Add(DomainArgs),
     /// List the hosted domains
     List,
-    /// Stop hosting domains that no account or forward uses. No mail is deleted
+    /// Stop hosting domains that no account or forward uses. No mail is deleted, but their DKIM keys are
     Remove(DomainArgs),
+    /// Create, import and rotate the DKIM keys that sign a domain's mail
+    #[command(subcommand)]
+    Key(keys::KeyCommand),
 }
 
 /// Which domains change.
@@ -49,6 +54,7 @@ pub async fn run(command: DomainCommand, target: &TargetArgs, admin: &Admin, for
     let (args, remove) = match command {
         DomainCommand::Add(args) => (args, false),
         DomainCommand::Remove(args) => (args, true),
+        DomainCommand::Key(command) => return keys::run(command, admin, form).await,
         DomainCommand::List => return list(admin, form).await,
     };
     if remove {

@@ -2,6 +2,7 @@
 
 pub mod export;
 mod import;
+mod limits;
 mod recoverable;
 mod repair;
 mod restore;
@@ -68,6 +69,10 @@ pub enum MailCommand {
     /// A repaired message keeps its UID and its flags. The command exits with code 1 while a message
     /// stays damaged.
     Repair(repair::RepairArgs),
+    /// Set how many recipients an account or a domain may send to per hour
+    Limit(limits::LimitArgs),
+    /// List the sending limits, and who has exceeded one in the last hour
+    Limits,
 }
 
 /// Carries a command out.
@@ -89,6 +94,8 @@ pub async fn run(command: MailCommand, admin: &Admin, form: Form) -> Result {
         MailCommand::Recover(args) => recoverable::recover(&args, admin, form).await,
         MailCommand::Restore(args) => restore::run(&args, admin, form).await,
         MailCommand::Repair(args) => repair::run(&args, admin, form).await,
+        MailCommand::Limit(args) => limits::set(args, admin, form).await,
+        MailCommand::Limits => limits::list(admin, form).await,
         MailCommand::Export(args) => export::run(&args, admin, form).await,
     }
 }

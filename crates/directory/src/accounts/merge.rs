@@ -31,7 +31,7 @@ use crate::apply::Verdict;
 use crate::query;
 use crate::report::{self, ChangeKind, UnmergedChange};
 use crate::response::Outcome;
-use crate::table::{SCRIPTS, Table};
+use crate::table::{SCRIPTS, SENDING, Table};
 
 const ROWS_PER_ORDER: usize = 500;
 
@@ -71,6 +71,9 @@ impl Reader {
                 Table::Scripts => {
                     (order.scripts, next) = page(old, SCRIPTS, after, ROWS_PER_ORDER)?
                 }
+                Table::Sending => {
+                    (order.sending, next) = page(old, SENDING, after, ROWS_PER_ORDER)?
+                }
                 // `crate::merge` reads these.
                 Table::Mailboxes | Table::Stamps | Table::PurgedAddresses => {}
                 Table::Addresses
@@ -107,6 +110,9 @@ pub(crate) fn merge<V: StateView>(
         let at = |record: &DomainRecord| ranked(record.at);
         merged.taken += u64::from(take_later(change, (DOMAINS, &old.id), old, at)?);
         merged.has_reported |= reports && report_domain(change, old, order)?;
+    }
+    for old in &order.sending {
+        merged.taken += u64::from(take_later(change, (SENDING, &old.id), old, |it| ranked(it.at))?);
     }
     for old in &order.scripts {
         merged.taken += u64::from(take_later(change, (SCRIPTS, &old.id), old, |it| ranked(it.at))?);

@@ -28,6 +28,27 @@ fn a_later_change_of_another_field_does_not_bring_the_old_password_back() {
 }
 
 #[test]
+fn a_lost_sites_sending_limit_is_merged_and_ends_with_its_domain() {
+    let mut serving = Site::with(&[]);
+    serving.domain("b.example", false);
+    let mut lost = serving.clone();
+    let row = |site: &Site| sending::get(&site.state, "@b.example").unwrap();
+    let set = |site: &mut Site, record, limit| {
+        let record = sending::SendingRecord { limit: Some(limit), ..record };
+        let order = Order::SetSending(sending::SetSending { record, stamp: site.now });
+        site.items(order)[0].effect()
+    };
+    let absent = row(&lost);
+    assert_eq!(set(&mut lost, absent.clone(), 5), Effect::Created);
+    assert_eq!(set(&mut lost, absent, 6), Effect::Refused, "it was read before the first change");
+    serving.merge(&lost, 0);
+    assert_eq!(row(&serving).limit, Some(5));
+    serving.domain("b.example", true);
+    serving.merge(&lost, 0);
+    assert_eq!(row(&serving).limit, None);
+}
+
+#[test]
 fn a_loop_that_a_merge_closes_ends_in_a_mailbox() {
     let mut serving = Site::with(&[ANN, BOB]);
     let mut lost = serving.clone();

@@ -60,7 +60,9 @@ pub(super) fn set_domain<V: StateView>(
         _ => return Ok(Effect::Unchanged),
     };
     let mut new = DomainRecord { id, at: stamp.after(old.at), ..DomainRecord::default() };
-    if !item.remove {
+    if item.remove {
+        super::sending::forget_domain(change, &item.name, stamp)?;
+    } else {
         (new.name, new.is_synced) = (item.name.clone(), item.is_synced);
     }
     change.put(key(DOMAINS, &new.id), &new);

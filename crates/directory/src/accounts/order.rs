@@ -311,6 +311,9 @@ pub struct MergeAccounts {
     /// version 4.
     #[prost(uint64, tag = "32")]
     pub continued_ms: u64,
+    /// Markers included. From DAG version 5.
+    #[prost(message, repeated, tag = "33")]
+    pub sending: Vec<super::sending::SendingRecord>,
 }
 
 /// The result of [`MergeAccounts`].

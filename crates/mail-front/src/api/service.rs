@@ -175,10 +175,25 @@ serve! {
     direct list_forwards(ListForwardsRequest) -> ListForwardsResponse;
     direct set_operator_script(SetOperatorScriptRequest) -> SetOperatorScriptResponse;
     direct list_operator_scripts(ListOperatorScriptsRequest) -> ListOperatorScriptsResponse;
+    direct set_sending_limit(SetSendingLimitRequest) -> SetSendingLimitResponse;
+    direct list_sending_limits(ListSendingLimitsRequest) -> ListSendingLimitsResponse;
+    direct admit_sending(AdmitSendingRequest) -> AdmitSendingResponse;
+    direct change_dkim_key(ChangeDkimKeyRequest) -> ChangeDkimKeyResponse;
+    direct list_dkim_keys(ListDkimKeysRequest) -> ListDkimKeysResponse;
+    own get_signing_key(GetSigningKeyRequest) -> GetSigningKeyResponse;
     own get_logins(GetLoginsRequest) -> GetLoginsResponse;
     direct change_password(ChangePasswordRequest) -> ChangePasswordResponse;
     direct watch_logins(WatchLoginsRequest) -> WatchLoginsResponse;
     direct resolve_address(ResolveAddressRequest) -> ResolveAddressResponse;
+}
+
+async fn get_signing_key(
+    _: &Call,
+    _: api::GetSigningKeyRequest,
+) -> Result<api::GetSigningKeyResponse, Status> {
+    let text =
+        "private keys do not leave the gateway; submit the message to Postfix to have it signed";
+    Err(dag_api::Problem::new(dag_api::Reason::RoleMissing, text).into())
 }
 
 async fn locate_mailbox(

@@ -6,7 +6,9 @@ use mail_mime::address::Address;
 use mail_mime::compose::with_ascii_domain;
 use mail_mime::fields::{self, RawField};
 
-use super::store::{Store, Unavailable};
+use super::domains::canonical;
+use super::store::{Entry, Store, Unavailable};
+use crate::dkim;
 
 /// Each address costs a lookup.
 const ADDRESSES_MAX: usize = 16;
@@ -34,6 +36,23 @@ pub async fn objection(
         found = None;
     }
     Ok(found)
+}
+
+/// The author for whose domain a message without an objection is signed. An account that may name any author gets no
+/// signature of another customer's domain.
+pub async fn to_sign_for(
+    user: &str,
+    message: &[u8],
+    store: &impl Store,
+) -> Result<Option<String>, Unavailable> {
+    let Some(author) = dkim::author(message).filter(|_| !user.is_empty()) else { return Ok(None) };
+    let domain = |address: &str| canonical(address.rsplit('@').next().unwrap_or_default());
+    let may_use = domain(&author) == domain(user) || is_owner(user, &store.resolve(&author).await?);
+    Ok(may_use.then_some(author))
+}
+
+fn is_owner(user: &str, entry: &Entry) -> bool {
+    entry.owners.iter().any(|owner| owner.to_lowercase() == user.to_lowercase())
 }
 
 async fn of_field(
@@ -73,8 +92,7 @@ async fn of_field(
     }
     for address in all {
         let entry = store.resolve(&address).await?;
-        let is_own = entry.owners.iter().any(|owner| owner.to_lowercase() == user.to_lowercase());
-        if !is_own && (entry.is_hosted || authors.contains(&address)) {
+        if !is_owner(user, &entry) && (entry.is_hosted || authors.contains(&address)) {
             let address = with_ascii_domain(&address);
             return Ok(Some(format!("You may not use {address:.254} in the {name} field")));
         }

@@ -1,5 +1,5 @@
 //! Postfix's last milter, in version 6 of Sendmail's protocol. It accepts a message once the spool has its shadow,
-//! unless a user names an author whom they may not, or spam would be forwarded.
+//! unless a user names an author whom they may not, or spam would be forwarded. It signs the users' messages.
 //!
 //! Postfix waits for a response only to the negotiation and to the end of a message. Whatever goes wrong with the
 //! connection, it responds to the sender with 451.
@@ -47,7 +47,8 @@ struct Message {
     host: String,
     /// Empty unless the sender has logged in.
     user: String,
-    is_in_body: bool,
+    /// Where the header's last field starts, which is the shadow's. Present from the body on.
+    last_field_at: Option<usize>,
     content: Spool,
     bytes: u64,
     failure: Option<NotStored>,
@@ -64,7 +65,9 @@ pub async fn serve(wire: &mut Wire<impl Stream>, store: &impl Store) -> io::Resu
             (b'D', Some(message)) if message.shadow_id.is_none() => message.define(data),
             (b'D', _) => {}
             (b'T', Some(message)) if message.shadow_id.is_none() => message.begin().await?,
-            (b'L', Some(message)) if message.shadow_id.is_some() && !message.is_in_body => {
+            (b'L', Some(message))
+                if message.shadow_id.is_some() && message.last_field_at.is_none() =>
+            {
                 message.add_field(data).await;
             }
             (b'B', Some(message)) if message.shadow_id.is_some() => message.add_body(data).await,
@@ -156,7 +159,8 @@ impl Message {
     }
 
     async fn add_body(&mut self, data: &[u8]) {
-        if !std::mem::replace(&mut self.is_in_body, true) {
+        if self.last_field_at.is_none() {
+            self.last_field_at = Some(self.bytes as usize);
             self.write(format!("{SHADOW_FIELD}:{}\r\n\r\n", self.field_value()).as_bytes()).await;
         }
         self.write(data).await;
@@ -179,13 +183,22 @@ impl Message {
 
     async fn finish(self, store: &impl Store) -> Vec<u8> {
         let field = format!("{SHADOW_FIELD}\0{}\0", self.field_value());
+        let mut responses = Vec::new();
         let stored = async {
             self.failure.map_or(Ok(()), Err)?;
-            let content = self.content.finish().await.map_err(unwritable)?;
+            let mut content = self.content.finish().await.map_err(unwritable)?;
             let is_from_user = !self.user.is_empty();
             let rejection = rejection(&self.user, &self.envelope, &content, store).await;
             if let Some(reply) = rejection.map_err(|_| NotStored::Unavailable)? {
                 return Ok(Some(reply));
+            }
+            // The shadow has the signature too, because a server that takes the queue over does not sign.
+            let signature = signature(&self.user, &content, store).await;
+            if let Some(signature) = signature.map_err(|_| NotStored::Unavailable)? {
+                let (header, rest) = content.split_at(self.last_field_at.unwrap_or_default());
+                content = [header, signature.as_bytes(), rest].concat().into();
+                let field = signature.trim_end().replacen(':', "\0", 1).replace('\r', "") + "\0";
+                responses = response(b'h', field.as_bytes());
             }
             let shadow = Shadow {
                 shadow_id: self.shadow_id.unwrap_or_default(),
@@ -197,14 +210,26 @@ impl Message {
         };
         let (result, responses) = match stored.await {
             Ok(Some(reply)) => return response(b'y', format!("{reply}\0").as_bytes()),
-            Ok(None) => {
-                ("accepted", [response(b'h', field.as_bytes()), response(b'c', b"")].concat())
-            }
+            Ok(None) => (
+                "accepted",
+                [responses, response(b'h', field.as_bytes()), response(b'c', b"")].concat(),
+            ),
             Err(NotStored::TooLarge) => ("rejected", response(b'y', TOO_LARGE)),
             Err(NotStored::Unavailable) => ("unavailable", response(b'y', UNAVAILABLE)),
         };
         store.count("shadow", result);
         responses
+    }
+}
+
+async fn signature(
+    user: &str,
+    content: &Bytes,
+    store: &impl Store,
+) -> Result<Option<String>, Unavailable> {
+    match authors::to_sign_for(user, content, store).await? {
+        Some(author) => store.signature(&author, content.clone()).await,
+        None => Ok(None),
     }
 }
 

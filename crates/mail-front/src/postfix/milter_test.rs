@@ -26,6 +26,14 @@ impl Store for Recorder {
         Ok(true)
     }
 
+    async fn exceeded_limit(&self, _: &str, _: u32) -> Result<Option<String>, Unavailable> {
+        Err(Unavailable)
+    }
+
+    async fn signature(&self, _: &str, _: bytes::Bytes) -> Result<Option<String>, Unavailable> {
+        Err(Unavailable)
+    }
+
     async fn resolve(&self, _: &str) -> Result<Entry, Unavailable> {
         Err(Unavailable)
     }

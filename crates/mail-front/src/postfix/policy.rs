@@ -1,5 +1,5 @@
-//! Rejects mail from a login that is no longer valid, and mail for a full mailbox, by Postfix's policy delegation
-//! protocol.
+//! Rejects mail from a login that is no longer valid and mail for a full mailbox, and defers mail beyond a sending
+//! limit, by Postfix's policy delegation protocol.
 //!
 //! The delivery enforces the quota in any case. So in doubt there is no objection to a recipient, and Postfix queues
 //! the mail while the mailbox's database is down.
@@ -33,10 +33,13 @@ pub async fn serve(wire: &mut Wire<impl Stream>, store: &impl Store) -> io::Resu
         let user = attribute("sasl_username=").filter(|it| !it.is_empty());
         if let Some(user) = user.filter(|_| !is_further_recipient) {
             let client = Client::new(attribute("client_address="), wire.process);
-            let (result, objection) = match store.upholds_login(user, client).await {
-                Ok(true) => ("accepted", None),
-                Ok(false) => ("rejected", Some(LOGIN_ENDED)),
-                Err(Unavailable) => ("unavailable", Some(LOGIN_UNKNOWN)),
+            let is_complete = attribute("protocol_state=") == Some("END-OF-MESSAGE");
+            let recipients = attribute("recipient_count=").and_then(|it| it.parse().ok());
+            let recipients = is_complete.then_some(recipients.unwrap_or(1));
+            let (result, objection) = match objection(user, client, recipients, store).await {
+                Ok(None) => ("accepted", None),
+                Ok(objection) => ("rejected", objection),
+                Err(Unavailable) => ("unavailable", Some(LOGIN_UNKNOWN.into())),
             };
             store.count("account", result);
             if let Some(action) = objection {
@@ -57,6 +60,21 @@ pub async fn serve(wire: &mut Wire<impl Stream>, store: &impl Store) -> io::Resu
         wire.respond(format!("action={action}\n\n")).await?;
     }
     Ok(())
+}
+
+/// The reply to a user who may not send now. The recipients are counted at the end of the message.
+async fn objection(
+    user: &str,
+    client: Client,
+    recipients: Option<u32>,
+    store: &impl Store,
+) -> Result<Option<String>, Unavailable> {
+    if !store.upholds_login(user, client).await? {
+        return Ok(Some(LOGIN_ENDED.into()));
+    }
+    let Some(recipients) = recipients else { return Ok(None) };
+    let exceeded = store.exceeded_limit(user, recipients).await?;
+    Ok(exceeded.map(|why| format!("451 4.7.1 {why}; try again later")))
 }
 
 /// Only mail that ends in a single mailbox is checked, because one full mailbox must not reject a list's mail.

@@ -36,6 +36,18 @@ impl Store for Fixed {
         (*self == Self::Up).then_some(user == "app@x").ok_or(Unavailable)
     }
 
+    async fn exceeded_limit(
+        &self,
+        _: &str,
+        recipients: u32,
+    ) -> Result<Option<String>, Unavailable> {
+        Ok((recipients > 10).then(|| "Too many".into()))
+    }
+
+    async fn signature(&self, _: &str, _: bytes::Bytes) -> Result<Option<String>, Unavailable> {
+        Ok(None)
+    }
+
     async fn resolve(&self, key: &str) -> Result<Entry, Unavailable> {
         let list = |all: &str| all.split_whitespace().map(String::from).collect();
         let (has_mailbox, forwards) = match key {

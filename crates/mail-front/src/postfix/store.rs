@@ -91,6 +91,20 @@ pub trait Store: Sync {
         user: &str,
     ) -> impl Future<Output = Result<bool, Unavailable>> + Send;
 
+    /// Counts the recipients of a user's message, or returns why it must be deferred.
+    fn exceeded_limit(
+        &self,
+        user: &str,
+        recipients: u32,
+    ) -> impl Future<Output = Result<Option<String>, Unavailable>> + Send;
+
+    /// The header field that signs a message for the domain of this address, if that has a key.
+    fn signature(
+        &self,
+        author: &str,
+        message: Bytes,
+    ) -> impl Future<Output = Result<Option<String>, Unavailable>> + Send;
+
     fn resolve(&self, key: &str) -> impl Future<Output = Result<Entry, Unavailable>> + Send;
 
     /// Whether a message of so many bytes is within the quota. If not, the user is notified.
@@ -192,6 +206,20 @@ impl Store for Backend {
             Err(error) if reason(&error) == Some(Reason::RoleMissing) => Ok(false),
             Err(error) => Err(unavailable(error)),
         }
+    }
+
+    async fn exceeded_limit(
+        &self,
+        user: &str,
+        recipients: u32,
+    ) -> Result<Option<String>, Unavailable> {
+        let asking = self.gateway.sending.objection(user, recipients);
+        self.gateway.outages.look_up(asking).await.map_err(|_| Unavailable)?.map_err(unavailable)
+    }
+
+    async fn signature(&self, author: &str, message: Bytes) -> Result<Option<String>, Unavailable> {
+        let signing = self.gateway.signers.sign(author, message);
+        timeout(LOOKUP_MAX, signing).await.map_err(unavailable)?.map_err(unavailable)
     }
 
     async fn resolve(&self, key: &str) -> Result<Entry, Unavailable> {

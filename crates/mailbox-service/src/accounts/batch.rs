@@ -151,13 +151,11 @@ fn refusal(result: &ItemResult, noun: &str) -> Problem {
         Refusal::Invalid => input::invalid("address", format!("the {noun} has an invalid name")),
         Refusal::Exists => failed("exists", &format!("the {noun} exists already")),
         Refusal::NotFound => failed("not-found", &format!("there is no such {noun}")),
-        Refusal::Version => {
-            failed("version", "the account was changed in the meantime; read it and try again")
-        }
-        Refusal::DomainNotHosted => {
-            failed("domain-not-hosted", "the domain is not hosted here; add it first")
-                .next("dagctl domain add DOMAIN")
-        }
+        Refusal::Version => failed(
+            "version",
+            &format!("the {noun} was changed in the meantime; read it and try again"),
+        ),
+        Refusal::DomainNotHosted => input::not_hosted(),
         Refusal::MailboxDeleted => {
             let text = "the address belongs to a deleted mailbox; undelete or purge it first";
             failed("mailbox-deleted", text)

@@ -180,6 +180,30 @@ impl MailboxServer {
         done
     }
 
+    /// Evaluates an order with a single result, and applies it. Returns whether it changes anything.
+    pub(super) async fn change_row(
+        &self,
+        order: Order,
+        is_dry_run: bool,
+        audit: (&Caller, &str, &str),
+        noun: &str,
+        end: Instant,
+    ) -> Result<(bool, Option<api::CommitToken>), Problem> {
+        let order = move |_: Vec<()>| order.clone();
+        let evaluated = order.clone();
+        let now_ms = self.node.directory_stamp().0;
+        let evaluate =
+            move |view: &View<'_>| Batch::evaluate(view, now_ms, vec![Ok(())], evaluated);
+        let Seen { value: mut batch, token, .. } = self.read_directory(end, evaluate).await?;
+        let applied = if is_dry_run {
+            None
+        } else {
+            self.apply_audited(&mut batch, order, audit, end).await?
+        };
+        let changed = batch.results(noun).remove(0)?.effect() != api::Effect::Unchanged;
+        Ok((changed, applied.or(token)))
+    }
+
     /// Makes the orders of one call. They reserve no mailbox while a restore may still bring its address.
     fn accounts_order(
         &self,

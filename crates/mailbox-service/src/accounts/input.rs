@@ -181,6 +181,11 @@ pub(super) fn account(change: &api::AccountChange) -> Result<AccountChange, Prob
     })
 }
 
+pub(super) fn not_hosted() -> Problem {
+    let problem = Problem::new(Reason::CheckFailed, "the domain is not hosted here; add it first");
+    problem.check("domain-not-hosted").next("dagctl domain add DOMAIN")
+}
+
 pub(super) fn too_many_app_passwords() -> Problem {
     let text = format!("an account may have {APP_PASSWORDS_MAX} app passwords; remove one first");
     Problem::new(Reason::CheckFailed, text).check("app-passwords")

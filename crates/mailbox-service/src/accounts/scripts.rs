@@ -11,7 +11,6 @@ use directory::accounts::scripts::{self, ScriptRecord, SetScript};
 use tokio::time::Instant;
 
 use super::DIRECTORY;
-use super::batch::Batch;
 use crate::scripts::select;
 use crate::{MailboxServer, Seen};
 
@@ -55,15 +54,9 @@ impl MailboxServer {
             },
             only_new,
         };
-        let order = move |_: Vec<()>| Order::SetScript(set.clone());
-        let (now_ms, evaluated) = (self.node.directory_stamp().0, order.clone());
-        let evaluate =
-            move |view: &View<'_>| Batch::evaluate(view, now_ms, vec![Ok(())], evaluated);
-        let Seen { value: mut batch, token, .. } = self.read_directory(end, evaluate).await?;
         let audit = (caller, "set script", "scripts");
-        let applied =
-            if dry_run { None } else { self.apply_audited(&mut batch, order, audit, end).await? };
-        let changed = batch.results("script").remove(0)?.effect() != api::Effect::Unchanged;
-        Ok(api::SetOperatorScriptResponse { changed, token: applied.or(token) })
+        let (changed, token) =
+            self.change_row(Order::SetScript(set), dry_run, audit, "script", end).await?;
+        Ok(api::SetOperatorScriptResponse { changed, token })
     }
 }

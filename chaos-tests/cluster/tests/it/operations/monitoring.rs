@@ -207,7 +207,7 @@ fn has_rule_test(alert: &str) -> bool {
             .contains(&alert)
         || ["HoldfastMessageLost", "HoldfastBodiesUnrepaired", "HoldfastDiskFailing"]
             .contains(&alert)
-        || ["Probes", "Budget", "Deletion", "Quiet", "Notice", "Rehearsal", "StatusPage"]
+        || ["Probes", "Budget", "Deletion", "Quiet", "Notice", "Rehearsal", "StatusPage", "Sending"]
             .iter()
             .any(|finding| alert.contains(finding))
 }

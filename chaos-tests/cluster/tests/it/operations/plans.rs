@@ -83,6 +83,13 @@ const INDEPENDENT: &[&[Case]] = &[
         ("forward set b@example.info a@example.info", false),
         ("forward set a@example.info ann@example.org", true),
         ("forward remove a@example.info", true),
+        ("domain key activate example.info first", false),
+        ("domain key create example.info first", true),
+        ("domain key import example.info second SCRIPT", false),
+        ("domain key activate example.info first", true),
+        ("domain key remove example.info first", true),
+        ("mail limit @example.info 50", true),
+        ("mail limit nobody@example.info 50", false),
         ("domain remove example.info", true),
     ],
     &[

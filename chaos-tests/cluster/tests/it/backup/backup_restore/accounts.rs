@@ -5,7 +5,10 @@ use crate::operations::users::{self, admits};
 
 /// What the commands show, without the times of changes.
 fn shown(cluster: &ScratchCluster) -> anyhow::Result<Vec<Value>> {
-    ["user export", "domain list", "forward list"].iter().map(|it| ask::json(cluster, it)).collect()
+    ["user export", "domain list", "forward list", "domain key list", "mail limits"]
+        .iter()
+        .map(|it| ask::json(cluster, it))
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -23,6 +26,12 @@ async fn accounts_return_with_the_dag_and_with_purged_mailboxes() -> anyhow::Res
         "user remove gone@example.org",
         "user app-password add ann@example.org phone",
         "domain add bücher.example unused.example",
+        "domain key create bücher.example old",
+        "domain key create bücher.example new",
+        "domain key activate bücher.example old",
+        "mail limit ann@example.org 7",
+        "mail limit @bücher.example unlimited",
+        "mail limit accounts 300",
         "forward add info@bücher.example ann@example.org x@example.com",
         "forward add @bücher.example info@bücher.example",
         "forward add ann@example.org ann@example.org y@example.com",
@@ -37,6 +46,7 @@ async fn accounts_return_with_the_dag_and_with_purged_mailboxes() -> anyhow::Res
     let at = latest_point(&backup, &old)?;
     ask::json(&old, &format!("user disable {BOB}"))?;
     users::run(&old, &format!("user passwd {ANN}"), "changed again\n", 0, "")?;
+    ask::json(&old, "domain key activate bücher.example new")?;
     let saved = shown(&old)?;
     ask::json(&old, &format!("forward add later@example.org {BOB}"))?;
     backup.once()?;

@@ -60,6 +60,8 @@ enum Source {
     Filter,
     /// Only the spool has the rows, and it takes none of the paths. `tools/queue-test` follows them.
     Spool,
+    /// The rows belong to domains. The tests of accounts follow them through a restore and a merge.
+    Sending,
 }
 
 fn of_table(table: Table) -> Source {
@@ -116,6 +118,7 @@ fn of_directory(table: directory::table::Table) -> Source {
         Table::Domains => Source::Owned(&[Kind::Domain]),
         Table::Forwards => Source::Owned(&[Kind::Forward]),
         Table::Scripts => Source::Owned(&[Kind::OperatorScript]),
+        Table::Sending => Source::Sending,
         Table::Shares => Source::RowsOf(Kind::Right),
         Table::Addresses | Table::Stamps | Table::Releases => Source::RowsOf(Kind::Alias),
         Table::Counts => Source::RowsOf(Kind::Deletion),
@@ -149,7 +152,7 @@ pub fn all() -> Vec<DeclaredKind> {
                 is_in_directory,
             })),
             Source::RowsOf(kind) => producers.push(kind),
-            Source::Path | Source::Filter | Source::Spool => {}
+            Source::Path | Source::Filter | Source::Spool | Source::Sending => {}
         }
     }
     assert!(producers.iter().all(|kind| all.iter().any(|it| it.kind == *kind)));
