@@ -201,7 +201,7 @@ async fn mail_that_a_script_would_filter_is_deferred_until_its_mailbox_is_restor
     let mail = client(new, CALM)?;
     for (address, inbox, drafts) in [(ANN, 4, 1), (BOB, 6, 0)] {
         let Contents { folders, .. } = Contents::read(&mail, address).await?;
-        let found = ["INBOX", "Drafts"].map(|name| folders[name].1.len());
+        let found = ["INBOX", "Drafts"].map(|name| folders.get(name).map_or(0, |it| it.1.len()));
         ensure!(found == [inbox, drafts], "{address}: {found:?}");
     }
     Ok(())
