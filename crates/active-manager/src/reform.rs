@@ -620,8 +620,8 @@ pub fn has_every_entry(
     verdict(state, reports, database, left, best(left)).0 == Verdict::Zero
 }
 
-/// The witness's log, if the best copy has all of its changes and still counts a replaced voter. The witness cannot
-/// lead then, because that would need the votes of both the replaced copy and its successor.
+/// The witness's log, if the best copy has all of its changes and still counts a replaced voter. Until the change of
+/// voters is complete in its own log, the witness cannot lead: that needs both the replaced copy and its successor.
 pub fn covered_witness<'a>(
     reports: &'a Reports,
     database: &DatabaseRecord,

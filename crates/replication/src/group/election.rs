@@ -8,11 +8,12 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use dag_api::peer::v1 as pb;
+use dag_api::peer::v1::control_call::Call;
 use dag_types::{DatabaseId, Generation, LogId, NodeId, ReplicaId};
 use futures::future::OptionFuture;
 use openraft::AsyncRuntime;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{TransferLeaderRequest, VoteResponse};
+use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -20,7 +21,7 @@ use super::{Instance, RaftGroup};
 use crate::clock::TIMER_SLACK;
 use crate::event::{Event, Role};
 use crate::peer::Refusal;
-use crate::types::{Types, log_id, raft_log_id};
+use crate::types::{Types, log_id, raft_log_id, raft_vote};
 use crate::wire;
 
 /// Campaigns for mailbox databases that a node works on at a time.
@@ -128,6 +129,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         };
         tracing::debug!(db = %self.spec().database, "asks for votes");
         link.standing().asks(link.now());
+        if !self.is_voter(self.replica()) {
+            return self.call_witness().await;
+        }
         let (term, mut metrics) = (self.role().1, instance.raft.server_metrics());
         let elected = async {
             self.end_lease(&instance).await;
@@ -146,6 +150,20 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             () = denied => {}
             () = spare_time() => {}
         }
+    }
+
+    /// A learner may have got its vote without learning of it. openraft lets it ask nobody, and a witness campaigns only
+    /// after it has denied a voter, so neither would act.
+    async fn call_witness(&self) {
+        let members = self.status().members;
+        let Some(witness) = members.iter().find(|it| it.log_only && it.voter) else { return };
+        let link = &self.inner.link;
+        let vote = raft_vote(self.role().1 + 1, self.replica().0, false);
+        let request = VoteRequest::<Types<R>>::new(vote, self.last().map(raft_log_id));
+        let call = Call::PreVote(wire::vote_call_to_wire(&request));
+        let deadline = Instant::now() + link.timeouts.get().call();
+        let peer = link.peers.get(witness.node);
+        drop(peer.control.call(link.header(witness.replica.0), call, deadline).await);
     }
 
     /// openraft ends a follower's lease when its leader announces a transfer, whoever the target is.
@@ -225,7 +243,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             if let Some(shared) = self.shared_elections() {
                 *shared.last_vote.lock().expect("no panic while held") = Some(now);
             }
-        } else if its_last < answer.last_log_id {
+        } else if its_last < answer.last_log_id
+            && (!self.spec().log_only || self.is_voter(ReplicaId(candidate)))
+        {
             let last = answer.last_log_id.as_ref().map(log_id);
             self.tell(Event::LongerLog { candidate: ReplicaId(candidate), last });
             link.standing().refused_shorter(now);

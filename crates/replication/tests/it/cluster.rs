@@ -98,6 +98,7 @@ pub struct Node {
     engine: Arc<dyn StateEngine>,
     folder: PathBuf,
     pub machines: BTreeMap<DatabaseId, Values>,
+    pub is_witness: bool,
     pub life: Option<Life>,
 }
 
@@ -179,7 +180,16 @@ impl Cluster {
             Ground::Real => self._folder.path().join(format!("node-{id}")),
         };
         NodeRoot::format(&*disk, &folder, NodeId(id), StoreId([id as u8; 16])).expect("format");
-        Node { id, disk, sim, engine, folder, machines: BTreeMap::new(), life: None }
+        Node {
+            id,
+            disk,
+            sim,
+            engine,
+            folder,
+            machines: BTreeMap::new(),
+            is_witness: false,
+            life: None,
+        }
     }
 
     /// Starts a node; the copies that it had are opened and started as well.
@@ -406,14 +416,14 @@ async fn serve(
     tokio::spawn(async move { server.serve_with_incoming(incoming).await.expect("served") })
 }
 
-fn spec(id: u64, database: DatabaseId) -> GroupSpec {
+fn spec(id: u64, database: DatabaseId, log_only: bool) -> GroupSpec {
     GroupSpec {
         database,
         generation: Generation::FIRST,
         replica: replica(id),
-        candidacy: Candidacy::Freely,
+        candidacy: if log_only { Candidacy::ForOthers } else { Candidacy::Freely },
         may_mount: true,
-        log_only: false,
+        log_only,
     }
 }
 
@@ -489,7 +499,7 @@ impl Node {
         let machine = Arc::new(self.machines[&database].clone());
         let life = self.life.as_ref().expect("a living node");
         let copy = life.copies[&database].0.clone();
-        life.registry.start(spec(self.id, database), copy, machine).await
+        life.registry.start(spec(self.id, database, self.is_witness), copy, machine).await
     }
 }
 

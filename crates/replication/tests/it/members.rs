@@ -100,3 +100,48 @@ async fn a_change_waits_until_a_new_leader_has_committed_its_first_entry() {
     }
     cluster.stop().await;
 }
+
+/// Nodes 1 and 2 are servers, 3 is the witness, and the learner 4 is to replace 2, which has stopped.
+async fn before_a_replacement() -> Cluster {
+    let mut cluster = Cluster::new(4, Ground::Simulated, crate::cluster::options()).await;
+    cluster.node(3).is_witness = true;
+    cluster.create_database(DB, 4, 1).await;
+    cluster.put("key", b"1").await;
+    let active = cluster.group(1, DB);
+    active.ensure_seal_key([7; 32], patience()).await.expect("a key");
+    let member = |id| (replica(id), Member { node: NodeId(id), log_only: id == 3 });
+    active.add_learners(&[2, 3, 4].map(member).into(), patience()).await.expect("they learn");
+    active.change_voters(&[1, 2, 3].map(replica).into(), patience()).await.expect("they vote");
+    cluster.kill(2).await;
+    cluster.put("key", b"2").await;
+    let is_level = |it: &replication::FollowerStatus| {
+        it.replica == replica(2) || it.matched == active.status().last
+    };
+    until("the others are level", || active.status().followers.iter().all(is_level)).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_has_missed_its_promotion_is_completed_by_the_witness() {
+    let mut cluster = before_a_replacement().await;
+    cluster.network.cut(NodeId(1), NodeId(4));
+    let replaced = [1, 3, 4].map(replica).into();
+    cluster.group(1, DB).change_voters(&replaced, patience()).await.expect("4 votes");
+    cluster.put("key", b"3").await;
+    assert_eq!(voters(&cluster, 4), [1, 2, 3]);
+    cluster.kill(1).await;
+    assert_eq!(cluster.active(DB).await, 4);
+    cluster.has(4, "key", b"3").await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_change_begins_while_the_present_voters_lack_a_majority() {
+    let mut cluster = before_a_replacement().await;
+    cluster.kill(3).await;
+    let replaced = [1, 3, 4].map(replica).into();
+    let refusal = cluster.group(1, DB).change_voters(&replaced, patience()).await;
+    assert!(matches!(refusal, Err(MembersError::Refused { .. } | MembersError::NotLeader(_))));
+    assert!(!cluster.status(1).joint);
+    cluster.stop().await;
+}
