@@ -669,7 +669,11 @@ fn of_witness_disk(state: &ControlState, reports: &Reports) -> Option<Finding> {
 fn elsewhere(state: &ControlState, database: &DatabaseRecord, active: NodeId) -> Option<Finding> {
     let preferred = state.preference(database);
     let site = state.site_of(active);
-    let here = preferred.iter().find(|node| state.site_of(**node) == site);
+    // The database cannot move back to a node that is drained or blocked.
+    let may_serve = |node: NodeId| {
+        node == active || crate::recovery::restrictions_on(state, database.id(), node).is_empty()
+    };
+    let here = preferred.iter().find(|node| state.site_of(**node) == site && may_serve(**node));
     // A database that was created after a failover prefers the site that had taken over only for want of a choice.
     let first_site =
         |it: &DatabaseRecord| state.preference(it).first().map(|it| state.site_of(*it));

@@ -21,6 +21,9 @@ const ATTEMPT: Duration = Duration::from_secs(10);
 /// What every plan says that can take mailboxes back to an earlier state.
 pub const RIGHTS_RETURN: &str =
     "Folder rights that were withdrawn in the missing period can apply again.";
+/// The same for a snapshot, whose rights are limited by those that the directory has recorded.
+pub const RECENT_RIGHTS_RETURN: &str =
+    "Folder rights that were withdrawn in the last 20 seconds before the outage can apply again.";
 /// What a plan says that can take the directory back.
 pub const ACCOUNTS_RETURN: &str = "Recent changes of accounts may be undone until they are \
     recovered: an old password or a disabled account can then log in again.";

@@ -257,7 +257,10 @@ impl Activated {
         let salvaged =
             salvaged.filter_map(|it| Some(format!("{}: {}.", it.database, it.findings.as_ref()?)));
         let restored = named(|line| line.source.as_deref() == Some("snapshot")).map(|names| {
-            format!("Mailboxes that were moved into {names} after the snapshot come back empty.")
+            format!(
+                "If a mailbox was moved into {names} after the snapshot, it comes back empty. The \
+                 plan of `dagctl db restore` names such mailboxes."
+            )
         });
         let downloaded = named(DatabaseLine::needs_backup).map(|names| {
             format!(
@@ -283,6 +286,11 @@ impl Activated {
             it.missing != "NOTHING" && (loses_nodes || (it.source.is_none() && it.fate != "waits"))
         };
         let may_return = self.databases.iter().any(may_return);
+        let mut lacking = self.databases.iter().filter(|it| it.missing != "NOTHING");
+        let rights = match lacking.all(|it| it.source.as_deref() == Some("snapshot")) {
+            true => crate::plan::RECENT_RIGHTS_RETURN,
+            false => crate::plan::RIGHTS_RETURN,
+        };
         old.into_iter()
             .chain(self.better_sources.iter().cloned())
             .chain(salvaged)
@@ -293,7 +301,7 @@ impl Activated {
             .chain(waiting)
             .chain(alone)
             .chain(may_return.then(|| recovery.into()))
-            .chain(self.may_lack_mail().then(|| crate::plan::RIGHTS_RETURN.into()))
+            .chain(self.may_lack_mail().then(|| rights.into()))
             .chain(accounts.then(|| crate::plan::ACCOUNTS_RETURN.into()))
             .collect()
     }

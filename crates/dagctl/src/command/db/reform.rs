@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use active_manager::sources::Source;
-use dag_admin::plan::{ACCOUNTS_RETURN, RIGHTS_RETURN};
+use dag_admin::plan::{ACCOUNTS_RETURN, RECENT_RIGHTS_RETURN, RIGHTS_RETURN};
 use dag_admin::recoveries::{better, is_unmeasured, lines};
 use dag_api::admin::v1::{
     GetStatusResponse, LossVerdict, ReformDatabaseRequest, ReformDatabaseResponse,
@@ -90,7 +90,11 @@ impl Forming {
     pub(super) fn caveat(&self) -> String {
         let goes_back = !self.formed && (self.verdict != "ZERO" || self.taken.is_some());
         let is_directory = self.database.eq_ignore_ascii_case("directory");
-        let caveat = if is_directory { ACCOUNTS_RETURN } else { RIGHTS_RETURN };
+        let caveat = match self.taken {
+            _ if is_directory => ACCOUNTS_RETURN,
+            Some(_) => RECENT_RIGHTS_RETURN,
+            None => RIGHTS_RETURN,
+        };
         if goes_back { format!("\n{caveat}") } else { String::new() }
     }
 

@@ -204,7 +204,7 @@ fn page(restored: &Restored) -> String {
         false => format!(
             "Nothing was changed. {waiting_mailboxes} mailboxes of {database} would be restored \
              to {to} as they were at {taken}; all later messages and changes would be lost{emptied}\n{}{}",
-            dag_admin::plan::RIGHTS_RETURN,
+            dag_admin::plan::RECENT_RIGHTS_RETURN,
             lines(&restored.better_sources)
         ),
     }
