@@ -48,6 +48,7 @@ class MailHost:
         self.name = f"mx{number}.example.org"
         self.address = f"198.18.{number}.1"
         self.outside = f"198.18.{number}.2"
+        self.gateway_address = self.outside
         self.root = stage.folder / self.name
         self.root.mkdir()
         self.boot(f"mx{number}")
@@ -170,7 +171,7 @@ class MailHost:
                 return error.smtp_code
 
     def imap(self, user: str, password: str) -> imaplib.IMAP4:
-        imap = imaplib.IMAP4_SSL(self.outside, ssl_context=self.stage.tls)
+        imap = imaplib.IMAP4_SSL(self.gateway_address, ssl_context=self.stage.tls)
         self.stage.addCleanup(imap.sock.close)
         imap.login(user, password)
         return imap

@@ -46,8 +46,10 @@ class Stage(unittest.TestCase):
         if "HOLDFAST_KEEP" not in os.environ:
             self.addCleanup(shutil.rmtree, self.folder)
         self.assertEqual(self.sh("ip route"), "", "run it by `make clients`")
-        self.sh(f"ip link set lo up && dagctl local up {self.shape}")
-        self.addCleanup(self.sh, "dagctl local down --wipe")
+        self.sh("ip link set lo up")
+        if self.shape:
+            self.sh(f"dagctl local up {self.shape}")
+            self.addCleanup(self.sh, "dagctl local down --wipe")
         self.populate()
 
     def populate(self) -> None:

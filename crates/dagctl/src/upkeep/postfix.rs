@@ -14,12 +14,14 @@ use crate::enrol::place::{self, Place};
 use crate::failure::Result;
 
 /// Settings that decide which mail is accepted, and that have no reason to differ between servers.
-const COMPARED: [&str; 14] = [
+const COMPARED: [&str; 16] = [
     "body_checks",
     "header_checks",
     "message_size_limit",
     "milter_default_action",
+    "recipient_canonical_maps",
     "recipient_delimiter",
+    "sender_dependent_default_transport_maps",
     "smtpd_client_restrictions",
     "smtpd_end_of_data_restrictions",
     "smtpd_helo_restrictions",
@@ -39,6 +41,8 @@ const OTHERS: [&str; 5] = [
     "tls_server_sni_maps",
     "virtual_mailbox_maps",
 ];
+/// A bounce for an address that one server has rewritten can arrive at any other.
+pub(super) const SRS_SECRET: &str = "etc/postsrsd.secret";
 const SNI_MAP: &str = "holdfast-sni";
 /// How often deferred messages are retried, and a long queue is read.
 const QUEUE_INTERVAL: Duration = Duration::from_secs(30);
@@ -81,18 +85,18 @@ impl Watch {
             }
         }
         let words = |name: &str| settings[name].split([',', ' ', '\t']).filter(|it| !it.is_empty());
-        let digest = |name| {
-            let hash = blake3::hash(words(name).collect::<Vec<_>>().join(" ").as_bytes());
-            u64::from_be_bytes(std::array::from_fn(|at| hash.as_bytes()[at]))
-        };
-        let compared = COMPARED.map(|name| (name.into(), digest(name)));
+        let compared = COMPARED
+            .map(|name| (name.into(), digest(Vec::from_iter(words(name)).join(" ").as_bytes())));
+        let secret = place::read(&place.path(SRS_SECRET))?
+            .filter(|_| settings["recipient_canonical_maps"].contains("tcp:"))
+            .map(|it| (format!("/{SRS_SECRET}"), digest(it.trim_ascii())));
         let counted = COUNTED.map(|name| (name.into(), words(name).count() as u64));
         Ok(Some(PostfixState {
             running,
             late_messages: self.summary.late,
             oldest_ms: self.summary.oldest_ms,
             waiting_messages: self.summary.waiting,
-            settings: compared.into_iter().chain(counted).collect(),
+            settings: compared.into_iter().chain(counted).chain(secret).collect(),
             ..PostfixState::default()
         }))
     }
@@ -126,6 +130,11 @@ impl Watch {
         }
         Ok(())
     }
+}
+
+fn digest(bytes: &[u8]) -> u64 {
+    let hash = blake3::hash(bytes);
+    u64::from_be_bytes(std::array::from_fn(|at| hash.as_bytes()[at]))
 }
 
 /// Makes Postfix choose among the installed certificates as the gateway does. It changes nothing if Postfix does so.

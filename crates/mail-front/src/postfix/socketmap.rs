@@ -18,13 +18,16 @@ enum Map {
     Recipient,
     Forward,
     Sender,
+    /// The addresses outside the hosted domains. Mail from these needs SRS when it is forwarded.
+    Foreign,
 }
 
-const MAPS: [(&str, Map); 4] = [
+const MAPS: [(&str, Map); 5] = [
     ("domain", Map::Domain),
     ("recipient", Map::Recipient),
     ("forward", Map::Forward),
     ("sender", Map::Sender),
+    ("foreign", Map::Foreign),
 ];
 
 pub async fn serve(wire: &mut Wire<impl Stream>, store: &impl Store) -> io::Result<()> {
@@ -40,7 +43,7 @@ async fn respond(request: &[u8], store: &impl Store) -> String {
     let name = parts.next().unwrap_or_default();
     // Postfix defers mail after PERM too.
     let Some((name, map)) = MAPS.into_iter().find(|it| it.0.as_bytes() == name) else {
-        return "PERM unknown map; use domain, recipient, forward or sender".into();
+        return "PERM unknown map; use domain, recipient, forward, sender or foreign".into();
     };
     let found = match str::from_utf8(parts.next().unwrap_or_default()) {
         Ok(key) => look_up(map, key, store).await,
@@ -65,11 +68,13 @@ async fn look_up(map: Map, key: &str, store: &impl Store) -> Result<String, Unav
     if key.is_empty() || key.starts_with('@') || key.contains('@') == (map == Map::Domain) {
         return Ok(String::new());
     }
-    let entry = store.resolve(key).await?;
+    let domain = key.rsplit('@').next().unwrap_or(key);
+    let entry = store.resolve(if map == Map::Foreign { domain } else { key }).await?;
     Ok(match map {
         Map::Domain if entry.is_hosted => "hosted".into(),
         Map::Recipient if entry.is_deliverable => "deliverable".into(),
-        Map::Domain | Map::Recipient => String::new(),
+        Map::Foreign if !entry.is_hosted => "foreign".into(),
+        Map::Domain | Map::Recipient | Map::Foreign => String::new(),
         Map::Forward => entry.forwards.join(", "),
         Map::Sender => entry.owners.join(", "),
     })
@@ -91,5 +96,23 @@ pub fn netstring(input: &[u8]) -> io::Result<Option<Frame>> {
         None => Ok(None),
         Some(b',') => Ok(Some(Frame { end: content.end + 1, content })),
         Some(_) => Err(malformed()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::respond;
+    use crate::postfix::protocol_test::Fixed;
+
+    #[tokio::test]
+    async fn an_address_is_foreign_only_if_its_domain_is_known_not_to_be_hosted() {
+        for (store, request, wanted) in [
+            (Fixed::Up, "foreign bob@y", "OK "),
+            (Fixed::Up, "foreign nobody@x", "NOTFOUND "),
+            (Fixed::Up, "foreign <>", "NOTFOUND "),
+            (Fixed::Down, "foreign bob@y", "TEMP "),
+        ] {
+            assert!(respond(request.as_bytes(), &store).await.starts_with(wanted), "{request}");
+        }
     }
 }

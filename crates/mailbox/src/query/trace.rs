@@ -35,7 +35,7 @@ pub struct TraceFilter {
     pub message_id: String,
     /// The transport's id.
     pub delivery_id: String,
-    /// The envelope's sender.
+    /// The envelope's sender, also if SRS has rewritten it.
     pub sender: String,
     /// A recipient's address.
     pub recipient: String,
@@ -71,7 +71,7 @@ impl TraceFilter {
         let is_it = equal(&self.message_id, &record.message_id)
             && (self.delivery_id.is_empty()
                 || self.delivery_id == crate::delivery_id::as_given(&record.delivery_id))
-            && equal(&self.sender, &record.sender)
+            && (equal(&self.sender, &record.sender) || is_rewritten(&self.sender, &record.sender))
             && (!self.deliveries_only || record.kind() == TraceKind::Deliver);
         if !is_it {
             return None;
@@ -90,6 +90,18 @@ impl TraceFilter {
             |domain: &str| self.domains.iter().any(|it| it.eq_ignore_ascii_case(domain));
         self.domains.is_empty() || address.rsplit_once('@').is_some_and(|(_, it)| is_wanted(it))
     }
+}
+
+/// Whether `sender` is the address `SRS0=HASH=TIME=DOMAIN=LOCAL@...` for `original`.
+fn is_rewritten(original: &str, sender: &str) -> bool {
+    let decoded = || {
+        let (encoded, _) = sender.strip_prefix("SRS0")?.get(1..)?.rsplit_once('@')?;
+        let mut parts = encoded.splitn(4, '=').skip(2);
+        parts.next().zip(parts.next())
+    };
+    decoded().zip(original.rsplit_once('@')).is_some_and(|((domain, local), wanted)| {
+        local.eq_ignore_ascii_case(wanted.0) && domain.eq_ignore_ascii_case(wanted.1)
+    })
 }
 
 /// Commands that match, oldest first, and where to go on; none where that was all. Looks at a
@@ -129,4 +141,22 @@ pub fn search_trace<V: MailboxView>(
         }
     }
     Ok((found, None))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_rewritten;
+
+    #[test]
+    fn a_rewritten_sender_is_found_by_its_original() {
+        for (original, sender, is_found) in [
+            ("zoe@example.net", "SRS0=a+/B=7X=Example.NET=zoe@srs.example.org", true),
+            ("list=zoe@example.net", "SRS0+abcd=7X=example.net=list=zoe@srs.example.org", true),
+            ("eve@example.net", "SRS0=abcd=7X=example.net=zoe@srs.example.org", false),
+            ("zoe@example.net", "SRS0=abcd=example.net=zoe@srs.example.org", false),
+            ("zoe@example.net", "SRS0\u{e9}", false),
+        ] {
+            assert_eq!(is_rewritten(original, sender), is_found, "{original} {sender}");
+        }
+    }
 }
