@@ -166,3 +166,29 @@ class Srs(Enrolled):
         host.sh("postconf 'transport_maps=inline:{example.com=error:gone}' && postfix reload")
         host.sh(f"echo Subject: returned | sendmail -f {entry['sender']} far@example.com")
         self.assertEqual(self.relayed(1), [(ZOE, "")])
+
+
+@needs("postfix")
+class Alerts(Enrolled):
+    def test_an_address_that_one_server_was_given_gets_alerts_from_all(self):
+        self.first.sh(documented("alerts", "postfix.md"))
+        second = Server(self, 2)
+        self.enrol(second)
+        second.connect_postfix()
+        self.start_provider(second)
+        self.until(lambda: "example.com" in second.sh("cat /etc/holdfast/enrolment/alert-domains || true"))
+        listed = second.sh("grep alert_domains /etc/holdfast/front.toml")
+        self.assertEqual([it in listed for it in ("example.com", "mx1", "mx2")], [True, False, True], listed)
+        self.until(lambda: second.send(ANN, "before") == 250)
+
+        self.first.power_off()
+        second.sh(
+            """
+            printf 'Subject: other\\n\\n' | sendmail zoe@example.net
+            printf 'Auto-Submitted: auto-replied (vacation)\\n\\n' | sendmail friend@example.com
+            printf 'Auto-Submitted: auto-generated\\n\\n' | sendmail oncall@example.com
+            """
+        )
+        self.until(lambda: list(self.folder.glob("relayed-*")), 180)
+        self.assertEqual(second.send(ANN, "during"), 451)
+        self.assertEqual([it[0] for it in self.relayed(1)], ["oncall@example.com"])

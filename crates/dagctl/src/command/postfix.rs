@@ -20,7 +20,7 @@ use crate::enrol::settings::SettingsFile;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, warn};
-use crate::upkeep::{holdings, spool};
+use crate::upkeep::{alerts, holdings, spool};
 
 const FRONT_TOML: &str = "/etc/holdfast/front.toml";
 /// Is appended to the names of the copies of `main.cf` and `master.cf`.
@@ -57,7 +57,7 @@ pub enum Postfix {
         #[arg(long)]
         replace: bool,
         /// Let mail to the domain of this outside address, and to local users such as root, leave
-        /// while the cluster is down. Can be repeated
+        /// while the cluster is down. The other servers follow automatically. Can be repeated
         #[arg(long, value_name = "ADDRESS")]
         alerts_to: Vec<String>,
     },
@@ -89,7 +89,14 @@ pub async fn run(command: Postfix, form: Form) -> Result {
             form.print(&Shown { commands: lines(&setup) }, |it| it.commands.join("\n"))
         }
         Postfix::Apply { from, replace, alerts_to } => {
+            let place = Place::system();
+            // The upkeep service must not restart the gateway or edit Postfix meanwhile.
+            let services = match place.state("upkeep.lock").exists() {
+                true => Some(place.lock_services().await?),
+                false => None,
+            };
             let mut applied = apply(&from, replace, &alerts_to).await?;
+            drop(services);
             if applied.uses_spool && !awaits_spool(&Setup::read(&from)?).await {
                 applied.warnings.push(SPOOL_SILENT);
             }
@@ -129,7 +136,7 @@ async fn apply(front_toml: &Path, replace: bool, alerts_to: &[String]) -> Result
         return Err(Failure { check, ..failure.next("dagctl postfix apply --replace") });
     }
     if !alerts_to.is_empty() {
-        exempt(front_toml, &setup, alerts_to)?;
+        exempt(front_toml, &setup, alerts_to).await?;
     }
     for name in ["main.cf", "master.cf"] {
         keep_copy(&directory, name)?;
@@ -165,7 +172,7 @@ async fn protect() -> Result<bool> {
 /// The gateway knows no outside domain until it has reached the spool.
 async fn awaits_spool(setup: &Setup) -> bool {
     let end = Instant::now() + START;
-    while is_hosted(setup, "outside.invalid").ok().flatten().is_none() {
+    while alerts::is_hosted(&setup.lookup_socket(), "outside.invalid").await.is_err() {
         if Instant::now() >= end {
             return false;
         }
@@ -174,49 +181,22 @@ async fn awaits_spool(setup: &Setup) -> bool {
     true
 }
 
-/// None if the gateway cannot tell now.
-fn is_hosted(setup: &Setup, domain: &str) -> Result<Option<bool>> {
-    let table =
-        format!("socketmap:unix:{}:domain", setup.lmtp_socket().with_file_name("lookup").display());
-    // For one key, `postmap` fails in the same way whether it is missing or unknown.
-    let script = "printf '%s\\n' \"$0\" | postmap -q - \"$1\" 2>&1 || true";
-    let found = execute(&["sh", "-c", script, domain, &table])?;
-    Ok((!found.contains("postmap:")).then_some(!found.is_empty()))
-}
-
-/// Adds the domains of these addresses, and this machine's own, to `postfix.alert_domains` unless they are hosted.
-fn exempt(front_toml: &Path, setup: &Setup, addresses: &[String]) -> Result {
+/// Adds the domains of these addresses to `postfix.alert_domains`. The upkeep service passes them to the other servers.
+async fn exempt(front_toml: &Path, setup: &Setup, addresses: &[String]) -> Result {
     let refused = Failure::new(Exit::Refused, "Cannot exempt the alerts. Nothing was changed.");
-    let is_hosted = |domain: &str| {
-        let why = "the gateway cannot tell now which domains are hosted; run `dagctl postfix apply` first, and `dagctl status`";
-        is_hosted(setup, domain)?.ok_or_else(|| refused.clone().why(why))
-    };
     let mut settings = SettingsFile::read(front_toml)?.ok_or_else(|| refused.clone())?;
-    let mut domains: BTreeSet<String> =
-        settings.texts("postfix.alert_domains").into_iter().map(String::from).collect();
+    let mut domains = BTreeSet::new();
     for address in addresses {
         let domain = crate::enrol::host_name(address.rsplit('@').next().unwrap_or_default())
             .map_err(|why| refused.clone().why(why))?;
-        if is_hosted(&domain)? {
+        if alerts::is_hosted(&setup.lookup_socket(), &domain).await? {
             return Err(refused.why(format!(
                 "{domain} is hosted here, so nobody could read an alert during an outage"
             )));
         }
         domains.insert(domain);
     }
-    let origin = execute(&["postconf", "-xh", "myorigin"])?;
-    let origin = if origin.starts_with('/') {
-        fs::read_to_string(origin.trim()).unwrap_or_default()
-    } else {
-        origin
-    };
-    for own in [origin, execute(&["postconf", "-xh", "myhostname"])?, "localhost".into()] {
-        let own = own.trim().to_ascii_lowercase();
-        if !own.is_empty() && !is_hosted(&own)? {
-            domains.insert(own);
-        }
-    }
-    settings.set("postfix.alert_domains", toml_edit::Array::from_iter(domains));
+    alerts::add(&mut settings, &setup.lookup_socket(), domains).await?;
     settings.save()
 }
 

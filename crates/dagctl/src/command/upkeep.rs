@@ -11,7 +11,7 @@ use crate::failure::Result;
 use crate::target::TargetArgs;
 use crate::upkeep::renewer::Renewer;
 use crate::upkeep::spool::Spool;
-use crate::upkeep::{Upkeep, holdings, known, monitoring, postfix};
+use crate::upkeep::{Upkeep, alerts, holdings, known, monitoring, postfix};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -90,6 +90,7 @@ async fn round(
     spool.learn(&round.members);
     members.learn(round.members.iter().map(|it| address_of(it).to_owned()).collect());
     upkeep.note(postfix::offer_certificates(place).await);
+    upkeep.note(alerts::follow(place).await);
     upkeep.note(monitoring::follow_servers(place, &round.members).await);
     let refused = round.judgements.iter().filter_map(|it| Some((it, it.outcome.err()?)));
     Ok(refused

@@ -10,8 +10,10 @@
 //! | [`shared`] | keeps and applies the files that every server has |
 //! | [`monitoring`] | opens a server to its consoles, and lists the gateways for a console |
 //! | [`postfix`], [`queue`] | watches Postfix, retries its mail, and gives it the certificates for SNI |
+//! | [`alerts`] | gives every gateway the same domains for alerts |
 //! | [`spool`] | keeps the shadows of Postfix's queue current, and takes over abandoned queues |
 
+pub mod alerts;
 pub mod holdings;
 pub mod monitoring;
 pub mod postfix;

@@ -106,6 +106,11 @@ impl Setup {
         Path::new(&self.sockets).join("lmtp")
     }
 
+    /// The socket on which the gateway responds to Postfix's lookups.
+    pub fn lookup_socket(&self) -> PathBuf {
+        Path::new(&self.sockets).join("lookup")
+    }
+
     /// The parameters of `main.cf`.
     fn parameters(&self) -> Vec<(&'static str, String)> {
         let sockets = self.sockets.trim_start_matches(QUEUE_DIRECTORY);
