@@ -141,10 +141,13 @@ impl Backend {
             && !self.domains.was_hosted(&domain)
     }
 
-    /// An alert domain may be a large provider's, so the mail of users and their redirects are never alerts.
+    /// An alert domain may be a large provider's, so the mail of users and of their scripts is never an alert.
     fn is_alert(&self, message: &Queued) -> bool {
         let mut recipients = message.shadow.envelope.iter().flat_map(|it| &it.recipients);
+        let kind = fields::first(&message.content, "Auto-Submitted").map(|it| it.text());
+        let is_from_script = |kind: String| kind.contains("-replied") || kind.contains("-notified");
         !message.is_from_user
+            && !kind.is_some_and(is_from_script)
             && recipients.all(|it| self.is_for_alerts(&it.address))
             && fields::first(&message.content, mail_sieve::REDIRECTED_FROM).is_none()
     }
@@ -230,9 +233,11 @@ impl Store for Backend {
             true => lookup.await,
             false => self.look_up_domain(key, lookup).await,
         };
-        found.or_else(
-            |error| if self.is_for_alerts(key) { Ok(Entry::default()) } else { Err(error) },
-        )
+        // A queue that was taken over has users' mail for the same domains, which would be sent twice.
+        let is_exempt = found.is_err()
+            && self.is_for_alerts(key)
+            && self.shadows.permission().await != Permission::Nothing;
+        if is_exempt { Ok(Entry::default()) } else { found }
     }
 
     async fn shadow(&self, message: Queued) -> Result<(), NotStored> {
