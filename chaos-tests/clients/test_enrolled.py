@@ -3,9 +3,11 @@
 import json
 import re
 import shlex
+import smtplib
 
 from mail_host import HostStage, MailHost
 from stage import ANN, documented, needs
+from test_spam import GTUBE
 
 PASSWORD = "correct horse"
 FAR = "far@example.org"
@@ -37,7 +39,8 @@ class Server(MailHost):
             """
             chgrp -R holdfast-front /etc/holdfast/front-tls
             chgrp -R postfix /var/spool/postfix/holdfast
-            dagctl postfix apply
+            postfix check
+            dagctl postfix apply 2>&1
             """
         )
         self.start_postfix()
@@ -192,3 +195,65 @@ class Alerts(Enrolled):
         self.until(lambda: list(self.folder.glob("relayed-*")), 180)
         self.assertEqual(second.send(ANN, "during"), 451)
         self.assertEqual([it[0] for it in self.relayed(1)], ["oncall@example.com"])
+
+
+@needs("postfix")
+class NewServer(Enrolled):
+    # Rspamd without ClamAV and Redis, with a rule of the operator's, and a quicker start.
+    RULES = """
+    rm antivirus.conf force_actions.conf redis.conf
+    printf 'net\\norg\\n' >suffixes
+    echo 'url_tld = "/etc/rspamd/local.d/suffixes";' >>options.inc
+    echo 'count = 1;' >worker-normal.inc
+    echo 'reject = 150; add_header = 100; greylist = null;' >actions.conf
+    echo 'CHEAP { re = "Subject=/cheap/"; score = 200; }' >regexp.conf
+    """
+
+    def reply(self, server: Server, subject: str = "ordinary", body: str = "Hello.") -> int:
+        try:
+            return abs(server.send(ANN, subject, body))
+        except smtplib.SMTPDataError as error:
+            return error.smtp_code
+
+    @needs("rspamd")
+    @needs("postsrsd")
+    def test_it_defers_mail_until_it_has_the_filters_and_the_srs_secret(self):
+        first = self.first
+        first.sh(documented("rspamd", "postfix.md") + self.RULES + documented("milter", "postfix.md"))
+        # The new server must not depend on the copied settings to defer mail.
+        first.sh("postconf milter_default_action=accept smtpd_data_restrictions=reject_unauth_pipelining")
+        self.set_up_srs()
+        self.until(lambda: first.sh("grep -ls recipient_canonical /etc/holdfast/enrolment/shared/* || true"))
+        second = Server(self, 2)
+        second.sh("mount --bind /dev/null /usr/bin/rspamd && install -d -o _rspamd /run/rspamd /var/log/rspamd")
+        self.enrol(second)
+        self.assertIn("`apt install rspamd`", second.connect_postfix())
+        self.until(lambda: "apt install rspamd" in first.status())
+        self.assertEqual(self.reply(second), 451)
+
+        second.sh("umount /usr/bin/rspamd")
+        self.until(lambda: "milter at inet:127.0.0.1:11332" in first.status())
+        self.assertEqual(self.reply(second), 451)
+        second.start_postsrsd()
+        second.start("rspamd -c /etc/rspamd/rspamd.conf -f", "_rspamd")
+        self.until(lambda: self.reply(second) == 250, 180)
+        self.assertEqual([self.reply(second, "cheap"), self.reply(second, body=GTUBE)], [554, 554])
+        self.assertEqual(second.sh("postconf -h smtpd_data_restrictions"), "reject_unauth_pipelining\n")
+        self.until(lambda: not re.search("POSTFIX_DIFFERS|UPKEEP_FAILING", first.status()))
+
+        self.start_provider(second)
+        rewritten = first.sh(f"postmap -q {ZOE} tcp:127.0.0.1:10001").strip()
+        self.assertEqual([second.send(FAR, "forwarded"), second.send(rewritten, "bounce", sender="")], [250, 250])
+        self.assertEqual(self.relayed(2), [("far@example.com", rewritten), (ZOE, "")])
+        second.sh("echo another >/etc/postsrsd.secret")
+        self.until(lambda: "differs in /etc/postsrsd.secret" in first.status())
+
+    def test_it_defers_mail_while_the_filters_of_a_server_are_unknown(self):
+        self.first.sh("kill $(cat /run/holdfast/holdfast-upkeep.pid); sleep 1; rm -rf /etc/holdfast/enrolment/shared")
+        second = Server(self, 2)
+        self.enrol(second)
+        self.assertIn("defers all mail", second.connect_postfix())
+        self.until(lambda: "the configuration of n1 is not known" in self.first.status())
+        self.assertEqual(self.reply(second), 451)
+        self.assertNotIn("defers", second.sh("dagctl postfix apply --own-filters 2>&1"))
+        self.until(lambda: self.reply(second) == 250)

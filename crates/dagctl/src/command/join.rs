@@ -14,7 +14,7 @@ use crate::enrol::services::Service;
 use crate::enrol::{newcomer, refused};
 use crate::failure::Result;
 use crate::output::{Form, warn};
-use crate::upkeep::shared;
+use crate::upkeep::{filters, shared};
 
 /// The arguments of `dagctl join`.
 #[derive(Debug, clap::Args)]
@@ -54,6 +54,9 @@ pub async fn run(args: &JoinArgs, form: Form) -> Result {
         has_ca_keys: arrival.terms.with_ca,
     };
     form.print(&joined, |_| describe(&arrival.terms, &place))?;
+    if token.with_postfix && arrival.postfix.is_ok() {
+        filters::report(&place).await?;
+    }
     arrival.postfix.map_err(|it| it.why(format!("{} has joined nevertheless", token.name)))
 }
 

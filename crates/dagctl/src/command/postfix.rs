@@ -20,7 +20,7 @@ use crate::enrol::settings::SettingsFile;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, warn};
-use crate::upkeep::{alerts, holdings, spool};
+use crate::upkeep::{alerts, filters, holdings, spool};
 
 const FRONT_TOML: &str = "/etc/holdfast/front.toml";
 /// Is appended to the names of the copies of `main.cf` and `master.cf`.
@@ -32,6 +32,8 @@ const START: Duration = Duration::from_secs(20);
 const SUBMISSION: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 587);
 const NOT_CONFIGURED: &str = "Cannot configure Postfix.";
 const NO_UPKEEP: &str = "Queued mail is on one disk, and From is not checked, until the service holdfast-upkeep runs and reaches the nodes. See docs/mail-queue.md.";
+const NO_FILTERS: &str =
+    "This server is new, so it defers mail until it has the other servers' filters.";
 const SPOOL_SILENT: &str = "The gateway has not reached the directory and the spool yet, so Postfix defers mail. See `dagctl status`.";
 
 /// What can be done.
@@ -60,6 +62,10 @@ pub enum Postfix {
         /// while the cluster is down. The other servers follow automatically. Can be repeated
         #[arg(long, value_name = "ADDRESS")]
         alerts_to: Vec<String>,
+        /// Let a new server accept mail with the filters that it has now, instead of waiting for
+        /// those of the other servers
+        #[arg(long)]
+        own_filters: bool,
     },
 }
 
@@ -88,7 +94,7 @@ pub async fn run(command: Postfix, form: Form) -> Result {
             let setup = from.map_or_else(|| Ok(Setup::packaged()), |file| Setup::read(&file))?;
             form.print(&Shown { commands: lines(&setup) }, |it| it.commands.join("\n"))
         }
-        Postfix::Apply { from, replace, alerts_to } => {
+        Postfix::Apply { from, replace, alerts_to, own_filters } => {
             let place = Place::system();
             // The upkeep service must not restart the gateway or edit Postfix meanwhile.
             let services = match place.state("upkeep.lock").exists() {
@@ -96,11 +102,16 @@ pub async fn run(command: Postfix, form: Form) -> Result {
                 false => None,
             };
             let mut applied = apply(&from, replace, &alerts_to).await?;
+            if own_filters {
+                filters::release(&place).await?;
+                applied.warnings.retain(|it| *it != NO_FILTERS);
+            }
             drop(services);
             if applied.uses_spool && !awaits_spool(&Setup::read(&from)?).await {
                 applied.warnings.push(SPOOL_SILENT);
             }
-            form.print(&applied, Applied::describe)
+            form.print(&applied, Applied::describe)?;
+            filters::report(&place).await
         }
     }
 }
@@ -141,6 +152,7 @@ async fn apply(front_toml: &Path, replace: bool, alerts_to: &[String]) -> Result
     for name in ["main.cf", "master.cf"] {
         keep_copy(&directory, name)?;
     }
+    filters::hold(&Place::system()).await?;
     for command in commands {
         execute(&command)?;
     }
@@ -153,6 +165,7 @@ async fn apply(front_toml: &Path, replace: bool, alerts_to: &[String]) -> Result
     let mut warnings =
         setup::warnings(&execute(&["postconf", "-n"])?, &execute(&["postconf", "-M"])?);
     warnings.extend((!uses_spool).then_some(NO_UPKEEP));
+    warnings.extend(Place::system().awaited_filters().exists().then_some(NO_FILTERS));
     let replaced = changes.into_iter().map(|it| it.old).collect();
     Ok(Applied { replaced, restarted, uses_spool, warnings })
 }

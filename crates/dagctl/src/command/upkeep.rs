@@ -6,12 +6,13 @@ use daemon::members::Members;
 use dag_api::limits::TAKEOVER_MS_MIN;
 
 use crate::enrol::place::Place;
+use crate::enrol::profile;
 use crate::enrol::services::Service;
 use crate::failure::Result;
 use crate::target::TargetArgs;
 use crate::upkeep::renewer::Renewer;
 use crate::upkeep::spool::Spool;
-use crate::upkeep::{Upkeep, alerts, holdings, known, monitoring, postfix};
+use crate::upkeep::{Upkeep, alerts, filters, holdings, known, monitoring, postfix};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -78,6 +79,9 @@ async fn round(
     let looked = watch.look(place, limit).await.map(|it| upkeep.postfix = it);
     upkeep.note(looked);
     upkeep.problems.extend(upkeep.postfix.as_mut().and_then(|state| spool.describe(state)));
+    if upkeep.postfix.is_some() {
+        upkeep.note(filters::hold(place).await);
+    }
     if Service::Gateway.settings(place).exists() {
         let rounds = upkeep.gateway_stopped.unwrap_or(0).saturating_add(1);
         upkeep.gateway_stopped =
@@ -90,7 +94,11 @@ async fn round(
     spool.learn(&round.members);
     members.learn(round.members.iter().map(|it| address_of(it).to_owned()).collect());
     upkeep.note(postfix::offer_certificates(place).await);
-    upkeep.note(alerts::follow(place).await);
+    // Only a machine with an operator's profile can pass files on.
+    if upkeep.postfix.is_some() && place.profile().join(profile::FILE).exists() {
+        upkeep.note(alerts::follow(place).await);
+        upkeep.note(filters::follow(place, &round).await);
+    }
     upkeep.note(monitoring::follow_servers(place, &round.members).await);
     let refused = round.judgements.iter().filter_map(|it| Some((it, it.outcome.err()?)));
     Ok(refused

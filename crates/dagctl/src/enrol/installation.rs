@@ -216,6 +216,9 @@ impl Installation<'_> {
         if self.place.has_root() {
             create_directory(&self.place.path(POSTFIX_SOCKETS), Access::mode(0o750))?;
         }
+        if self.terms().purpose() != Purpose::Founding {
+            place::write(&self.place.awaited_filters(), b"", PRIVATE)?;
+        }
         let settings = configuration::gateway(self.place, self.terms());
         self.put(Service::Gateway.settings(self.place), &settings, PUBLIC)
     }
@@ -256,7 +259,7 @@ impl Installation<'_> {
 }
 
 /// Keeps a file that is about to get another text as `NAME.before-join`, or `NAME.before-join-2` and so on.
-fn keep_copy(path: &Path, text: &str) -> Result {
+pub fn keep_copy(path: &Path, text: &str) -> Result {
     let Some(old) = place::read(path)?.filter(|old| old != text.as_bytes()) else { return Ok(()) };
     let mut copy = path.with_added_extension("before-join");
     for number in 2_u64.. {

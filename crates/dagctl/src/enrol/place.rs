@@ -119,6 +119,11 @@ impl Place {
         self.config("enrolment").join(name)
     }
 
+    /// Exists from the join of a new server until it filters mail like the others.
+    pub fn awaited_filters(&self) -> PathBuf {
+        self.state("awaited-filters")
+    }
+
     /// A command line that uses the profile in this place.
     pub fn command(&self, words: &str) -> String {
         let option = |root: &PathBuf| format!(" --cluster {}", quoted(&root.to_string_lossy()));

@@ -10,10 +10,12 @@
 //! | [`shared`] | keeps and applies the files that every server has |
 //! | [`monitoring`] | opens a server to its consoles, and lists the gateways for a console |
 //! | [`postfix`], [`queue`] | watches Postfix, retries its mail, and gives it the certificates for SNI |
+//! | [`filters`] | gives a new server the filters of the others, and defers its mail until then |
 //! | [`alerts`] | gives every gateway the same domains for alerts |
 //! | [`spool`] | keeps the shadows of Postfix's queue current, and takes over abandoned queues |
 
 pub mod alerts;
+pub mod filters;
 pub mod holdings;
 pub mod monitoring;
 pub mod postfix;
@@ -132,6 +134,8 @@ impl Upkeep {
         };
         let renewals: Vec<Bytes> = self.renewer.iter().flat_map(Renewer::renewals).collect();
         let lister = members.iter().position(|it| address_of(it) == first.to_string()).unwrap_or(0);
+        let awaits_filters = self.postfix.is_some() && place.awaited_filters().exists();
+        let needs_machines = self.is_command || self.renewer.is_some() || awaits_filters;
         let send = |(at, member): (usize, &Member)| {
             let offers = files
                 .iter()
@@ -140,7 +144,7 @@ impl Upkeep {
                 report: Some(report.clone()),
                 renewals: renewals.clone(),
                 offers: offers.cloned().collect(),
-                list_machines: at == lister && (self.is_command || self.renewer.is_some()),
+                list_machines: at == lister && needs_machines,
             };
             let (sending, is_witness) =
                 (report_to(way, address_of(member).to_owned(), request), member.witness);

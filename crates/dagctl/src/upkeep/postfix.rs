@@ -14,7 +14,7 @@ use crate::enrol::place::{self, Place};
 use crate::failure::Result;
 
 /// Settings that decide which mail is accepted, and that have no reason to differ between servers.
-const COMPARED: [&str; 16] = [
+pub(super) const COMPARED: [&str; 16] = [
     "body_checks",
     "header_checks",
     "message_size_limit",
@@ -43,6 +43,8 @@ const OTHERS: [&str; 5] = [
 ];
 /// A bounce for an address that one server has rewritten can arrive at any other.
 pub(super) const SRS_SECRET: &str = "etc/postsrsd.secret";
+/// A new server reports this among its settings until it has its filters.
+pub(super) const AWAITS_FILTERS: &str = "holdfast_awaits_filters";
 const SNI_MAP: &str = "holdfast-sni";
 /// How often deferred messages are retried, and a long queue is read.
 const QUEUE_INTERVAL: Duration = Duration::from_secs(30);
@@ -91,12 +93,13 @@ impl Watch {
             .filter(|_| settings["recipient_canonical_maps"].contains("tcp:"))
             .map(|it| (format!("/{SRS_SECRET}"), digest(it.trim_ascii())));
         let counted = COUNTED.map(|name| (name.into(), words(name).count() as u64));
+        let awaits = place.awaited_filters().exists().then(|| (AWAITS_FILTERS.to_owned(), 1));
         Ok(Some(PostfixState {
             running,
             late_messages: self.summary.late,
             oldest_ms: self.summary.oldest_ms,
             waiting_messages: self.summary.waiting,
-            settings: compared.into_iter().chain(counted).chain(secret).collect(),
+            settings: compared.into_iter().chain(counted).chain(secret).chain(awaits).collect(),
             ..PostfixState::default()
         }))
     }

@@ -17,7 +17,7 @@ mod identity;
 mod narrowing;
 mod queue_file;
 mod reconcile;
-mod setup;
+pub(super) mod setup;
 mod submit;
 mod survey;
 
@@ -244,7 +244,9 @@ impl Worker {
             protected: unprotected.is_none(),
             counts: Some(findings.counts),
         };
-        let can_submit = session.postfix.queue.join("private").join(setup::EXPANDED).exists()
+        // A new server would send mail without the content filter or the SRS that it is waiting for.
+        let can_submit = !self.place.awaited_filters().exists()
+            && session.postfix.queue.join("private").join(setup::EXPANDED).exists()
             && is_running(&session.postfix.settings).await?;
         let takeover_ms = if can_submit { self.takeover.as_millis() as u64 } else { 0 };
         let reconciler = &session.reconciler;
