@@ -171,7 +171,7 @@ impl SavedAccounts {
         Ok(())
     }
 
-    /// Returns a warning for each limit or key whose mailbox or domain is not restored.
+    /// Returns a warning for each limit or key that the DAG rejects.
     async fn restore_sending(&self, admin: &Admin) -> Result<Vec<String>> {
         let client = connect(admin).await?;
         let mut warnings = Vec::new();
@@ -201,6 +201,8 @@ impl SavedAccounts {
                 Ok(())
             };
             match restored.await.map_err(cannot("restore the sending limits and DKIM keys")) {
+                // The limit of a purged mailbox has stayed in the directory.
+                Err(failure) if failure.check.as_deref() == Some("not-found") => {}
                 Err(failure) if failure.is(Reason::CheckFailed) => {
                     warnings.push(format!("{subject} is not restored: {}", failure.why.join("; ")));
                 }

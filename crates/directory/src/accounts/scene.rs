@@ -83,6 +83,9 @@ pub(crate) fn samples(mailbox: Bytes) -> Vec<Order> {
         Order::SetDomains(SetDomains { stamp, changes: domains }),
         Order::SetForwards(SetForwards { stamp, changes: forwards, add_domains: false }),
     ];
+    let subject = "@a.example".into();
+    let record = super::sending::SendingRecord { subject, limit: Some(5), ..Default::default() };
+    orders.push(Order::SetSending(super::sending::SetSending { record, stamp }));
     orders.extend(merges.map(Order::MergeAccounts));
     orders
 }
