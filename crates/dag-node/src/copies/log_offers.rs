@@ -42,7 +42,7 @@ pub async fn run(node: Arc<CopyNode>) {
             match node.stopping.run_until_cancelled(offer(&node, copy, generation)).await {
                 Some(Ok(missing)) => {
                     let offer = Offer { generation, at: Instant::now(), missing };
-                    node.lost_tails.lock().offers.insert(copy.replica, offer);
+                    node.lost_tails.lock().record(copy, offer);
                 }
                 Some(Err(problem)) => {
                     tracing::debug!(db = %copy.database, %problem, "a replaced log is not merged yet");

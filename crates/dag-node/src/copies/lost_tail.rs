@@ -32,6 +32,23 @@ pub(super) struct Progress {
     pub offers: BTreeMap<ReplicaId, Offer>,
 }
 
+impl Progress {
+    /// Queues a copy if an offer of it is due. Returns its last offer to this generation.
+    fn request(&mut self, copy: &CopyFolder, generation: Generation) -> Option<Offer> {
+        let last = self.offers.get(&copy.replica).filter(|it| it.generation == generation).copied();
+        if last.is_none_or(|offer| offer.missing > 0 && offer.at.elapsed() > RETRY_INTERVAL) {
+            self.waiting.insert(copy.clone());
+        }
+        last
+    }
+
+    /// A request from during the offer is dropped. The copy may be deleted by its turn, and would count as unreadable.
+    pub fn record(&mut self, copy: &CopyFolder, offer: Offer) {
+        self.waiting.remove(copy);
+        self.offers.insert(copy.replica, offer);
+    }
+}
+
 /// The last offer of a log.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Offer {
@@ -66,11 +83,7 @@ pub fn awaits_offer(node: &CopyNode, state: &ControlState, copy: &CopyFolder) ->
         node.lost_tails.lock().offers.remove(&copy.replica);
         return false;
     };
-    let last = node.lost_tails.lock().offers.get(&copy.replica).copied();
-    let last = last.filter(|offer| offer.generation == database.generation());
-    if last.is_none_or(|offer| offer.missing > 0 && offer.at.elapsed() > RETRY_INTERVAL) {
-        node.lost_tails.lock().waiting.insert(copy.clone());
-    }
+    let last = node.lost_tails.lock().request(copy, database.generation());
     last.is_none_or(|offer| offer.missing > 0)
         || (node.is_witness()
             && !disks::is_on_two_servers(state, &node.cluster_reports(STALE), database))
@@ -82,4 +95,26 @@ pub(super) fn snapshot_of(node: &CopyNode, copy: &CopyFolder) -> Option<Snapshot
     let kept = shelves.flat_map(|(_, shelf)| shelf.list().unwrap_or_default());
     let mut manifests = kept.filter_map(|it| it.manifest.ok());
     manifests.find(|it| it.made_by == KEEPER && it.replica == copy.replica).map(|it| it.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use dag_types::DatabaseId;
+
+    use super::*;
+
+    #[test]
+    fn a_complete_offer_answers_the_requests_from_its_own_time() {
+        let generation = Generation::FIRST;
+        let copy = CopyFolder {
+            database: DatabaseId(16),
+            generation,
+            replica: ReplicaId(7),
+            within: "x".into(),
+        };
+        let mut progress = Progress::default();
+        progress.request(&copy, generation);
+        progress.record(&copy, Offer { generation, at: Instant::now(), missing: 0 });
+        assert!(progress.request(&copy, generation).is_some() && progress.waiting.is_empty());
+    }
 }
