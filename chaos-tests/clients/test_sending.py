@@ -103,6 +103,7 @@ class Sending(HostStage):
         host = self.host()
         for bits in (1024, 2048):
             self.sh(f"openssl genrsa -traditional -out {bits}.pem {bits}")
+            self.sh(f"openssl pkey -in {bits}.pem -pubout | sed 's/^/  /' >public && cat public >>{bits}.pem")
         self.assertIn("2048", self.sh("! dagctl domain key import example.org short 1024.pem 2>&1"))
         smtp = self.submit(host)
         for subject, command in [("1", "import example.org new 2048.pem"), ("2", "activate example.org new")]:

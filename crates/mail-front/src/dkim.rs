@@ -20,9 +20,11 @@ use tokio::time::Instant;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
-pub const FIELD: &str = "DKIM-Signature";
+const FIELD: &str = "DKIM-Signature";
 /// A change of the keys applies after this time.
 const FRESH: Duration = Duration::from_secs(1);
+/// The greatest age of a signature that counts as this server's.
+const NEW_SECONDS: u64 = 10;
 /// Postfix breaks longer lines when it sends them, which would invalidate the signature.
 const LINE_BYTES_MAX: usize = 998;
 /// These are signed if the message has them.
@@ -118,14 +120,9 @@ impl Key {
 
     fn signature(&self, message: &[u8]) -> anyhow::Result<Option<String>> {
         let DkimKey { domain, selector, .. } = &self.public;
-        let tag = format!("d={domain}");
-        // A filter before the gateway, such as Rspamd, may have signed it.
-        let is_signed = fields::all(message).filter(|it| it.is(FIELD)).any(|field| {
-            field
-                .unfolded()
-                .split(|it| *it == b';')
-                .any(|it| it.trim_ascii().eq_ignore_ascii_case(tag.as_bytes()))
-        });
+        let now = jiff::Timestamp::now().as_second();
+        let mut signatures = fields::all(message).filter(|it| it.is(FIELD));
+        let is_signed = signatures.any(|it| is_new_signature(&it.unfolded(), domain, now));
         let has_long_line =
             message.split(|it| *it == b'\n').any(|it| it.len() > LINE_BYTES_MAX + 1);
         if is_signed || has_long_line {
@@ -139,10 +136,44 @@ impl Key {
     }
 }
 
-/// The first address in `From`.
+/// Whether a filter before the gateway, such as Rspamd, has just made this signature. An older one came with the
+/// message, which may have been edited since.
+fn is_new_signature(value: &[u8], domain: &str, now: i64) -> bool {
+    let value = String::from_utf8_lossy(value);
+    let tag = |name| value.split(';').find_map(|it| it.trim().strip_prefix(name));
+    let time = tag("t=").and_then(|it| it.parse::<i64>().ok());
+    tag("d=").is_some_and(|it| it.eq_ignore_ascii_case(domain))
+        && time.is_some_and(|time| time.abs_diff(now) <= NEW_SECONDS)
+}
+
+/// The first address in `From`, if there is only one such field.
 pub fn author(message: &[u8]) -> Option<String> {
-    match fields::first(message, "From")?.addresses().next()? {
+    let mut all = fields::all(message).filter(|it| it.is("From"));
+    match all.next().filter(|_| all.next().is_none())?.addresses().next()? {
         Address::Mailbox(mailbox) => Some(mailbox.address()),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_signature_of_the_domain_stands_for_ours() {
+        for (value, is_new) in [
+            (" v=1; d=X.example;\ts=a; t=998; b=AA==", true),
+            (" v=1; d=x.example; t=900", false),
+            (" v=1; d=x.example", false),
+            (" v=1; d=y.example; t=1000", false),
+        ] {
+            assert_eq!(is_new_signature(value.as_bytes(), "x.example", 1_000), is_new, "{value}");
+        }
+    }
+
+    #[test]
+    fn a_message_with_two_from_fields_has_no_author() {
+        assert_eq!(author(b"From: a@x, b@y\r\n\r\nFrom: c@z\r\n").as_deref(), Some("a@x"));
+        assert_eq!(author(b"From: a@x\r\nFrom: b@y\r\n\r\n"), None);
     }
 }

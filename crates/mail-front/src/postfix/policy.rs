@@ -74,7 +74,7 @@ async fn objection(
     }
     let Some(recipients) = recipients else { return Ok(None) };
     let exceeded = store.exceeded_limit(user, recipients).await?;
-    Ok(exceeded.map(|why| format!("451 4.7.1 {why}; try again later")))
+    Ok(exceeded.map(|why| format!("451 4.7.1 {why}")))
 }
 
 /// Only mail that ends in a single mailbox is checked, because one full mailbox must not reject a list's mail.

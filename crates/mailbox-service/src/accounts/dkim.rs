@@ -66,7 +66,12 @@ impl MailboxServer {
         }
         let key = record.keys.iter().find(|key| key.selector == selector && !request.dry_run);
         let key = key.map(|key| public_part(&record, key));
-        let audit = (caller, "change DKIM key", "keys");
+        let action = match request.change() {
+            DkimChange::Activate => "activate DKIM key",
+            DkimChange::Remove => "remove DKIM key",
+            _ => "add DKIM key",
+        };
+        let audit = (caller, action, "keys");
         let (changed, token) = self.set_sending(record, request.dry_run, audit, end).await?;
         Ok(api::ChangeDkimKeyResponse { changed, key, token })
     }
@@ -124,9 +129,7 @@ fn new_key(pem: &str) -> Result<DkimKey, Problem> {
     let key = if pem.is_empty() {
         PrivateKey::new(&mut rand::rngs::SysRng, GENERATED_BITS).map_err(|it| internal(&it))?
     } else {
-        let pem = Some(pem.trim()).filter(|it| it.len() <= PEM_BYTES_MAX).unwrap_or_default();
-        let key = PrivateKey::from_pkcs8_pem(pem).or_else(|_| PrivateKey::from_pkcs1_pem(pem));
-        key.map_err(|_| invalid("it is not one RSA private key in PEM without a passphrase"))?
+        read_key(pem).map_err(invalid)?
     };
     let der = key.to_pkcs8_der().map_err(|it| internal(&it))?;
     // The gateways sign with this library.
@@ -140,6 +143,22 @@ fn new_key(pem: &str) -> Result<DkimKey, Problem> {
         public_key: public_key.into_vec().into(),
         ..DkimKey::default()
     })
+}
+
+/// The file may have other blocks and text, such as the public key or the DNS record.
+fn read_key(text: &str) -> Result<PrivateKey, &'static str> {
+    if text.len() > PEM_BYTES_MAX {
+        return Err("the text is too long for a key");
+    }
+    let mut blocks = pem::parse_many(text).map_err(|_| "the PEM text is damaged")?;
+    blocks.retain(|block| block.tag().ends_with("PRIVATE KEY"));
+    let [block] = &blocks[..] else { return Err("the text needs exactly one private key in PEM") };
+    if text.contains("ENCRYPTED") {
+        return Err("the key has a passphrase; remove it with `openssl pkey`");
+    }
+    let der = block.contents();
+    let key = PrivateKey::from_pkcs8_der(der).or_else(|_| PrivateKey::from_pkcs1_der(der));
+    key.map_err(|_| "the key is damaged, or is not an RSA key")
 }
 
 fn public_part(row: &SendingRecord, key: &DkimKey) -> api::DkimKey {

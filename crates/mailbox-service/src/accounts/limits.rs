@@ -8,7 +8,7 @@ use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::cluster::access::Caller;
 use dag_node::store::machine::View;
-use dag_types::DagVersion;
+use dag_types::{DagVersion, MailboxId};
 use directory::accounts::sending::{self, SendingRecord, SetSending};
 use directory::accounts::{is_hosted, page};
 use directory::table::SENDING;
@@ -45,8 +45,11 @@ impl MailboxServer {
             let absent = Problem::new(Reason::CheckFailed, "there is no such mailbox");
             found.ok_or(absent.check("not-found"))?.0.id().to_string()
         };
+        // The audit log names no domain.
+        let object =
+            subject.parse::<MailboxId>().map_or("limits".into(), |id| format!("mailbox {id}"));
         let record = SendingRecord { limit, ..self.sending_row(subject, end).await? };
-        let audit = (caller, "set sending limit", "limits");
+        let audit = (caller, "set sending limit", object.as_str());
         let (changed, token) = self.set_sending(record, dry_run, audit, end).await?;
         Ok(api::SetSendingLimitResponse { changed, token })
     }
@@ -114,8 +117,10 @@ impl MailboxServer {
             let until = self.node.running().0 + FINDING_MS;
             self.node.limits_sending_until.store(until, Ordering::Relaxed);
             let whose = ["account", "domain"][at];
-            objection =
-                format!("Your {whose} may send to {} recipients per hour", budgets[at].limit);
+            let limit = budgets[at].limit;
+            let advice =
+                if recipients > limit { "the message has more" } else { "try again later" };
+            objection = format!("Your {whose} may send to {limit} recipients per hour; {advice}");
         }
         Ok(api::AdmitSendingResponse { objection, counts, token })
     }

@@ -132,7 +132,8 @@ impl CopyNode {
             waits: self.waits.reported().into_iter().collect(),
             relayed_connections: self.relayed_connections.load(Ordering::Relaxed),
             unmerged_messages: self.lost_tails.missing(),
-            limits_sending: self.running().0 < self.limits_sending_until.load(Ordering::Relaxed),
+            limits_sending: self.running().0 < self.limits_sending_until.load(Ordering::Relaxed)
+                && self.group(DatabaseId::DIRECTORY).is_ok_and(|it| it.serving().is_ok()),
             future_times_ms: self.time.future_times().iter().map(|(id, at)| (id.0, at.0)).collect(),
             oldest_dag_version: self.offered_versions().oldest.0,
             newest_dag_version: self.offered_versions().newest.0,
