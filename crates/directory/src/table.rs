@@ -148,8 +148,8 @@ dag_types::kinds! {
             export: Export::Derived,
             audit: Audit::Internal,
         }
-        // hash of the subject
-        Sending as SENDING = 0x1f, "Sending limits and DKIM keys" {
+        // hash of the subject. The byte 0x1f is that of the content digest.
+        Sending as SENDING = 0x20, "Sending limits and DKIM keys" {
             key: Key::Shared, record: SendingRecord, since: 5,
             expiry: Expiry::Never,
             merge: Merge::LaterWins,

@@ -41,6 +41,9 @@ fn a_lost_sites_sending_limit_is_merged_and_ends_with_its_domain() {
     let absent = row(&lost);
     assert_eq!(set(&mut lost, absent.clone(), 5), Effect::Created);
     assert_eq!(set(&mut lost, absent, 6), Effect::Refused, "it was read before the first change");
+    let table = crate::table::SENDING;
+    let rows = dag_types::StateView::scan(&lost.state, &[table], &[table + 1], 9).unwrap();
+    assert_eq!(rows.len(), 1, "the table's byte is its own");
     serving.merge(&lost, 0);
     assert_eq!(row(&serving).limit, Some(5));
     serving.domain("b.example", true);

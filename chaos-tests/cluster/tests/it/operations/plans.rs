@@ -86,6 +86,7 @@ const INDEPENDENT: &[&[Case]] = &[
         ("domain key activate example.info first", false),
         ("domain key create example.info first", true),
         ("domain key import example.info second SCRIPT", false),
+        ("domain key import example.info second PRIVATE_KEY", true),
         ("domain key activate example.info first", true),
         ("domain key remove example.info first", true),
         ("mail limit @example.info 50", true),
@@ -270,7 +271,12 @@ impl Trial {
         std::fs::write(&users, format!("{ANN}:{{PLAIN}}secret\n"))?;
         let script = users.with_file_name("rules.sieve");
         std::fs::write(&script, "keep;")?;
+        let key = users.with_file_name("dkim.pem");
+        let made =
+            std::process::Command::new("openssl").args(["genrsa", "-out"]).arg(&key).status()?;
+        ensure!(made.success(), "openssl has made no key");
         let values = vec![
+            ("PRIVATE_KEY", key.display().to_string()),
             ("SCRIPT", script.display().to_string()),
             ("USERS", users.display().to_string()),
             ("LIST", list.display().to_string()),
