@@ -164,7 +164,7 @@ async fn a_drill_compares_every_message_and_the_status_shows_its_result() -> any
 #[tokio::test(flavor = "multi_thread")]
 async fn mail_that_a_script_would_filter_is_deferred_until_its_mailbox_is_restored()
 -> anyhow::Result<()> {
-    const SCRIPT: &str = "require \"fileinto\"; fileinto \"Drafts\";";
+    const SCRIPT: &str = r#"require ["fileinto", "mailbox"]; fileinto :create "Drafts";"#;
     let (old, _) = filled_dag().await?;
     users::run(&old, &format!("sieve put {ANN} main - --activate"), SCRIPT, 0, "")?;
     users::run(&old, &format!("sieve put {BOB} unused -"), SCRIPT, 0, "")?;
